@@ -18,7 +18,7 @@ from integration.node.test_lost_executors import (
     paid_by,
 )
 from kit.node.task_world import open_world
-from zerostate.errors import NoExecutorError, TaskDeadlineError
+from zerostate.errors import NoExecutorError
 from zerostate.execution.examples import sha256_module
 from zerostate.node.control.server import CommandError
 from zerostate.node.task import supervision
@@ -117,9 +117,11 @@ async def test_task_that_expires_after_a_disconnect_is_stopped(tmp_path):
     async with open_world(tmp_path) as world, trio.open_nursery() as nursery:
         gate, requester = Gate(world), world.layers["requester"].requester
 
-        async def expire(_assignment, _deadline_s):
+        wait = requester._assignments.wait_for_result
+
+        async def expire(assignment, _deadline_s):
             requester._selector.find = find_nobody
-            raise TaskDeadlineError("no result")
+            return await wait(assignment, 0)
 
         async def progress(stage, _text, _data=None):
             if stage == "task.returned":

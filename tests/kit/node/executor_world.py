@@ -195,6 +195,7 @@ class ExecutorHarness:
                 terms=terms,
                 earnings=self.earnings,
                 results=self.outbox,
+                clock=FakeClock(),
             )
         )
         self.task_id = new_task_id()

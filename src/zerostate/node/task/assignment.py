@@ -182,10 +182,6 @@ class Assignments:
         if self._lost_assignments.get(resumed.expected.task_id) is resumed:
             del self._lost_assignments[resumed.expected.task_id]
 
-    async def cancel(self, assignment: Assignment) -> None:
-        task_id = assignment.expected.task_id
-        await cancel_task(self._parts.peers, task_id, assignment.executor)
-
     def transfer(self, task_id: TaskId) -> str | None:
         assignment = self._assigned.get(task_id)
         return None if assignment is None else assignment.transfer()
@@ -242,6 +238,7 @@ class Assignments:
                 ):
                     await assignment.ended.wait()
             nursery.cancel_scope.cancel()
+        await self._stop_if_overdue(assignment, is_lost=is_lost)
         if assignment.result is not None:
             return assignment.result
         if is_lost and was_absent:
@@ -256,6 +253,12 @@ class Assignments:
             "the executor accepted the task, but did not respond in time;"
             " increase --deadline"
         )
+
+    async def _stop_if_overdue(self, assignment: Assignment, *, is_lost: bool) -> None:
+        """Stop an executor that sends probes, since it ignores the end of the guild."""
+        if assignment.heard.is_set() and not (is_lost or assignment.ended.is_set()):
+            task_id = assignment.expected.task_id
+            await cancel_task(self._parts.peers, task_id, assignment.executor)
 
     async def _resumes(self, assignment: Assignment, worked_s: float) -> bool:
         """Wait for a disconnected executor; return whether it continues the task."""
@@ -316,7 +319,7 @@ class Assignments:
         if assignment.accept_error is not None:
             raise assignment.accept_error
         if not assignment.is_accepted and assignment.result is not None:
-            raise failure_of(assignment.result)
+            raise failure_of(assignment.result, bid.executor)
         return assignment
 
     def _is_offline(self, executor: PeerId, earlier: frozenset[PeerId]) -> bool:

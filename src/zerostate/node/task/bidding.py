@@ -15,6 +15,7 @@ from zerostate.errors import (
     NoExecutorError,
     NotAMemberError,
     P2PError,
+    StoreUnavailableError,
     UnpaidTasksError,
     WireError,
     ZeroStateError,
@@ -53,7 +54,7 @@ Gossip is best effort, and normally yields a bid within milliseconds.
 MAX_OFFERS: Final = 256
 """Number of offers retained for late bids; the oldest is evicted first."""
 
-MAX_REASON_CHARS: Final = 200
+MAX_REASON_CHARS: Final = 300
 """Maximum length of an executor's message when quoted in an error."""
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -299,6 +300,7 @@ def _no_executor_message(
         needed = ", ".join(files.manifest.capabilities)
         return f"no member of {guild.guild_id} offers {needed}; add a peer that does"
     counts = Counter(reasons.values())
+    counts["reports a full disk"] = counts.pop(StoreUnavailableError.code, 0)
     counts["no response"] = len(candidates) - len(reasons)
     if len(candidates) == 1:
         ((reason, _),) = counts.most_common(1)

@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from zerostate.clock import Clock
+from zerostate.clock import Clock, SystemClock
 from zerostate.evidence.identity import Identity
 from zerostate.execution.runner import TaskRunner
 from zerostate.guild import GuildService
@@ -56,6 +56,8 @@ class ExecutorContext:
     earnings: Earnings
 
     results: ResultOutbox
+
+    clock: Clock = field(default_factory=SystemClock)
 
     tracer: NodeTracer = field(default_factory=NodeTracer)
 

@@ -32,6 +32,7 @@ from zerostate.node.task.admission import CreditLimiter, RequesterQueue
 from zerostate.node.task.cancellation import Cancellations
 from zerostate.node.task.context import ExecutorContext
 from zerostate.node.task.executing import ExecutingTasks
+from zerostate.node.task.executor_health import ExecutorHealth
 from zerostate.node.task.results import deliver_result
 from zerostate.node.task.supervision import execute_supervised
 from zerostate.node.task.transfer import fetch_input, parse
@@ -72,10 +73,15 @@ class Executor:
         self._ended: OrderedDict[TaskId, ExpectedStream] = OrderedDict()
         self._credit = CreditLimiter(parts.earnings, max_tasks=terms.max_unpaid_tasks)
         self._traces = TaskTraces()
-        self.executing: Final = ExecutingTasks(parts.runner)
+        self.executing: Final = ExecutingTasks(parts.runner, parts.clock)
+        self.health: Final = ExecutorHealth(parts.peers, parts.results)
         self._turns = RequesterQueue()
         self._cancellations = Cancellations(parts.peers)
-        guilds.join_last_if(lambda: len(self._in_progress) >= terms.workers)
+        guilds.join_last_if(
+            lambda: (
+                len(self._in_progress) >= terms.workers or bool(self.health.problems)
+            )
+        )
         guilds.on_message(
             "task_offer", self._on_offer, continues=self._is_offered_in_its_trace
         )
@@ -118,7 +124,7 @@ class Executor:
             StoreUnavailableError,
             UnpaidTasksError,
         ) as exc:
-            _logger.info("no bid for %s: %s", offer.task_id, exc)
+            _log_refusal(offer.task_id, exc)
             return pb.TaskBid(task_id=offer.task_id, refusal=exc.code)
         return pb.TaskBid(
             task_id=offer.task_id,
@@ -155,7 +161,7 @@ class Executor:
             TaskEndedError,
             UnpaidTasksError,
         ) as exc:
-            _logger.info("%s declined: %s", task_id, exc)
+            _log_refusal(task_id, exc)
             result: pb.TaskResult | None = _failure(task_id, exc)
         else:
             with self._credit.reserve(requester, task_id, stream):
@@ -267,16 +273,17 @@ class Executor:
         self._turns.start(requester)
         result = None
         try:
-            listed = self.executing.track(task_id, requester, request.manifest)
-            with listed, self._cancellations.scope(requester, task_id):
-                files = await self._fetch(request, requester)
-                result = await self._run(request, guild_id, requester, files)
-            if result is not None and result.receipt:
-                # Persist the result before the receipt is sent.
-                try:
-                    await self._parts.results.save(result)
-                except StoreUnavailableError as exc:
-                    return _failure(task_id, exc)
+            with self.executing.track(task_id, requester, request.manifest) as listed:
+                with self._cancellations.scope(requester, task_id):
+                    files = await self._fetch(request, requester)
+                    result = await self._run(request, guild_id, requester, files)
+                    listed.outcome = None if result is None else result.outcome
+                if result is not None and result.receipt:
+                    # Persist the result before the receipt is sent.
+                    try:
+                        await self._parts.results.save(result)
+                    except StoreUnavailableError as exc:
+                        result, listed.outcome = _failure(task_id, exc), exc.code
             return result
         finally:
             del self._in_progress[task_id]
@@ -376,6 +383,13 @@ class Executor:
         except GuildNotFoundError:
             is_dissolved = True
         return is_dissolved or requester not in self._parts.peers.connected()
+
+
+def _log_refusal(task_id: str, refusal: ZeroStateError) -> None:
+    # `ExecutorHealth` reports a full disk once, rather than for every task.
+    is_reported = isinstance(refusal, StoreUnavailableError)
+    level = logging.DEBUG if is_reported else logging.INFO
+    _logger.log(level, "%s declined: %s", task_id, refusal)
 
 
 def _failure(task_id: TaskId, failure: ZeroStateError) -> pb.TaskResult:

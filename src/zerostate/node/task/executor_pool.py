@@ -66,6 +66,9 @@ class _Executor:
     not_before_s: float = 0.0
     failed_task: TaskId | None = None
 
+    disk_refusal: str = ""
+    """Its claim, if it has declined a task because of its disk and accepted none since."""
+
     def is_free(self, now_s: float) -> bool:
         workers = 1 if self.faults else max(1, self.workers)
         return len(self.tasks) < workers and now_s >= self.not_before_s
@@ -144,15 +147,12 @@ class ExecutorPool:
                         return guild, peer_id
                 if candidates:
                     absent_until_s = now_s + timeout_s
-                    reason = f"all executors are busy ({len(candidates)} in the guild)"
+                    reason = self._explain(candidates, timeout_s)
                     if now_s >= deadline_s:
                         raise ExecutorBusyError(reason)
                     await on_wait(reason)
                 elif now_s >= absent_until_s:
-                    raise GuildNotFormedError(
-                        f"no executor that offers {', '.join(self._needs)} has been"
-                        f" connected for {timeout_s:.0f} s"
-                    )
+                    raise GuildNotFormedError(self._explain([], timeout_s))
                 else:
                     self._recruit_soon()
                 with trio.move_on_after(POLL_INTERVAL_S):
@@ -160,6 +160,27 @@ class ExecutorPool:
         finally:
             self._waiting -= 1
             self._used_s = trio.current_time()
+
+    def _explain(self, candidates: list[PeerId], timeout_s: float) -> str:
+        """Describe why no worker is available, naming at most one full disk."""
+        peers = self._parts.peers
+        connected = peers.connected()
+        refusals = {
+            peer_id: f"an executor declined because of its disk: {executor.disk_refusal}"
+            for peer_id, executor in self._executors.items()
+            if executor.disk_refusal and peer_id in connected
+        }
+        reasons = [next(iter(refusals.values()), ""), peers.health.describe_skew()]
+        if busy := len(set(candidates) - refusals.keys()):
+            other = " other" if refusals else ""
+            reasons.append(f"all{other} executors are busy ({busy} in the guild)")
+        return "; ".join(filter(None, reasons)) or (
+            f"no executor that offers {', '.join(self._needs)} has been connected for"
+            f" {timeout_s:.0f} s"
+        )
+
+    def set_disk_refusal(self, peer_id: PeerId, claim: str) -> None:
+        self._executors.setdefault(peer_id, _Executor()).disk_refusal = claim
 
     def _for_retry(
         self, candidates: list[PeerId], failed_on: Collection[str]
@@ -177,9 +198,10 @@ class ExecutorPool:
         return [peer_id for peer_id in candidates if risk(peer_id) == lowest]
 
     def set_workers(self, peer_id: PeerId, workers: int) -> None:
-        """Record the number of workers that an executor reported; 0 means unknown."""
-        executor = self._executors.get(peer_id)
-        if executor is not None and 0 < workers != executor.workers:
+        """Record the number of workers that a leased executor accepted with; 0 if unknown."""
+        executor = self._executors.setdefault(peer_id, _Executor())
+        executor.disk_refusal = ""
+        if 0 < workers != executor.workers:
             executor.workers = min(workers, MAX_WORKERS)
             self._wake()
 

@@ -6,16 +6,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, final
 
-import trio
-
 from zerostate.errors import (
     ExecutorBusyError,
-    GuildEndedError,
     GuildNotFormedError,
-    GuildNotFoundError,
     ManifestError,
     NoExecutorError,
-    NotAMemberError,
     RemoteError,
     UnpaidTasksError,
     ZeroStateError,
@@ -34,7 +29,7 @@ from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_pool import ExecutorPool
 from zerostate.node.task.proof import WITNESSES
 from zerostate.node.task.queue import QueueEntry, TaskQueue
-from zerostate.node.task.report import TaskReport, is_no_response
+from zerostate.node.task.report import TaskReport, is_disk_refusal
 from zerostate.node.tracing import TaskSpanRecorder, untraced
 
 WANTED: Final = (EXECUTES, WITNESSES)
@@ -59,9 +54,6 @@ Peer ids are free to create, so the supply of candidates is unbounded.
 
 _REFUSALS: Final = (ManifestError, NoExecutorError, RemoteError, UnpaidTasksError)
 """Errors specific to the executors that were tried; other executors may still accept."""
-
-_STALE_GUILD: Final = (GuildEndedError, GuildNotFoundError, NotAMemberError)
-
 
 MAX_TRACED_WAITS: Final = 2
 """Number of failed attempts after which a queued task polls without recording spans.
@@ -252,7 +244,7 @@ class ExecutorSelector:
                         await self._require_free_worker(guild, task, search)
                 assignment = await self._assign_or_leave(guild, attempt, search)
             except ZeroStateError as exc:
-                if guild and search.leased and _is_lease_retryable(entry, exc):
+                if guild and search.leased and entry.is_lease_retryable(exc):
                     # The pool backs off from that executor; another one may be free.
                     task.report.executor = executor
                     continue
@@ -357,6 +349,8 @@ class ExecutorSelector:
                 await task.progress("guild.formed", f"{peers} joined {guild.guild_id}")
             assignment = await self._assign(guild, task, search)
         except BaseException as exc:
+            if pool and search.leased and is_disk_refusal(exc):
+                pool.set_disk_refusal(search.leased, str(exc))
             if pool and search.leased and self._assignments.has_returned(task_id):
                 # The lost executor's assignment is in the same guild, and must remain.
                 pool.release(task_id, search.leased, has_failed=False)
@@ -439,9 +433,3 @@ class ExecutorSelector:
 
 def _wanted(needs: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*WANTED, *needs)))
-
-
-def _is_lease_retryable(entry: QueueEntry, error: ZeroStateError) -> bool:
-    is_transient = is_no_response(error) or isinstance(error, _STALE_GUILD)
-    is_in_time = trio.current_time() < entry.deadline_s
-    return is_in_time and (is_transient or entry.is_retryable(error))

@@ -60,13 +60,6 @@ async def find_another(
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(wait_for_return)
-            if (
-                isinstance(cause, TaskDeadlineError)
-                and failed.assignment.heard.is_set()
-            ):
-                # An executor that sends probes ignores the end of the guild, and its
-                # next probe would restart the deadline.
-                await assignments.cancel(assignment)
             await trio.sleep(delay_s)
             try:
                 replacement = await selector.find(retry, is_first=True)

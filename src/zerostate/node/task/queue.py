@@ -13,8 +13,11 @@ import trio
 from zerostate._base.backoff import Backoff
 from zerostate.errors import (
     ExecutorBusyError,
+    GuildEndedError,
     GuildNotFormedError,
+    GuildNotFoundError,
     NoExecutorError,
+    NotAMemberError,
     OverloadedError,
     RemoteError,
     UnpaidTasksError,
@@ -22,7 +25,7 @@ from zerostate.errors import (
 )
 from zerostate.ids import TaskId
 from zerostate.node.progress import Progress
-from zerostate.node.task.report import is_no_response
+from zerostate.node.task.report import is_disk_refusal, is_no_response
 
 MAX_SEARCHING: Final = 4
 """Maximum number of tasks per line that search concurrently. Each search forms a guild."""
@@ -41,6 +44,8 @@ MAX_BACKOFF_S: Final = 10.0
 MAX_HELD_BYTES: Final = 1 << 30
 """Maximum total size of the modules and inputs that could not be queued on disk."""
 
+_STALE_GUILD: Final = (GuildEndedError, GuildNotFoundError, NotAMemberError)
+
 TraceWait = Callable[[int, str], AbstractContextManager[object]]
 """Opens the span of a wait, given the number of tasks ahead and the reason's code."""
 
@@ -53,6 +58,8 @@ class _Line:
         self.entries: dict[QueueEntry, None] = {}
         self.width = MAX_SEARCHING
         """Search concurrency; reset to 1 on a busy response and incremented on success."""
+        self.reason = ""
+        """Why the last search found no executor; empty after a successful one."""
 
     def active(self) -> Iterator["QueueEntry"]:
         """Yield the entries that are allowed to search for an executor.
@@ -83,7 +90,7 @@ class QueueEntry:
         on_wait: Callable[[int, str], object],
     ) -> None:
         self._on_wait = on_wait
-        self._line = line
+        self.line: Final = line
         self.deadline_s: Final = deadline_s
         self.is_pooled = False
         self.waits_for_absent = False
@@ -97,10 +104,7 @@ class QueueEntry:
 
     @property
     def ahead(self) -> int:
-        return next(n for n, entry in enumerate(self._line.entries) if entry is self)
-
-    def wake_waiters(self) -> None:
-        self._line.call()
+        return next(n for n, entry in enumerate(self.line.entries) if entry is self)
 
     async def turn(self) -> None:
         """Wait until the task is allowed to search for an executor.
@@ -108,9 +112,9 @@ class QueueEntry:
         Raises:
             ZeroStateError: The queue timeout expired. This is the last rejection, if any.
         """
-        while self not in self._line.active():
+        while self not in self.line.active():
             self.woken = trio.Event()
-            await self.report_queued("earlier_tasks", "waiting for earlier tasks")
+            await self._report_first_wait("earlier_tasks", "waiting for earlier tasks")
             await self._wait_woken(self.deadline_s)
         # Reset now, so that a wake-up during a failed attempt is not lost.
         self.woken = trio.Event()
@@ -121,6 +125,13 @@ class QueueEntry:
             return True
         return _is_transient(error, expects_executor=self._expects_executor())
 
+    def is_lease_retryable(self, error: ZeroStateError) -> bool:
+        """Like `is_retryable`, for an error of the executor that a job's task leased."""
+        is_transient = is_no_response(error) or isinstance(error, _STALE_GUILD)
+        is_transient |= self.waits_for_absent and is_disk_refusal(error)
+        is_in_time = trio.current_time() < self.deadline_s
+        return is_in_time and (is_transient or self.is_retryable(error))
+
     async def decline(self, error: ZeroStateError) -> None:
         """Back off after a failed attempt.
 
@@ -130,13 +141,17 @@ class QueueEntry:
         if not self.is_retryable(error):
             raise error
         self._last_error = error
-        self._line.width = 1
+        self.line.width = 1
         await self.report_queued(_code_of(error), str(error))
         # Rate-limit retries, however often executors report a free worker.
         await trio.sleep(MIN_RETRY_DELAY_S)
         await self._wait_woken(trio.current_time() + self._backoff.next_s())
 
     async def report_queued(self, code: str, reason: str) -> None:
+        self.line.reason = reason
+        await self._report_first_wait(code, reason)
+
+    async def _report_first_wait(self, code: str, reason: str) -> None:
         if not self.has_waited:
             self.has_waited = True
             self._on_wait(self.ahead, code)
@@ -226,6 +241,7 @@ class TaskQueue:
             with waiting:
                 yield entry
             line.width = min(line.width + 1, MAX_SEARCHING)
+            line.reason = ""
         finally:
             del self._entries[task_id], line.entries[entry]
             if not line.entries:
@@ -237,11 +253,16 @@ class TaskQueue:
         entry = self._entries.get(task_id)
         return entry.ahead if entry is not None and entry.has_waited else None
 
+    def wait_reason(self, task_id: TaskId) -> str:
+        """Return why a task's line has no executor; empty if unknown or not waiting."""
+        entry = self._entries.get(task_id)
+        return "" if entry is None else entry.line.reason
+
     def call_for(self, task_id: TaskId) -> None:
         """Wake the first entry in the line that contains `task_id`, if any."""
         entry = self._entries.get(task_id)
         if entry is not None:
-            entry.wake_waiters()
+            entry.line.call()
 
     def call(self) -> None:
         """Wake the head of every line, because an executor may have become free."""

@@ -6,6 +6,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final, Self, final
 
+from zerostate._base.control_characters import escape
 from zerostate.errors import (
     ERROR_CODES,
     BundleError,
@@ -18,6 +19,7 @@ from zerostate.errors import (
     RemoteError,
     RequestTimeoutError,
     SpotCheckError,
+    StoreUnavailableError,
     TaskDeadlineError,
     WorkerLostError,
     ZeroStateError,
@@ -33,6 +35,9 @@ from zerostate.node.storage.history import AssignmentOutcome
 from zerostate.units import Minor
 
 PREVIEW_BYTES: Final = 256
+
+MAX_MESSAGE_CHARS: Final = 1_000
+"""Maximum length of an executor's message, enough for all problems of a manifest."""
 
 _OLD_SEED_WARNING: Final = (
     "an executor of an earlier release takes part, so random bytes do not depend on the"
@@ -231,17 +236,24 @@ def _preview(output: bytes | None) -> str | None:
     return output[:PREVIEW_BYTES].decode("utf-8", errors="replace")
 
 
-def failure_of(result: pb.TaskResult) -> ZeroStateError:
+def failure_of(result: pb.TaskResult, executor: str = "the executor") -> ZeroStateError:
     """Convert an executor's failure result to the corresponding exception."""
     cls = next(
         (sub for sub in ExecutionError.__subclasses__() if sub.code == result.outcome),
         None,
     )
+    message = result.message[:MAX_MESSAGE_CHARS]
     if cls is None:
-        return RemoteError(known_code(result.outcome), result.message)
-    error = cls(result.message)
+        claim = f'{executor} reports "{escape(message)}"'
+        return RemoteError(known_code(result.outcome), claim)
+    error = cls(message)
     error.receipt = result.receipt or None
     return error
+
+
+def is_disk_refusal(failure: BaseException) -> bool:
+    """Return whether an executor, rather than this node, has a full or broken disk."""
+    return getattr(failure, "remote_code", None) == StoreUnavailableError.code
 
 
 def known_code(code: str) -> str:

@@ -137,7 +137,10 @@ class ResultOutbox:
                 )
                 break
             except OSError as exc:
-                _logger.warning("failed to store the result of %s: %s", task_id, exc)
+                if attempt == 1:
+                    _logger.warning(
+                        "failed to store the result of %s: %s", task_id, exc
+                    )
                 is_full = exc.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
                 if attempt >= WRITE_ATTEMPTS and not is_full:
                     raise StoreUnavailableError(
