@@ -160,6 +160,8 @@ async def _serve(
                 start_clean(
                     nursery, supervise, "checking for payments", layers.earnings.run
                 )
+            if health := layers.executor_health:
+                start_clean(nursery, supervise, "checking health", health.run)
             await trio.sleep_forever()
 
 
@@ -247,7 +249,7 @@ async def open_layers(
         peers.relations.is_member = guilds.is_member_of_a_guild
         counts = [payments.stats, upkeep.stats]
         earnings: Earnings | None = None
-        executing = None
+        executing = executor_health = None
         if EXECUTES in config.capabilities:
             tracer = ExecutionTracer(provider)
             execution = _execution_config(config)
@@ -271,6 +273,7 @@ async def open_layers(
                     terms=_executor_terms(config, execution),
                     earnings=earnings,
                     results=results,
+                    clock=clock,
                     contents=ContentCache(config.data_dir / CONTENTS_NAME, identity),
                     tracer=NodeTracer(provider),
                 )
@@ -282,7 +285,7 @@ async def open_layers(
             start_clean(background, upkeep.run, "sending results", send_results)
             counts.append(earnings.stats)
             channels.expects = earnings.of
-            executing = executor.executing
+            executing, executor_health = executor.executing, executor.health
             channels.expects_stream = executor.streams
         if WITNESSES in config.capabilities:
             Witness(peers, guilds, identity, clock)
@@ -329,6 +332,7 @@ async def open_layers(
             debts=debts,
             earnings=earnings,
             executing=executing,
+            executor_health=executor_health,
             upkeep=upkeep,
             spans=spans,
             counts=tuple(counts),

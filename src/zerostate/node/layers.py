@@ -13,6 +13,7 @@ from zerostate.node.storage.bans import Bans
 from zerostate.node.storage.earnings import Earnings
 from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.executing import ExecutingTasks
+from zerostate.node.task.executor_health import ExecutorHealth
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.requester import Requester
 from zerostate.p2p import PeerNode
@@ -47,6 +48,8 @@ class Layers:
 
     executing: ExecutingTasks | None = None
     """The tasks running for other peers; None on a non-executor."""
+
+    executor_health: ExecutorHealth | None = None
 
     upkeep: Supervisor
 
