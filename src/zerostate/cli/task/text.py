@@ -21,6 +21,8 @@ _TITLES: Final = ("TASK", "STATE", "PROGRAM", "PRICE", "SUBMITTED", "EXECUTOR")
 
 _EXECUTING_TITLES: Final = ("TASK", "PHASE", "PROGRAM", "ELAPSED", "REQUESTER")
 
+_EXECUTED_TITLES: Final = ("TASK", "OUTCOME", "PROGRAM", "TIME", "ENDED", "REQUESTER")
+
 Line = tuple[str, bool]
 """An output line as ``(text, is_error)``."""
 
@@ -43,6 +45,15 @@ class _Executing(NamedTuple):
     phase: str
     program: str | None
     elapsed_ns: int
+    requester: str
+
+
+class _Executed(NamedTuple):
+    task_id: str
+    outcome: str
+    program: str | None
+    elapsed_ns: int
+    ended_unix_ns: int
     requester: str
 
 
@@ -147,6 +158,9 @@ def list_lines(response: Response) -> Iterator[str]:
     executing = parse_response(
         list[_Executing], response.get("executing", []), "a list of tasks"
     )
+    executed = parse_response(
+        list[_Executed], response.get("executed", []), "a list of tasks"
+    )
     if tasks:
         yield from columns([_TITLES, *map(_row, tasks)])
     if executing:
@@ -154,7 +168,12 @@ def list_lines(response: Response) -> Iterator[str]:
             yield ""
         yield "Executing for other peers:"
         yield from columns([_EXECUTING_TITLES, *map(_executing_row, executing)])
-    if not tasks and not executing:
+    if executed:
+        if tasks or executing:
+            yield ""
+        yield "Finished for other peers:"
+        yield from columns([_EXECUTED_TITLES, *map(_executed_row, executed)])
+    if not (tasks or executing or executed):
         yield "No tasks. Use 'zerostate task submit' to submit one."
 
 
@@ -167,13 +186,12 @@ def required_string(response: Response, name: str) -> str:
 
 
 def _row(task: _Task) -> tuple[str, ...]:
-    submitted = time.localtime(task.begun_unix_ns // NS_PER_S)
     return (
         task.task_id,
         task.state,
         task.program or "-",
         "-" if task.price is None else f"{task.price:,}",
-        time.strftime("%Y-%m-%d %H:%M:%S %Z", submitted),
+        _local_time(task.begun_unix_ns),
         task.executor or "-",
     )
 
@@ -181,6 +199,15 @@ def _row(task: _Task) -> tuple[str, ...]:
 def _executing_row(task: _Executing) -> tuple[str, ...]:
     elapsed = format_elapsed(task.elapsed_ns)
     return task.task_id, task.phase, task.program or "-", elapsed, task.requester
+
+
+def _executed_row(task: _Executed) -> tuple[str, ...]:
+    times = format_elapsed(task.elapsed_ns), _local_time(task.ended_unix_ns)
+    return task.task_id, task.outcome, task.program or "-", *times, task.requester
+
+
+def _local_time(unix_ns: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(unix_ns // NS_PER_S))
 
 
 def _program_summary(task: Response, receipt: Response | None) -> str:

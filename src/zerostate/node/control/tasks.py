@@ -192,7 +192,8 @@ class TaskCommands:
     ) -> Mapping[str, object]:
         """Return the latest ``limit`` tasks, newest first, including those from earlier runs.
 
-        ``executing`` lists the tasks that this node is running for other peers.
+        ``executing`` lists the tasks that this node is running for other peers, and
+        ``executed`` the latest that it has finished.
         """
         limit = integer(params, "limit", DEFAULT_LISTED, MAX_CACHED_RECORDS)
         records = await self._records.all()
@@ -205,6 +206,7 @@ class TaskCommands:
         return {
             "tasks": [self._summary(*item) for item in newest[:limit]],
             "executing": [] if executing is None else list(executing.summaries()),
+            "executed": [] if executing is None else list(executing.finished)[:limit],
         }
 
     def remote_progress(self, task_id: TaskId) -> dict[str, object] | None:

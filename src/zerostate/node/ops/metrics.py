@@ -115,6 +115,23 @@ def _layers(snapshot: StatusSnapshot | None) -> Iterator[Metric]:
         "Background payment events",
         snapshot.payment_counts,
     )
+    yield from _executed_tasks(snapshot.task_durations)
+
+
+def _executed_tasks(by_outcome: Mapping[str, Histogram]) -> Iterable[Metric]:
+    tasks = CounterMetricFamily(
+        "zerostate_executor_tasks", "Tasks executed for other peers", labels=["outcome"]
+    )
+    durations = HistogramMetricFamily(
+        "zerostate_executor_task_duration_seconds",
+        "Time from accepting a task to its outcome",
+        labels=["outcome"],
+    )
+    for outcome, histogram in sorted(by_outcome.items()):
+        tasks.add_metric([outcome], histogram.count)
+        buckets = _cumulative(histogram.bounds, histogram.counts)
+        durations.add_metric([outcome], buckets, histogram.sum)
+    return tasks, durations
 
 
 def _events(name: str, text: str, counts: Mapping[str, int]) -> Metric:

@@ -4,7 +4,7 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, final
 
 import trio
@@ -16,6 +16,7 @@ from zerostate.p2p import HealthReport
 from zerostate.p2p.address import parse_peer_address
 from zerostate.p2p.health import RoundTrips
 from zerostate.telemetry import TelemetryHandle
+from zerostate.telemetry.export.snapshot import Histogram
 
 TICK_S: Final = 0.5
 
@@ -60,12 +61,19 @@ class StatusSnapshot:
     unpaid: UnpaidSummary | None
     """Executed tasks that are unpaid; None on a non-executor."""
 
+    problems: tuple[str, ...] = ()
+    """Why this executor cannot run tasks."""
+
+    task_durations: Mapping[str, Histogram] = field(default_factory=dict)
+    """Durations of the executed tasks in seconds, by outcome."""
+
 
 def snapshot_status(bootstrap: Iterable[str], layers: Layers) -> StatusSnapshot:
     """Take a status snapshot. Must be called on the node's event loop."""
     peers = layers.peers
     connected = peers.connected()
     reports = peers.health.reports()
+    executing, health = layers.executing, layers.executor_health
     return StatusSnapshot(
         at_unix_ns=layers.clock.wall_ns(),
         peer_id=peers.peer_id,
@@ -82,6 +90,8 @@ def snapshot_status(bootstrap: Iterable[str], layers: Layers) -> StatusSnapshot:
         payment_counts=layers.payment_counts(),
         debts=len(layers.debts),
         unpaid=None if layers.earnings is None else layers.earnings.all_unpaid(),
+        problems=() if health is None else tuple(health.problems.values()),
+        task_durations={} if executing is None else dict(executing.durations),
     )
 
 
@@ -181,7 +191,7 @@ class NodeStatus:
         """
         missing = [reason for reason in [self.stuck()] if reason]
         if self._snapshot is None:
-            missing.append("the node is not listening yet")
-        elif self._snapshot.bootstrap and not self._was_bootstrapped:
+            return [*missing, "the node is not listening yet"]
+        if self._snapshot.bootstrap and not self._was_bootstrapped:
             missing.append("no bootstrap peer has been reached yet")
-        return missing
+        return [*missing, *self._snapshot.problems]

@@ -24,6 +24,7 @@ from zerostate.node.storage.earnings import UnpaidSummary
 from zerostate.p2p import HealthReport
 from zerostate.p2p.health import ROUND_TRIP_BOUNDS_S, RoundTrips
 from zerostate.telemetry import TelemetryConfig, init_tracer
+from zerostate.telemetry.export.snapshot import Histogram
 
 ME, BOB, CAROL = (Identity(bytes([n]) * 32).peer_id for n in (1, 2, 3))
 ANY_PORT = ListenAddress("127.0.0.1", 0)
@@ -331,3 +332,25 @@ async def test_pulse_measures_silence_and_lag(autojump_clock):
         nursery.cancel_scope.cancel()
     await trio.sleep(30)
     assert monitor.silence_s() == pytest.approx(30.1)
+
+
+def test_unusable_executor_is_live_but_not_ready(telemetry):
+    ops = NodeStatus(telemetry, stuck_after_s=60.0)
+    ops.observe(lambda: snapshot(problems=("the disk is full",)))
+    with client(ops) as http:
+        assert http.get("/healthz").status_code == 200
+        assert http.get("/readyz").status_code == 503
+        assert http.get("/health").json()["reasons"] == ["the disk is full"]
+
+
+def test_metrics_count_executed_tasks_by_outcome(telemetry):
+    ops = NodeStatus(telemetry, stuck_after_s=60.0)
+    durations = {"deadline": Histogram((1.0,), (1, 2), 9.5)}
+    ops.observe(lambda: snapshot(task_durations=durations))
+    with client(ops) as http:
+        lines = http.get("/metrics").text.splitlines()
+
+    name = "zerostate_executor_task_duration_seconds"
+    assert 'zerostate_executor_tasks_total{outcome="deadline"} 3.0' in lines
+    assert f'{name}_bucket{{le="1.0",outcome="deadline"}} 1.0' in lines
+    assert f'{name}_sum{{outcome="deadline"}} 9.5' in lines
