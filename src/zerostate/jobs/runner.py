@@ -166,6 +166,7 @@ class JobRunner:
         mismatches: Number of results that failed a spot check, by executor.
         running: Number of tasks that an executor has accepted and not finished.
         compiling: Ids of those whose executor is compiling the module.
+        waiting: Why the queued tasks have no executor, by task id.
         retried: Number of failed attempts that were followed by another.
     """
 
@@ -190,6 +191,7 @@ class JobRunner:
         self.undecided_reason = self.warning = ""
         self.running = 0
         self.compiling: Final = set[str]()
+        self.waiting: Final[dict[str, str]] = {}
         self.retried = 0
 
     @property
@@ -324,6 +326,7 @@ class JobRunner:
             work.cancel()
             self.running -= is_running
             self.compiling.discard(part.task_id)
+            self.waiting.pop(part.task_id, None)
             on_stage("ended")
 
     async def _is_too_late_to_cancel(self, part: Part) -> bool:
@@ -354,6 +357,9 @@ class JobRunner:
                 self.compiling.add(task_id)
             else:
                 self.compiling.discard(task_id)
+            self.waiting.pop(task_id, None)
+            if reason := data.get("waiting"):
+                self.waiting[task_id] = str(reason)
             if is_new is None:
                 is_new = data.get("is_new") is True
             on_stage(stage if is_new or stage == "task.accepted" else "attached")

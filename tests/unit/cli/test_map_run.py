@@ -3,6 +3,7 @@
 import asyncio
 import json
 import tempfile
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -247,3 +248,29 @@ def test_warning_of_the_node_is_printed_once(node, capsys):
 
     assert run("in") == 0
     assert capsys.readouterr().err.count("warning: old seed") == 1
+
+
+def test_progress_says_why_tasks_wait(node, monkeypatch):
+    lines, shown, call = [], asyncio.Event(), node.call
+    is_waiting = False
+
+    def show(_done, text):
+        lines.append(text)
+        if is_waiting:
+            shown.set()
+
+    async def call_after_waiting(method, params, *, on_progress=None, **options):
+        nonlocal is_waiting
+        if method == "job_submit":
+            on_progress("task.submitted", "", {"is_new": True})
+            on_progress("task.submitted", "", {"waiting": "a full\x1b disk"})
+            is_waiting = True
+            await shown.wait()
+        return await call(method, params, on_progress=on_progress, **options)
+
+    node.call = call_after_waiting
+    monkeypatch.setattr(map_run, "_progress_display", lambda _: nullcontext((show, 0)))
+    write("in/a", "text")
+
+    assert run("in") == 0
+    assert "0 running, 0 failed, cost 0; waiting: a full\\x1b disk" in lines

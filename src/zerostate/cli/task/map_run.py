@@ -283,12 +283,15 @@ class _Job:
             while True:
                 await asyncio.sleep(interval_s)
                 failed, compiling = len(self._failures), len(self._runner.compiling)
+                reason = next(iter(self._runner.waiting.values()), "")
                 show(
                     self.completed + failed,
                     f"{compiling} compiling, "
                     * bool(compiling)
                     + f"{self._runner.running - compiling} running, {failed} failed,"
-                    f" cost {self._runner.cost:,}",
+                    f" cost {self._runner.cost:,}"
+                    + one_line(f"; waiting: {reason}")
+                    * bool(reason),
                 )
 
     def summary(self, total: int) -> dict[str, object]:
@@ -372,7 +375,7 @@ def _progress_display(total: int) -> Iterator[tuple[Callable[[int, str], None], 
         progress.BarColumn(),
         progress.MofNCompleteColumn(),
         progress.TimeRemainingColumn(),
-        progress.TextColumn("{task.description}"),
+        progress.TextColumn("{task.description}", markup=False),
         console=console.Console(stderr=True),
         auto_refresh=False,
         transient=True,

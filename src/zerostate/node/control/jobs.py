@@ -100,7 +100,8 @@ class JobCommands:
         The parameters are ``job_id``, ``label``, ``attempt`` and those of
         `submission_of`. The only stages are ``task.submitted``, whose ``is_new`` is false
         for an existing task, ``task.accepted``, and ``task.now`` with the phase of a long
-        task. The response is that of ``task_result``. The task continues if the client disconnects.
+        task. ``task.submitted`` is repeated with ``waiting`` when the reason for waiting changes.
+        The response is that of ``task_result``. The task continues if the client disconnects.
 
         Raises:
             TaskNotFoundError: The id was used by a paid task whose record has expired.
@@ -121,8 +122,14 @@ class JobCommands:
         finally:
             self._starting.remove(task_id)
         await progress("task.submitted", task_id, {"is_new": existing is None})
+        waiting = ""
         while task.result is None and not _is_accepted(task):
-            await task.changed.wait()
+            with trio.move_on_after(STATUS_INTERVAL_S):
+                await task.changed.wait()
+            if (reason := self._layers.requester.queue.wait_reason(task_id)) != waiting:
+                # Released clients take any other stage to mean that the wait is over.
+                await progress("task.submitted", task_id, {"waiting": reason})
+                waiting = reason
         if _is_accepted(task):
             await progress("task.accepted", task_id)
         reported = None
