@@ -37,6 +37,7 @@ from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
 from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
 from zerostate.node.storage.earnings import Earnings, open_earnings
+from zerostate.node.storage.executed_tasks import keep_saved
 from zerostate.node.storage.history import open_history
 from zerostate.node.storage.identity import load_or_create
 from zerostate.node.storage.pending_tasks import PendingTaskStore
@@ -71,6 +72,8 @@ PENDING_NAME: Final = "begun"
 
 EARNINGS_NAME: Final = "earnings.db"
 """Database in the data directory that stores the payments due for executed tasks."""
+
+EXECUTED_NAME: Final = "executed.json"
 
 HISTORY_NAME: Final = "executors.json"
 
@@ -137,6 +140,9 @@ async def _serve(
     ):
         ops.observe(lambda: snapshot_status(config.bootstrap, layers))
         async with trio.open_nursery() as nursery:
+            if layers.executing is not None:
+                path = config.data_dir / EXECUTED_NAME
+                start_clean(nursery, keep_saved, path, layers.executing.finished)
             tasks = TaskCommands(layers, nursery, trace_url=telemetry.trace_url)
             layers.debts.on_deferred_payment = tasks.on_deferred_payment
             layers.requester.late.on_late_result = tasks.on_late_result
