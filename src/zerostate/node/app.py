@@ -38,11 +38,12 @@ from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
 from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
 from zerostate.node.storage.earnings import Earnings, open_earnings
+from zerostate.node.storage.executed_tasks import keep_saved
 from zerostate.node.storage.history import open_history
 from zerostate.node.storage.identity import load_or_create
 from zerostate.node.storage.pending_tasks import PendingTaskStore
 from zerostate.node.task.admission import ExecutorTerms
-from zerostate.node.task.availability import ExecutorChecks, serve_availability
+from zerostate.node.task.availability import ExecutorChecks, announce_leave
 from zerostate.node.task.bids import Price
 from zerostate.node.task.content_cache import ContentCache
 from zerostate.node.task.context import ExecutorContext, RequesterContext
@@ -73,6 +74,8 @@ PENDING_NAME: Final = "begun"
 
 EARNINGS_NAME: Final = "earnings.db"
 """Database in the data directory that stores the payments due for executed tasks."""
+
+EXECUTED_NAME: Final = "executed.json"
 
 HISTORY_NAME: Final = "executors.json"
 
@@ -139,9 +142,12 @@ async def _serve(
         open_layers(config, identity, telemetry.provider) as layers,
     ):
         # A cancellation closes the connections at once.
-        before_cancellation(layers.spans.close)
+        before_cancellation(partial(_take_leave, layers))
         ops.observe(lambda: snapshot_status(config.bootstrap, layers))
         async with trio.open_nursery() as nursery:
+            if layers.executing is not None:
+                path = config.data_dir / EXECUTED_NAME
+                start_clean(nursery, keep_saved, path, layers.executing.finished)
             tasks = TaskCommands(layers, nursery, trace_url=telemetry.trace_url)
             layers.debts.on_deferred_payment = tasks.on_deferred_payment
             layers.requester.late.on_late_result = tasks.on_late_result
@@ -165,7 +171,16 @@ async def _serve(
                 start_clean(
                     nursery, supervise, "checking for payments", layers.earnings.run
                 )
+            if health := layers.executor_health:
+                start_clean(nursery, supervise, "checking health", health.run)
             await trio.sleep_forever()
+
+
+async def _take_leave(layers: Layers) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(layers.spans.close)
+        if layers.executing is not None:
+            await announce_leave(layers.peers)
 
 
 @asynccontextmanager
@@ -252,7 +267,7 @@ async def open_layers(
         peers.relations.is_member = guilds.is_member_of_a_guild
         counts = [payments.stats, upkeep.stats]
         earnings: Earnings | None = None
-        executing = None
+        executing = executor_health = None
         if EXECUTES in config.capabilities:
             tracer, execution = ExecutionTracer(provider), _execution_config(config)
             runner = await stack.enter_async_context(
@@ -275,12 +290,10 @@ async def open_layers(
                     terms=_executor_terms(config, execution),
                     earnings=earnings,
                     results=results,
+                    clock=clock,
                     contents=ContentCache(config.data_dir / CONTENTS_NAME, identity),
                     tracer=NodeTracer(provider),
                 )
-            )
-            await stack.enter_async_context(
-                serve_availability(peers, results.require_free_space)
             )
             background = await stack.enter_async_context(open_background())
             send_results = partial(
@@ -289,7 +302,8 @@ async def open_layers(
             start_clean(background, upkeep.run, "sending results", send_results)
             counts.append(earnings.stats)
             channels.expects = earnings.of
-            executing, channels.expects_stream = executor.executing, executor.streams
+            executing, executor_health = executor.executing, executor.health
+            channels.expects_stream = executor.streams
         if WITNESSES in config.capabilities:
             Witness(peers, guilds, identity, clock)
         payments.start()
@@ -337,6 +351,7 @@ async def open_layers(
             debts=debts,
             earnings=earnings,
             executing=executing,
+            executor_health=executor_health,
             upkeep=upkeep,
             spans=spans,
             counts=tuple(counts),

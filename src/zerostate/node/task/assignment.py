@@ -29,6 +29,7 @@ from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.submission import TaskFiles
 from zerostate.node.task.assignment_state import Assignment
 from zerostate.node.task.bids import Bid, BidRanking, agreed
+from zerostate.node.task.cancellation import cancel_task
 from zerostate.node.task.content_cache import shared_ranges, without_ranges
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.report import TaskReport, failure_of, is_no_response
@@ -237,6 +238,7 @@ class Assignments:
                 ):
                     await assignment.ended.wait()
             nursery.cancel_scope.cancel()
+        await self._stop_if_overdue(assignment, is_lost=is_lost)
         if assignment.result is not None:
             return assignment.result
         if is_lost and was_absent:
@@ -251,6 +253,12 @@ class Assignments:
             "the executor accepted the task, but did not respond in time;"
             " increase --deadline"
         )
+
+    async def _stop_if_overdue(self, assignment: Assignment, *, is_lost: bool) -> None:
+        """Stop an executor that sends probes, since it ignores the end of the guild."""
+        if assignment.heard.is_set() and not (is_lost or assignment.ended.is_set()):
+            task_id = assignment.expected.task_id
+            await cancel_task(self._parts.peers, task_id, assignment.executor)
 
     async def _resumes(self, assignment: Assignment, worked_s: float) -> bool:
         """Wait for a disconnected executor; return whether it continues the task."""
@@ -311,7 +319,7 @@ class Assignments:
         if assignment.accept_error is not None:
             raise assignment.accept_error
         if not assignment.is_accepted and assignment.result is not None:
-            raise failure_of(assignment.result)
+            raise failure_of(assignment.result, bid.executor)
         return assignment
 
     def _is_offline(self, executor: PeerId, earlier: frozenset[PeerId]) -> bool:

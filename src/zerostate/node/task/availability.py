@@ -7,8 +7,8 @@ Both messages reuse a registered type, because earlier releases end the stream o
 """
 
 import math
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, final
 
@@ -45,6 +45,9 @@ RECHECK_S: Final = 60.0
 WATCH_S: Final = 3600.0
 """An executor is no longer checked after this time without a task."""
 
+SHUTDOWN_S: Final = 10.0
+"""An executor may still accept a task for this long after it has announced its shutdown."""
+
 STATUS_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 
@@ -60,6 +63,7 @@ class _Executor:
     used_s: float = 0.0
     due_s: float = 0.0
     failed_s: float = -math.inf
+    left_s: float = -math.inf
     tasks: int = 0
     is_checking: bool = False
 
@@ -99,8 +103,11 @@ class ExecutorChecks:
 
     def on_leave(self, peer_id: PeerId) -> None:
         """Record that an executor has announced its shutdown, which is no fault."""
-        if self._executors.pop(peer_id, None) is not None:
+        executor = self._executors.get(peer_id)
+        if executor is not None and not _is_leaving(executor):
+            executor.left_s = trio.current_time()
             self._tracer.record_leave(peer_id)
+            self._used.set()
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -112,11 +119,17 @@ class ExecutorChecks:
                     each.tasks or now_s - each.used_s < CHECK_INTERVAL_S
                     for each in executors.values()
                 )
-                if not (is_active or any(map(_has_failed, executors.values()))):
+                if not is_active and not any(
+                    _has_failed(each) or _is_leaving(each)
+                    for each in executors.values()
+                ):
                     self._used = trio.Event()
                 for peer_id, executor in list(executors.items()):
                     self._observe(peer_id, executor)
-                    if not executor.tasks and now_s - executor.used_s > WATCH_S:
+                    if _is_leaving(executor):
+                        if peer_id not in self._peers.connected():
+                            del executors[peer_id]
+                    elif not executor.tasks and now_s - executor.used_s > WATCH_S:
                         del executors[peer_id]
                     elif self._is_due(peer_id, executor, is_active=is_active):
                         executor.is_checking = True
@@ -188,31 +201,30 @@ class ExecutorChecks:
             raise RequestTimeoutError(_SILENT) from exc
 
 
+def _is_leaving(executor: _Executor) -> bool:
+    return trio.current_time() - executor.left_s < SHUTDOWN_S
+
+
 def _has_failed(executor: _Executor) -> bool:
     return trio.current_time() - executor.failed_s < RECHECK_S
 
 
-@asynccontextmanager
-async def serve_availability(
-    peers: PeerNode, require_usable: Callable[[], None]
-) -> AsyncIterator[None]:
-    """Respond to the checks of requesters, and announce the shutdown on exit."""
-
+def respond_to_checks(peers: PeerNode, require_usable: Callable[[], None]) -> None:
     async def respond(_message: Message) -> bytes:
         require_usable()
         return pb.Ack().SerializeToString()
 
     peers.handle("task_offer", respond)
-    try:
-        yield
-    finally:
-        deadline_s = trio.current_time() + LEAVE_TIMEOUT_S
-        with trio.CancelScope(deadline=deadline_s, shield=True), untraced():
-            async with trio.open_nursery() as nursery:
-                for peer_id in peers.connected():
-                    nursery.start_soon(_announce_leave, peers, peer_id)
 
 
-async def _announce_leave(peers: PeerNode, peer_id: PeerId) -> None:
-    with suppress(P2PError):
-        await peers.request(peer_id, "task_bid", pb.TaskBid().SerializeToString())
+async def announce_leave(peers: PeerNode) -> None:
+    """Tell the connected peers that this executor is shutting down; best effort."""
+
+    async def tell(peer_id: PeerId) -> None:
+        with suppress(P2PError):
+            await peers.request(peer_id, "task_bid", pb.TaskBid().SerializeToString())
+
+    with trio.move_on_after(LEAVE_TIMEOUT_S), untraced():
+        async with trio.open_nursery() as nursery:
+            for peer_id in peers.connected():
+                nursery.start_soon(tell, peer_id)

@@ -10,7 +10,8 @@ from zerostate.node.storage.history import ExecutorHistory
 from zerostate.node.task import availability
 from zerostate.node.task.availability import (
     ExecutorChecks,
-    serve_availability,
+    announce_leave,
+    respond_to_checks,
 )
 from zerostate.node.tracing import NodeTracer
 from zerostate.p2p.background import open_background
@@ -27,7 +28,7 @@ class _Network:
         self.history, self.is_full = ExecutorHistory(), False
         tracer = NodeTracer(requester.recorder.provider)
         self.checks = ExecutorChecks(requester.node, self.history, tracer)
-        self.serving, self.working = AsyncExitStack(), AsyncExitStack()
+        self.working = AsyncExitStack()
 
     def require_space(self):
         if self.is_full:
@@ -57,11 +58,9 @@ async def _network(*, is_current=True):
         network = _Network(*peers)
         network.requester.node.handle("task_bid", network.on_bid)
         nursery.start_soon(network.checks.run)
-        async with network.serving, network.working:
+        async with network.working:
             if is_current:
-                await network.serving.enter_async_context(
-                    serve_availability(network.idle.node, network.require_space)
-                )
+                respond_to_checks(network.idle.node, network.require_space)
             with network.checks.using(network.idle.peer_id):
                 pass
             network.working.enter_context(network.checks.using(network.busy.peer_id))
@@ -150,7 +149,9 @@ async def test_frequent_checks_prove_a_recovery_even_without_tasks(autojump_cloc
 
 async def test_announced_shutdown_ends_the_checks(autojump_clock):
     async with _network() as network:
-        await network.serving.aclose()
+        await announce_leave(network.idle.node)
+        with network.checks.using(network.idle.peer_id):
+            await trio.sleep(2)
         names = [each.name for each in network.requester.recorder.spans]
         await network.idle.host.vanish()
 
