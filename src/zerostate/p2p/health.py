@@ -263,21 +263,29 @@ class Health:
         """Return the latest report of each peer, including some disconnected peers."""
         return dict(self._reports)
 
+    @property
+    def _max_offset_s(self) -> float:
+        # A request expires by the receiver's clock, so its timeout also limits the offset.
+        return min(MAX_CLOCK_SKEW_S, self._context.config.request_timeout_s)
+
+    def is_skewed(self, report: HealthReport) -> bool:
+        """Return whether a peer's clock is certainly too far off to exchange messages."""
+        offset_ns = abs(report.clock_offset_ns or 0) - (report.clock_error_ns or 0)
+        return offset_ns > self._max_offset_s * NS_PER_S
+
     def describe_skew(self, *, only_if_all: bool = False) -> str:
         """Name the connected peers whose clocks are too far off to exchange messages.
 
         The result is empty if there are none or, with `only_if_all`, if any measured
-        clock is close enough. A request expires by the receiver's clock, so its timeout
-        also limits the offset.
+        clock is close enough.
         """
-        limit_s = min(MAX_CLOCK_SKEW_S, self._context.config.request_timeout_s)
-        claims = []
+        limit_s, claims = self._max_offset_s, []
         for peer_id in sorted(self._context.presence.peers() & self._reports.keys()):
             report = self._reports[peer_id]
-            if report.clock_offset_ns is None or report.clock_error_ns is None:
+            if report.clock_offset_ns is None:
                 continue
-            offset_s = abs(report.clock_offset_ns) / NS_PER_S
-            if offset_s - report.clock_error_ns / NS_PER_S > limit_s:
+            if self.is_skewed(report):
+                offset_s = abs(report.clock_offset_ns) / NS_PER_S
                 side = "ahead of" if report.clock_offset_ns > 0 else "behind"
                 claims.append(
                     f"{peer_id} reports a clock {offset_s:,.0f} s {side} this node's"

@@ -30,8 +30,7 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.history import ExecutorHistory
 from zerostate.node.tracing import NodeTracer, untraced
 from zerostate.p2p import Message, PeerNode
-from zerostate.p2p.messages.message import MAX_CLOCK_SKEW_S
-from zerostate.units import NS_PER_S, format_duration
+from zerostate.units import format_duration
 
 POLL_INTERVAL_S: Final = 1.0
 
@@ -48,7 +47,6 @@ WATCH_S: Final = 3600.0
 SHUTDOWN_S: Final = 10.0
 """An executor may still accept a task for this long after it has announced its shutdown."""
 
-STATUS_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 
 _CRASHED: Final = (
@@ -182,15 +180,14 @@ class ExecutorChecks:
                 raise RequestTimeoutError(_SILENT)
             raise PeerLostError(_CRASHED)
         try:
-            offset_ns = (await self._peers.health.check(peer_id)).clock_offset_ns or 0
-            if abs(offset_ns) > MAX_CLOCK_SKEW_S * NS_PER_S:
+            report = await self._peers.health.check(peer_id)
+            if self._peers.health.is_skewed(report):
+                offset_ns = report.clock_offset_ns or 0
                 direction = "ahead" if offset_ns > 0 else "behind"
                 raise MessageRefusedError(
                     f"its clock is {format_duration(abs(offset_ns))} {direction}"
                 )
-            await self._peers.request(
-                peer_id, "task_offer", b"", timeout_s=STATUS_TIMEOUT_S
-            )
+            await self._peers.request(peer_id, "task_offer", b"")
         except RemoteError as exc:
             # Earlier releases reject the request. The executor's own text is not repeated.
             if exc.remote_code == StoreUnavailableError.code:

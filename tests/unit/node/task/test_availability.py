@@ -105,7 +105,7 @@ async def _contradict(network, _monkeypatch):
 
 async def _set_clock_back(_network, monkeypatch):
     async def measure(*_):
-        return ClockReading(-600 * 10**9, 1)
+        return ClockReading(-30 * 10**9, 1)
 
     monkeypatch.setattr(ClockMeasurer, "measure", measure)
 
