@@ -280,7 +280,7 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
                     resource,
                     events,
                     flags.get((row.span.trace_id, row.span.span_id), ()),
-                    is_call=row.span.kind == SpanKind.CLIENT,
+                    is_request=row.span.kind == SpanKind.SERVER,
                 )
             )
         found[int.from_bytes(rows[0].span.trace_id[-8:])] = spans

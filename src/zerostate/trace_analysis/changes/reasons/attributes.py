@@ -181,7 +181,8 @@ def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool
     if key.scope != "resource":
         # A failed request has a shorter response, and a release may add attributes.
         is_added = proof.is_against_past and bool(case.blame.value)
-        return is_result(case, key) or is_added
+        is_its_address = key.name in _CALLEE_KEYS and bool(case.blame.value)
+        return is_result(case, key) or is_added or is_its_address
     # The blame already names a version or a place, from all requests instead of a sample.
     value, server = case.blame.value, case.blame.server
     is_stated = bool(value) and (
@@ -314,7 +315,7 @@ def _values(
         for name, recorded in attributes.items():
             is_wanted = conventions.is_descriptive(name) and not (
                 name in _CALL_KEYS
-                or (span.is_call and name in _CALLEE_KEYS)
+                or (name in _CALLEE_KEYS and not span.is_request)
                 or _SECRET.search(name)
             )
             value = plain_value(recorded) if is_wanted else None

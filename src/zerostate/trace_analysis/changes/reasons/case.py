@@ -43,7 +43,7 @@ class SpanDetail(NamedTuple):
     resource: Mapping[str, object]
     events: Sequence[tuple[str, Mapping[str, object]]]
     logged_flags: Sequence[Mapping[str, object]] = ()
-    is_call: bool = False
+    is_request: bool = False
 
 
 class LogChange(NamedTuple):

@@ -54,7 +54,7 @@ def test_key_that_contains_the_word_for_an_outcome_is_named(key):
 
 
 @pytest.mark.parametrize("key", ["server.address", "server.port", "http.host"])
-@pytest.mark.parametrize("kind", [SpanKind.CLIENT, SpanKind.SERVER])
+@pytest.mark.parametrize("kind", [SpanKind.CLIENT, SpanKind.INTERNAL, SpanKind.SERVER])
 def test_address_is_named_only_if_it_is_that_of_a_request(key, kind):
     spans = Recording()
     for at in TIMES:
@@ -63,6 +63,14 @@ def test_address_is_named_only_if_it_is_that_of_a_request(key, kind):
         spans.add("web step", at, 0.001, parent=top, kind=kind, facts=facts)
 
     assert ("attribute" in examine(spans).reasons) is (kind is SpanKind.SERVER)
+
+
+def test_address_of_the_blamed_instance_is_not_named():
+    def fields(at):
+        own = {"resource": {"service.instance.id": "ab"[at % 2]}}
+        return own | {"facts": {"server.port": 8_000 + at % 2}} | slow(at in _ODD)
+
+    assert list(examine(requests(fields)).reasons) == ["instance"]
 
 
 def test_outcome_of_failures_is_no_surge():
