@@ -119,9 +119,13 @@ class Incident:
     def end_s(self) -> float:
         return self.periods_s[-1][1]
 
+    @cached_property
+    def _by_key(self) -> dict[str, Change]:
+        return {each.key: each for each in self.changes}
+
     def _end_of(self, episode: Episode) -> float:
         ends_s = [episode.end_s]
-        for change in (each for each in self.changes if each.key in episode.changes):
+        for change in filter(None, map(self._by_key.get, episode.changes)):
             if change.track.effect is Effect.SILENT:
                 ends_s.append(
                     self.witnessed_s if change.is_open else change.progress.end_s
@@ -341,27 +345,31 @@ def assemble(
     witnessed_s: Mapping[str, float],
 ) -> list[Incident]:
     """Merge episodes into incidents. Both mappings are by the keys of changes."""
-    by_resource: defaultdict[tuple[str, str], list[Incident]] = defaultdict(list)
-    for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
-        keys = [key for key in episode.changes if key in changes]
+
+    def incident_of(own: Sequence[Episode]) -> Incident:
+        keys = [key for each in own for key in each.changes if key in changes]
         seen_s = max((witnessed_s.get(key, 0) for key in keys), default=0)
-        new = Incident([episode], [changes[key] for key in keys], seen_s)
+        return Incident(own, [changes[key] for key in dict.fromkeys(keys)], seen_s)
+
+    # The episodes of each fault, and their end. An intermittent one may have thousands.
+    by_resource: defaultdict[tuple[str, str], list[tuple[list[Episode], float]]]
+    by_resource = defaultdict(list)
+    for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
         earlier = by_resource[episode.environment, episode.resource]
+        own, end_s = list[Episode](), 0.0
         for at in range(len(earlier) - 1, max(-1, len(earlier) - MAX_CAUSES), -1):
-            if _continues(earlier[at], episode):
-                old = earlier.pop(at)
-                merged = {each.key: each for each in (*old.changes, *new.changes)}
-                seen_s = max(seen_s, old.witnessed_s)
-                new = Incident([*old.episodes, episode], list(merged.values()), seen_s)
+            if _continues(earlier[at][0][-1], earlier[at][1], episode):
+                own, end_s = earlier.pop(at)
                 break
-        earlier.append(new)
-    found = [each for own in by_resource.values() for each in own]
+        own.append(episode)
+        earlier.append((own, max(end_s, incident_of([episode]).end_s)))
+    found = [incident_of(own) for faults in by_resource.values() for own, _ in faults]
     return sorted(found, key=lambda each: (each.start_s, each.id))
 
 
-def _continues(incident: Incident, episode: Episode) -> bool:
-    """Return whether an episode of the same resource is the same fault."""
-    last, pause_s = incident.episodes[-1], episode.start_s - incident.end_s
+def _continues(last: Episode, end_s: float, episode: Episode) -> bool:
+    """Return whether an episode continues a fault, given its last episode and its end."""
+    pause_s = episode.start_s - end_s
     if pause_s > thresholds.RECURRENCE_S:
         return False
     is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
