@@ -124,7 +124,7 @@ def test_job_tutorial_runs_on_three_peers(stack, tmp_path):
         for executor in executors:
             ready_line(executor)
         run(peers)
-        trace_id = run(job, attempts_s=0).split("/")[-1].strip()
+        trace_id = run(job, attempts_s=0).split("/")[-1].partition("?")[0]
         run(show, trace_id)
         run(verify, trace_id)
 
