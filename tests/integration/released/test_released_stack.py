@@ -79,7 +79,14 @@ def corrected(fields):
 
     14f290e9 omitted a call without a server span from the service graph, although the
     client span names its peer: bob's second ``guild_join``, which took 7365.742 µs.
+    All releases showed guilds as topics.
     """
+    if isinstance(calls := fields.get("calls"), list):
+        fields["calls"] = [
+            call
+            for call in calls
+            if "zerostate/guild" not in call["client"] + call["server"]
+        ]
     edge = [fields.get(key) for key in ("client", "server", "calls", "total")]
     if edge == ["bob", "alice", 5, 33764.41]:
         fields |= {"calls": 6, "total": 41130.152}
