@@ -44,15 +44,15 @@ def lose_packets(*, is_lossy: bool) -> None:
     """Make the kernel drop a share of the packets that arrive from other peers, or stop."""
     program = ctypes.create_string_buffer(DROP_AT_RANDOM)
     description = struct.pack("HP", len(DROP_AT_RANDOM) // 8, ctypes.addressof(program))
+    option = SO_ATTACH_FILTER if is_lossy else SO_DETACH_FILTER
     for entry in Path("/proc/self/fd").iterdir():
-        with (
-            suppress(OSError),
-            socket.fromfd(int(entry.name), socket.AF_INET, socket.SOCK_STREAM) as own,
-        ):
-            ends = str(own.getsockname()), str(own.getpeername())
-            if any(PEER_NETWORK in each for each in ends):
-                option = SO_ATTACH_FILTER if is_lossy else SO_DETACH_FILTER
-                own.setsockopt(socket.SOL_SOCKET, option, description)
+        with suppress(OSError):
+            own = socket.socket(fileno=int(entry.name))
+            try:
+                if PEER_NETWORK in f"{own.getsockname()}{own.getpeername()}":
+                    own.setsockopt(socket.SOL_SOCKET, option, description)
+            finally:
+                own.detach()
 
 
 def follow_switches(directory: Path) -> None:

@@ -72,7 +72,7 @@ def groups_of(
             blame(timeline, each, _concurrent(each, found), meters) for each in found
         ]
         blames = with_shared_causes(timeline, blames, meters)
-        groups = _nest(timeline, environment, _merge(blames))
+        groups = _nest(timeline, environment, _merge(timeline, blames))
         parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
         for group, own in zip(groups, parts, strict=True):
             if not is_harmless(timeline, own, parts):
@@ -84,15 +84,24 @@ def _concurrent(symptom: Symptom, found: Sequence[Symptom]) -> list[Symptom]:
     return [each for each in found if abs(each.start_s - symptom.start_s) <= ONSET_S]
 
 
-def _merge(blames: Sequence[Blame]) -> list[Group]:
+def _merge(timeline: Timeline, blames: Sequence[Blame]) -> list[Group]:
     groups: defaultdict[str, list[Group]] = defaultdict(list)
     for each in blames:
         own = groups[each.server]
-        if group := next((g for g in own[::-1][:2] if _continues(g, each)), None):
+        recent = own[::-1][:2]
+        if is_of_network(timeline, each.symptom):
+            recent = [g for g in recent if _is_same_fault(g, each.symptom)]
+        if group := next((g for g in recent if _continues(g, each)), None):
             group.blames.append(each)
         else:
             own.append(Group([each]))
     return [group for own in groups.values() for group in own]
+
+
+def _is_same_fault(group: Group, symptom: Symptom) -> bool:
+    """Return whether a peer's symptom is no new fault, which a lasting slowdown would hide."""
+    effects = {each.effect for each in group.symptoms}
+    return symptom.start_s <= group.start_s + ONSET_S or effects == {symptom.effect}
 
 
 def _continues(group: Group, new: Blame) -> bool:

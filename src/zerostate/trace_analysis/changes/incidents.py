@@ -13,6 +13,7 @@ from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
+from zerostate.trace_analysis.changes.network import tasks
 from zerostate.trace_analysis.changes.records import Change, Reason, Status
 from zerostate.trace_analysis.changes.sentences import seconds, summary_of
 from zerostate.trace_analysis.changes.thresholds import (
@@ -372,6 +373,15 @@ def _continues(last: Episode, end_s: float, episode: Episode) -> bool:
     pause_s = episode.start_s - end_s
     if pause_s > thresholds.RECURRENCE_S:
         return False
+    is_of_peer = any(each.peer for each in episode.origins)
+    if is_of_peer and episode.chart.series.operation.startswith(tasks.PREFIXES):
+        # A peer's errors start with the code of their reason.
+        codes = {each.error.partition(": ")[0] for each in (episode, last)}
+        return episode.state == last.state and len(codes) == 1
+    return _is_same_fault(last, episode, pause_s)
+
+
+def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
     if episode.effect is not last.effect:
         # A lasting fault must not absorb the later incidents of its resource.

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.network import tasks
 from zerostate.trace_analysis.changes.scales import TIME
 from zerostate.trace_analysis.changes.spans import Array
@@ -13,6 +13,7 @@ from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
+    LONG_WAIT_S,
     MIN_AFFECTED,
     NOTICEABLE_S,
     ONSET_S,
@@ -40,7 +41,9 @@ _DISCONNECTS: Final = ("peer_lost", "peer_unreachable", "request_timeout")
 
 _MIN_LOAD_RATIO: Final = 1.5
 _MAX_LOAD_DELAY_S: Final = 1.0
-"""A large job keeps all peers busy, which delays their messages by less than this."""
+"""A large job or a busy requester delays the messages of all peers, by less than this."""
+
+_MIN_GENERAL_RATIO: Final = 1.5
 
 _MIN_STALLED_SHARE: Final = 0.25
 
@@ -63,7 +66,7 @@ def is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     """Return whether a symptom of the network results from ordinary work."""
     peer, start_s = symptom.series.server, symptom.start_s
     if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
-        return symptom.added_s < NOTICEABLE_S or _is_under_load(timeline, symptom)
+        return _is_ordinary_delay(timeline, symptom)
     onset_s = start_s - ONSET_S, start_s + ONSET_S
     has_left = len(
         _calls(timeline, onset_s, server=peer, operation=tasks.LEAVE)
@@ -77,18 +80,39 @@ def is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     return bool(has_left or is_checked or not len(last_failures(timeline, symptom)))
 
 
+def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
+    if _is_chain(timeline, symptom.series.server):
+        return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
+    if not NOTICEABLE_S <= symptom.added_s < _MAX_LOAD_DELAY_S:
+        return symptom.added_s < NOTICEABLE_S
+    return _is_under_load(timeline, symptom) or _is_general(timeline, symptom)
+
+
 def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
     start_s, last_s = symptom.start_s, symptom.last_s
     periods_s = (start_s, last_s), (start_s - BASELINE_S, start_s)
     now, before = (
         _calls(timeline, each, Signal.OWN, operation=tasks.TASK) for each in periods_s
     )
-    if not len(before) or symptom.added_s >= _MAX_LOAD_DELAY_S:
-        return False
-    usual = before["weight"].sum() / max(start_s - before["start_s"].min(), 1)
-    return bool(
-        now["weight"].sum() >= _MIN_LOAD_RATIO * usual * max(last_s - start_s, 1)
-    )
+    usual_s = start_s - before["start_s"].min(initial=start_s - 1)
+    expected = before["weight"].sum() / usual_s * max(last_s - start_s, 1)
+    return bool(0 < _MIN_LOAD_RATIO * expected <= now["weight"].sum())
+
+
+def _is_general(timeline: Timeline, symptom: Symptom) -> bool:
+    """Return whether executors on other routes were about as slow meanwhile."""
+    series, ratios = symptom.series, []
+    for code, each in enumerate(timeline.series):
+        is_alike = (each.operation, each.signal) == (series.operation, series.signal)
+        is_same_route = each.server == series.server or each.relay == series.relay != ""
+        if is_alike and not is_same_route and not _is_chain(timeline, each.server):
+            now_s = median(
+                timeline.during(code, symptom.start_s, symptom.end_s)["time_s"]
+            )
+            usual_s = median(timeline.during(code, 0, symptom.start_s)["time_s"])
+            if now_s and usual_s:
+                ratios.append(now_s / usual_s)
+    return bool(ratios) and median(np.array(ratios)) >= _MIN_GENERAL_RATIO
 
 
 def _calls(
@@ -139,10 +163,8 @@ def responsible(timeline: Timeline, symptom: Symptom) -> str:
     rows = last_failures(timeline, symptom) if is_silent else symptom.rows
     failure = failure_of(timeline, rows)
     if failure and failure.code in _CHAIN_ERRORS:
-        chains = (
-            e for e in timeline.series if e.server.startswith("chain-") and _is_call(e)
-        )
-        return next((each.server for each in chains), "chain")
+        servers = (each.server for each in timeline.series)
+        return next((each for each in servers if _is_chain(timeline, each)), "chain")
     period_s = symptom.start_s, symptom.end_s
     for relay in sorted(
         {e.relay for e in timeline.series if e.server == series.server}
@@ -156,9 +178,9 @@ def responsible(timeline: Timeline, symptom: Symptom) -> str:
     return series.server
 
 
-def _is_call(series: Series) -> bool:
+def _is_chain(timeline: Timeline, server: str) -> bool:
     # An executor could take the name of a chain.
-    return series.signal is Signal.CALL and series.operation != tasks.CHECK
+    return server.startswith("chain-") and server not in timeline.services
 
 
 def executes_normally(timeline: Timeline, symptom: Symptom) -> bool:

@@ -152,6 +152,8 @@ def _without_upkeep(charges: Charges, keys: Array) -> Charges:
     is_request = (operations == TASK) | np.char.startswith(operations, EXECUTION)
     is_upkeep = is_network & ~is_request
     rows["request_failed"][is_upkeep] = False
+    # Only the calls that wait by design were made.
+    rows["time_s"][is_network & (rows["time_s"] == 0)] = np.nan
     # A debt is retried until its executor returns, also after a clean shutdown.
     rows["failed"][is_upkeep & np.isin(operations, (*HINTS, PAYMENT))] = False
     return charges.where(

@@ -229,6 +229,30 @@ def test_large_job_excuses_only_a_small_delay(call_s, count):
     assert len(_summaries(network)) == count
 
 
+def test_small_delay_of_all_executors_is_no_fault_of_any():
+    assert _summaries(_steady(lambda _: {"call_s": 0.5})) == []
+
+
+def test_lasting_slowdown_does_not_hide_the_later_faults_of_its_executor():
+    network = _Network()
+    for at in range(600):
+        network.task("bob", at, call_s=0.5 if at >= 100 else 0.02)
+    network.check("bob", range(200, 240, 2), _CRASH)
+    network.check("bob", range(340, 380, 2), ("store_unavailable", "its disk is full"))
+
+    found = [each["summary"].split(" for ")[0] for each in network.incidents(600)]
+
+    assert found[1:] == ["bob was disconnected", "bob was unusable"]
+
+
+def test_new_route_is_not_compared_with_calls_that_have_no_duration():
+    network = _Network()
+    for at in range(_END_S):
+        network.task("bob", at, call_s=0.2, relay="hub" if at < 200 else None)
+
+    assert _summaries(network) == []
+
+
 def test_returned_spans_cannot_blame_a_third_party():
     network = _Network()
     for at in range(_END_S):
