@@ -95,7 +95,7 @@ EXECUTOR_CHECK: Final = SpanSpec(
 EXECUTOR_LEAVE: Final = SpanSpec(
     "task.executor.leave",
     "INTERNAL",
-    "Stop checking an executor that has announced its shutdown",
+    "Stop checking an executor that is shutting down or banned",
 )
 P2P_CONNECTION_ESTABLISH: Final = SpanSpec(
     "p2p.connection.establish", "INTERNAL", "Dial a peer and secure the connection"

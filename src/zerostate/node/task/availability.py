@@ -49,6 +49,9 @@ SHUTDOWN_S: Final = 10.0
 
 LEAVE_TIMEOUT_S: Final = 1.0
 
+OFFLINE_S: Final = 5.0
+"""Connections that end within this time of each other have the same cause."""
+
 _CRASHED: Final = (
     "it closed its connection without announcing a shutdown, as in a crash"
 )
@@ -82,6 +85,8 @@ class ExecutorChecks:
         self._tracer: Final = tracer
         self._executors: Final[dict[PeerId, _Executor]] = {}
         self._used = trio.Event()
+        self._routes_s: dict[PeerId, float] = {}
+        """When each of the latest direct connections last existed."""
 
     @contextmanager
     def using(self, peer_id: PeerId) -> Iterator[None]:
@@ -100,30 +105,30 @@ class ExecutorChecks:
             executor.used_s = trio.current_time()
 
     def on_leave(self, peer_id: PeerId) -> None:
-        """Record that an executor has announced its shutdown, which is no fault."""
+        """Record that an executor has announced its shutdown or is banned: no fault."""
         executor = self._executors.get(peer_id)
         if executor is not None and not _is_leaving(executor):
             executor.left_s = trio.current_time()
             self._tracer.record_leave(peer_id)
-            self._used.set()
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
             while True:
                 await self._used.wait()
+                self._observe_routes()
                 await trio.sleep(POLL_INTERVAL_S)
                 now_s, executors = trio.current_time(), self._executors
                 is_active = any(
                     each.tasks or now_s - each.used_s < CHECK_INTERVAL_S
                     for each in executors.values()
                 )
-                if not is_active and not any(
-                    _has_failed(each) or _is_leaving(each)
-                    for each in executors.values()
-                ):
+                # Even without tasks, only polling tells a suspension from a crash.
+                if not executors:
                     self._used = trio.Event()
                 for peer_id, executor in list(executors.items()):
                     self._observe(peer_id, executor)
+                    if self._peers.access.refusal(peer_id):
+                        self.on_leave(peer_id)
                     if _is_leaving(executor):
                         if peer_id not in self._peers.connected():
                             del executors[peer_id]
@@ -138,10 +143,18 @@ class ExecutorChecks:
             executor.relay = path.relay
             executor.is_silent = peer_id not in self._peers.responsive()
 
+    def _observe_routes(self) -> None:
+        if connected := self._peers.connected():
+            now_s, known = trio.current_time(), self._routes_s.items()
+            self._routes_s = {p: at_s for p, at_s in known if now_s - at_s < OFFLINE_S}
+            for peer_id in connected:
+                if (path := self._peers.path(peer_id)) is not None:
+                    self._routes_s[path.relay or peer_id] = now_s
+
     def _is_due(self, peer_id: PeerId, executor: _Executor, *, is_active: bool) -> bool:
-        routes = {each.relay or key for key, each in self._executors.items()}
         # If several connections end at once and none remains, this peer is offline.
-        if executor.is_checking or (len(routes) > 1 and not self._peers.responsive()):
+        is_offline = len(self._routes_s) > 1 and not self._peers.responsive()
+        if executor.is_checking or is_offline:
             return False
         is_time = trio.current_time() >= executor.due_s
         if _has_failed(executor):

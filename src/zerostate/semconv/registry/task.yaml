@@ -264,7 +264,7 @@ spans:
   - type: task.executor.leave
     name: {note: task.executor.leave}
     kind: internal
-    brief: Stop checking an executor that has announced its shutdown
+    brief: Stop checking an executor that is shutting down or banned
     note: A trace of its own, recorded by the requester.
     stability: development
     annotations: {constant: EXECUTOR_LEAVE}

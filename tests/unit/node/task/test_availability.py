@@ -50,7 +50,7 @@ class _Network:
 
 
 @asynccontextmanager
-async def _network(*, is_current=True):
+async def _network(*, is_current=True, is_busy=True):
     async with (
         open_memory_peers(3, clock=FakeClock()) as peers,
         open_background() as nursery,
@@ -63,7 +63,9 @@ async def _network(*, is_current=True):
                 respond_to_checks(network.idle.node, network.require_space)
             with network.checks.using(network.idle.peer_id):
                 pass
-            network.working.enter_context(network.checks.using(network.busy.peer_id))
+            if is_busy:
+                using = network.checks.using(network.busy.peer_id)
+                network.working.enter_context(using)
             yield network
 
 
@@ -161,6 +163,7 @@ async def test_announced_shutdown_ends_the_checks(autojump_clock):
 
 async def test_requester_that_is_offline_blames_no_executor(autojump_clock):
     async with _network() as network:
+        await trio.sleep(1)
         await network.requester.host.vanish()
 
         assert await network.outcomes(60) == []
@@ -175,3 +178,42 @@ async def test_unused_executor_is_forgotten(autojump_clock, monkeypatch):
         assert await network.outcomes(5)
         await trio.sleep(10)
         assert await network.outcomes(30) == []
+
+
+async def test_last_executor_is_checked_if_the_other_was_lost_earlier(autojump_clock):
+    async with _network() as network:
+        await network.busy.host.vanish()
+        await trio.sleep(60)
+        await network.idle.host.vanish()
+
+        assert len(await network.outcomes(20)) >= 9
+
+
+async def test_offline_requester_does_not_blame_its_only_executor(autojump_clock):
+    async with _network(is_busy=False) as network:
+        with network.checks.using(network.idle.peer_id):
+            await trio.sleep(5)
+            await network.requester.host.vanish()
+
+            assert await network.outcomes(60) == []
+
+
+async def test_suspension_between_tasks_is_no_crash(autojump_clock):
+    async with _network() as network:
+        await network.working.aclose()
+        await trio.sleep(20)
+        network.idle.host.freeze()
+        await trio.sleep(60)
+        with network.checks.using(network.busy.peer_id):
+            outcomes = await network.outcomes(10)
+        network.idle.host.thaw()
+
+    assert outcomes
+    assert all("may be suspended" in each for each in outcomes), outcomes
+
+
+async def test_banned_executor_has_not_crashed(autojump_clock):
+    async with _network() as network:
+        network.requester.node.access.ban(network.idle.peer_id, 3600, "too expensive")
+
+        assert await network.outcomes(60) == []
