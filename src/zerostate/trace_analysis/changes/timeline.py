@@ -1,7 +1,7 @@
 """Charges by series and time, completed with the facts that span several traces."""
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from functools import cached_property
 from typing import Final, final
 
@@ -9,7 +9,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.arrays import encode
 from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
-from zerostate.trace_analysis.changes.spans import Array, Origin, by_start, find
+from zerostate.trace_analysis.changes.spans import Array, by_start, find
 from zerostate.trace_analysis.changes.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.service_names import service_names
 
@@ -20,11 +20,14 @@ _MIN_UNCONSUMED: Final = 3
 _SHORT_ID_CHARS: Final = 8
 
 
-def _display_names(origins: Sequence[Origin]) -> dict[str, str]:
+def _display_names(charges: Charges) -> dict[str, str]:
     """Name each service. A peer that takes the name of another cannot pass for it."""
+    origins = charges.origins
     names = service_names((each.name, each.namespace) for each in origins)
     shown = {each.service: names[each.name, each.namespace] for each in origins}
     counts = Counter(shown.values())
+    # A chain, or a peer that shares no spans, is known only as a callee.
+    counts.update({each.server for each in charges.series} - shown.keys())
     return shown | {
         each.service: f"{each.name}@{each.peer[-_SHORT_ID_CHARS:]}"
         for each in origins
@@ -47,7 +50,7 @@ class Timeline:
 
     def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
         """`is_continuous` means that the rows cover a period, at whose end spans are missing."""
-        shown = _display_names(charges.origins)
+        shown = _display_names(charges)
         self.origins = [o._replace(service=shown[o.service]) for o in charges.origins]
         self.services = frozenset(shown.values())
         self.labels = charges.labels

@@ -253,3 +253,15 @@ def test_executor_cannot_pass_for_another_by_taking_its_name():
     [incident] = network.incidents(_END_S)
 
     assert causes(incident) == [f"carol@{_id('bob')[-8:]}"]
+
+
+def test_executor_cannot_pass_for_one_that_shares_no_spans():
+    network = _Network()
+    for at in range(_END_S):
+        top = network.span("task.run", at, 0.1)
+        network.span("task.result", at, 0.01, to="carol", parent=top)
+        network.task("bob", at, name=_id("carol"), run_s=1 if at in _FAULT_S else 0.01)
+
+    [incident] = network.incidents(_END_S)
+
+    assert causes(incident) == [f"{_id('carol')}@{_id('bob')[-8:]}"]
