@@ -166,16 +166,13 @@ def _program_phases(
     tasks: Iterable[JobTask], rows: Sequence[JobSpan]
 ) -> list[ProgramPhase]:
     payees = {t.run.text(attr.TASK_ID): t.executor if t.price else None for t in tasks}
-    is_charged = {
-        row.span_id: payees[task_id] == row.requester["peerId"]
-        for row in rows
-        if (task_id := row.text(attr.TASK_ID)) in payees
-    }
-    executions: dict[object, bool] = {
-        row.span_id: is_charged[row.parent_span_id]
-        for row in sorted(rows, key=lambda row: row.start_ns)
-        if row.parent_span_id in is_charged
-    }
+    task_ids = {row.span_id: row.text(attr.TASK_ID) for row in rows}
+    executions: dict[object, bool] = {}
+    for row in sorted(rows, key=lambda row: -row.start_ns):
+        if (task_id := task_ids.get(row.parent_span_id, "")) in payees:
+            executions[row.span_id] = payees[task_id] == row.requester["peerId"]
+            if executions[row.span_id]:
+                payees[task_id] = None  # only its last execution is paid
     return total_phases(rows, executions)
 
 

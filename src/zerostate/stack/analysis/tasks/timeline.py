@@ -92,10 +92,11 @@ def _stages(trace: Trace) -> Iterator[Stage]:
 def _program_phases(trace: Trace) -> list[ProgramPhase]:
     is_charged = attribute(trace, [spans.TASK_RUN], attr.TASK_PRICE) not in (None, "0")
     executor = executor_of(trace)
+    runs = [span for span in trace.spans if span.name == spans.EXECUTION_EXECUTE.name]
+    own = (span for span in runs if span.resource.get(attr.PEER_ID) == executor)
+    last = max(own, key=lambda span: span.start_ns, default=None)
     executions: dict[object, bool] = {
-        span.span_id: is_charged and span.resource.get(attr.PEER_ID) == executor
-        for span in trace.spans
-        if span.name == spans.EXECUTION_EXECUTE.name
+        span.span_id: is_charged and span is last for span in runs
     }
     return total_phases(trace.spans, executions)
 

@@ -11,24 +11,31 @@ from zerostate.stack.otlp import Event
 COLUMNS = ("name", "depth", "count", "durationNano", "fuel", "price")
 
 
-def execution(number, stderr="::group::parse\n::endgroup::\n"):
+def execution(number, stderr="::group::parse\n::endgroup::\n", *, delay_ms=0):
     def phase(offset, name, parent, price):
         attributes = (
             (attr.PROGRAM_REPORTED, True),
             (attr.PROGRAM_FUEL, 100 * price),
             (attr.PROGRAM_PRICE, price),
         )
-        times = {"start_ms": offset, "duration_ms": price}
+        times = {"start_ms": delay_ms + offset, "duration_ms": price}
         return span(
             1, first + offset, name, parent=parent, attributes=attributes, **times
         )
 
-    first, ids = 1000 * number, ((attr.TASK_ID, f"task-{number}"),)
+    first, ids = 1000 * number + delay_ms, ((attr.TASK_ID, f"task-{number}"),)
     events = (Event(T0_NS, attr.EVENT_STDERR, ((attr.STDERR, stderr),)),)
     return of_peer(
         "bob",
         span(1, first, "execution.task", parent=number, attributes=ids),
-        span(1, first + 1, "execution.wasm.execute", parent=first, events=events),
+        span(
+            1,
+            first + 1,
+            "execution.wasm.execute",
+            parent=first,
+            events=events,
+            start_ms=delay_ms,
+        ),
         phase(2, "parse", first + 1, 2),
         phase(3, "read", first + 2, 1),
         phase(4, "read", first + 1, 4),
@@ -83,3 +90,13 @@ def test_executors_counts_add_up_to_those_of_a_resumed_job():
     executors = stack.client.get(JOB).json()["executors"]
 
     assert fields(executors, "completed", "failedInputs", "failed") == [(1, 1, 0)]
+
+
+def test_task_that_an_executor_ran_twice_is_priced_once():
+    stack = Stack()
+    paid = of_peer("alice", *task(10, "a", "bob-id"))
+    stack.export(paid, execution(10), execution(10, delay_ms=100))
+
+    for page in (stack.client.get(JOB), stack.task(task="task-10")):
+        phases = fields(page.json()["programPhases"], "count", "price")
+        assert phases == [(2, "2"), (2, "1"), (2, "4")]
