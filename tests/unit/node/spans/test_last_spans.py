@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 import trio.testing
 
@@ -94,3 +95,18 @@ async def test_last_step_runs_before_the_cancellation():
                 steps.append("cancelled")
 
     assert steps == ["step", "cancelled"]
+
+
+@pytest.mark.parametrize(("stopping", "silent"), [("alice", "bob"), ("bob", "alice")])
+async def test_silent_peer_delays_a_shutdown_by_at_most_a_second(
+    stopping, silent, autojump_clock
+):
+    async def ignore(_message):
+        await trio.sleep_forever()
+
+    async with open_running_task() as (scene, _):
+        getattr(scene, silent).node.handle("task_spans", ignore)
+        started_s = trio.current_time()
+        await getattr(scene, stopping).returns.close()
+
+        assert 0 < trio.current_time() - started_s <= 1

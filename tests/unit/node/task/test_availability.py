@@ -1,6 +1,7 @@
 """Tests of the requester's checks of executors, in virtual time."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 
 import pytest
 import trio
@@ -217,3 +218,38 @@ async def test_banned_executor_has_not_crashed(autojump_clock):
         network.requester.node.access.ban(network.idle.peer_id, 3600, "too expensive")
 
         assert await network.outcomes(60) == []
+
+
+async def test_lost_connection_is_checked_at_once(autojump_clock):
+    async with _network() as network:
+        await network.idle.host.vanish()
+
+        assert await network.outcomes(1.5)
+
+
+async def test_executor_of_a_long_task_is_not_forgotten(autojump_clock, monkeypatch):
+    monkeypatch.setattr(availability, "WATCH_S", 20)
+    async with _network() as network:
+        with network.checks.using(network.idle.peer_id):
+            await trio.sleep(35)
+
+            assert await network.outcomes(10) == [None]
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_relay_of_a_lost_executor_is_checked(
+    is_lost, autojump_clock, monkeypatch
+):
+    async with _network() as network:
+        node, relay = network.requester.node, network.busy.peer_id
+        paths = {network.idle.peer_id: replace(node.path(relay), relay=relay)}
+        monkeypatch.setattr(node, "path", paths.get)
+        await network.working.aclose()
+        await trio.sleep(3)
+        await network.idle.host.vanish()
+        if is_lost:
+            await network.busy.host.vanish()
+        await trio.sleep(5)
+
+    reasons = {each.status.description for each in network.requester.recorder.spans}
+    assert ("the relay is not connected" in reasons) is is_lost

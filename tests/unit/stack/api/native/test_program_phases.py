@@ -100,3 +100,14 @@ def test_task_that_an_executor_ran_twice_is_priced_once():
     for page in (stack.client.get(JOB), stack.task(task="task-10")):
         phases = fields(page.json()["programPhases"], "count", "price")
         assert phases == [(2, "2"), (2, "1"), (2, "4")]
+
+
+def test_cost_outside_phases_excludes_spot_checks():
+    run, result = task(10, "a", "bob-id")
+    run = replace(run, attributes=(*run.attributes, (attr.RERUN_COST, 5)))
+    stack = Stack()
+    stack.export(of_peer("alice", run, result), execution(10))
+
+    job = stack.client.get(JOB).json()
+
+    assert (job["checksCost"], job["costOutsidePhases"]) == ("5", "1")

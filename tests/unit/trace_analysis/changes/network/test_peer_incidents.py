@@ -265,3 +265,23 @@ def test_executor_cannot_pass_for_one_that_shares_no_spans():
     [incident] = network.incidents(_END_S)
 
     assert causes(incident) == [f"{_id('carol')}@{_id('bob')[-8:]}"]
+
+
+def test_retries_of_a_debt_are_no_incident():
+    network = _steady()
+    for at in range(0, _END_S, 2):
+        failure = _CRASH if at in _FAULT_S else None
+        fields = {"to": "dave", "kind": SpanKind.CLIENT, "failure": failure}
+        network.span("p2p.message.payment_update", at, 0.01, **fields)
+
+    assert _summaries(network) == []
+
+
+def test_relay_is_not_blamed_for_the_slowness_of_its_only_executor():
+    network = _Network()
+    for at in range(_END_S):
+        network.task("bob", at, relay="hub", call_s=0.5 if at in _FAULT_S else 0.02)
+
+    [summary] = _summaries(network)
+
+    assert summary.startswith("The connection to bob was slow")
