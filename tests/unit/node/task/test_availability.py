@@ -1,6 +1,7 @@
 """Tests of the requester's checks of executors, in virtual time."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 
 import pytest
 import trio
@@ -50,7 +51,7 @@ class _Network:
 
 
 @asynccontextmanager
-async def _network(*, is_current=True):
+async def _network(*, is_current=True, is_busy=True):
     async with (
         open_memory_peers(3, clock=FakeClock()) as peers,
         open_background() as nursery,
@@ -63,7 +64,9 @@ async def _network(*, is_current=True):
                 respond_to_checks(network.idle.node, network.require_space)
             with network.checks.using(network.idle.peer_id):
                 pass
-            network.working.enter_context(network.checks.using(network.busy.peer_id))
+            if is_busy:
+                using = network.checks.using(network.busy.peer_id)
+                network.working.enter_context(using)
             yield network
 
 
@@ -161,6 +164,7 @@ async def test_announced_shutdown_ends_the_checks(autojump_clock):
 
 async def test_requester_that_is_offline_blames_no_executor(autojump_clock):
     async with _network() as network:
+        await trio.sleep(1)
         await network.requester.host.vanish()
 
         assert await network.outcomes(60) == []
@@ -175,3 +179,77 @@ async def test_unused_executor_is_forgotten(autojump_clock, monkeypatch):
         assert await network.outcomes(5)
         await trio.sleep(10)
         assert await network.outcomes(30) == []
+
+
+async def test_last_executor_is_checked_if_the_other_was_lost_earlier(autojump_clock):
+    async with _network() as network:
+        await network.busy.host.vanish()
+        await trio.sleep(60)
+        await network.idle.host.vanish()
+
+        assert len(await network.outcomes(20)) >= 9
+
+
+async def test_offline_requester_does_not_blame_its_only_executor(autojump_clock):
+    async with _network(is_busy=False) as network:
+        with network.checks.using(network.idle.peer_id):
+            await trio.sleep(5)
+            await network.requester.host.vanish()
+
+            assert await network.outcomes(60) == []
+
+
+async def test_suspension_between_tasks_is_no_crash(autojump_clock):
+    async with _network() as network:
+        await network.working.aclose()
+        await trio.sleep(20)
+        network.idle.host.freeze()
+        await trio.sleep(60)
+        with network.checks.using(network.busy.peer_id):
+            outcomes = await network.outcomes(10)
+        network.idle.host.thaw()
+
+    assert outcomes
+    assert all("may be suspended" in each for each in outcomes), outcomes
+
+
+async def test_banned_executor_has_not_crashed(autojump_clock):
+    async with _network() as network:
+        network.requester.node.access.ban(network.idle.peer_id, 3600, "too expensive")
+
+        assert await network.outcomes(60) == []
+
+
+async def test_lost_connection_is_checked_at_once(autojump_clock):
+    async with _network() as network:
+        await network.idle.host.vanish()
+
+        assert await network.outcomes(1.5)
+
+
+async def test_executor_of_a_long_task_is_not_forgotten(autojump_clock, monkeypatch):
+    monkeypatch.setattr(availability, "WATCH_S", 20)
+    async with _network() as network:
+        with network.checks.using(network.idle.peer_id):
+            await trio.sleep(35)
+
+            assert await network.outcomes(10) == [None]
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_relay_of_a_lost_executor_is_checked(
+    is_lost, autojump_clock, monkeypatch
+):
+    async with _network() as network:
+        node, relay = network.requester.node, network.busy.peer_id
+        paths = {network.idle.peer_id: replace(node.path(relay), relay=relay)}
+        monkeypatch.setattr(node, "path", paths.get)
+        await network.working.aclose()
+        await trio.sleep(3)
+        await network.idle.host.vanish()
+        if is_lost:
+            await network.busy.host.vanish()
+        await trio.sleep(5)
+
+    reasons = {each.status.description for each in network.requester.recorder.spans}
+    assert ("the relay is not connected" in reasons) is is_lost
