@@ -377,7 +377,8 @@ def _continues(last: Episode, end_s: float, episode: Episode) -> bool:
     if is_of_peer and episode.chart.series.operation.startswith(tasks.PREFIXES):
         # A peer's errors start with the code of their reason.
         codes = {each.error.partition(": ")[0] for each in (episode, last)}
-        return episode.state == last.state and len(codes) == 1
+        is_alike = (episode.subject, episode.state) == (last.subject, last.state)
+        return is_alike and len(codes) == 1
     return _is_same_fault(last, episode, pause_s)
 
 

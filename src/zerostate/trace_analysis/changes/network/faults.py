@@ -68,9 +68,12 @@ def is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
         return _is_ordinary_delay(timeline, symptom)
     onset_s = start_s - ONSET_S, start_s + ONSET_S
-    has_left = len(
-        _calls(timeline, onset_s, server=peer, operation=tasks.LEAVE)
-    ) or len(_calls(timeline, onset_s, service=peer, operation=tasks.CLOSE))
+    # Checks end at a shutdown, so those that fail after it concern a new process.
+    announcements = _calls(timeline, onset_s, server=peer, operation=tasks.LEAVE)
+    is_announced = len(announcements) and symptom.series.operation != tasks.CHECK
+    has_left = is_announced or len(
+        _calls(timeline, onset_s, service=peer, operation=tasks.CLOSE)
+    )
     if symptom.effect is not Effect.SILENT:
         failure = failure_of(timeline, symptom.rows)
         return bool(has_left and failure and failure.code in _DISCONNECTS)
@@ -135,6 +138,15 @@ def last_failures(timeline: Timeline, silence: Symptom) -> Array:
     """Return the failed calls after which an executor received no more tasks."""
     period_s = silence.start_s - ONSET_S, silence.start_s + ONSET_S
     rows = _calls(timeline, period_s, server=silence.series.server)
+    # A task that succeeded after a failure shows that the failure ended nothing.
+    is_task = np.array([e.operation == tasks.TASK for e in timeline.series])[
+        rows["series"]
+    ]
+    successes_s = rows["request_start_s"][
+        is_task & ~rows["request_failed"] & ~rows["has_error"]
+    ]
+    last_s = successes_s.max(initial=0)
+    rows = rows[rows["request_start_s"] + rows["request_time_s"] >= last_s]
     return np.asarray(
         rows[rows["failed"]] if rows["failed"].any() else rows[rows["has_error"]]
     )
@@ -159,21 +171,17 @@ def responsible(timeline: Timeline, symptom: Symptom) -> str:
     series = symptom.series
     if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
         return series.server
-    is_silent = symptom.effect is Effect.SILENT
-    rows = last_failures(timeline, symptom) if is_silent else symptom.rows
-    failure = failure_of(timeline, rows)
-    if failure and failure.code in _CHAIN_ERRORS:
+    # The code of a failed call to an executor may be its claim.
+    is_own = symptom.effect is Effect.FAILING and series.signal is not Signal.CALL
+    failure = failure_of(timeline, symptom.rows)
+    if is_own and failure and failure.code in _CHAIN_ERRORS:
         servers = (each.server for each in timeline.series)
         return next((each for each in servers if _is_chain(timeline, each)), "chain")
-    period_s = symptom.start_s, symptom.end_s
-    for relay in sorted(
-        {e.relay for e in timeline.series if e.server == series.server}
-    ):
-        if (
-            relay
-            and _calls(timeline, period_s, server=relay)["has_error"].sum()
-            >= MIN_AFFECTED
-        ):
+    relays = {each.relay for each in timeline.series if each.server == series.server}
+    for relay in sorted(relays - {""}):
+        rows = _calls(timeline, (symptom.start_s, symptom.end_s), server=relay)
+        errors = (timeline.labels[code].error for code in rows["label"].tolist())
+        if sum(each.startswith(_DISCONNECTS) for each in errors) >= MIN_AFFECTED:
             return relay
     return series.server
 

@@ -5,6 +5,7 @@ requester times those itself, so they do not depend on what an executor exports 
 An executor's spans contribute only the speed of its executions, and concern nobody else.
 """
 
+import math
 from typing import Final
 
 import numpy as np
@@ -51,7 +52,10 @@ OWN_ERRORS: Final = frozenset(
 """The errors of a program or its user. With these, the network has done its work."""
 
 _MIN_FUEL: Final = 10**8
-"""Below this, the time of an execution is mostly its fixed cost, and is compared as it is."""
+"""Below this, the time of an execution is mostly its fixed cost, and is compared as it is,
+among those of a similar size."""
+
+_NEGLIGIBLE_FUEL: Final = 8 * 10**6
 
 _GIGAFUEL: Final = 10**9
 
@@ -138,10 +142,19 @@ def _executions(spans: Spans, names: Array, at: Array) -> tuple[Array, Array]:
     is_known = (runs >= 0) & ~np.isnan(fuel) & ~rows["failed"][at]
     times_s = rows["time_s"][runs] / np.where(is_large, fuel / _GIGAFUEL, 1)
     operations = [
-        f"{EXECUTION} {each.program if each else ''}{PER_GIGAFUEL if large else ''}"
-        for each, large in zip(facts(VALIDATE), is_large.tolist(), strict=True)
+        f"{EXECUTION} {each.program if each else ''}{_size_class(used)}"
+        for each, used in zip(facts(VALIDATE), fuel.tolist(), strict=True)
     ]
     return np.array(operations, object), np.where(is_known, times_s, np.nan)
+
+
+def _size_class(fuel: float) -> str:
+    """Name the executions of a program whose times can be compared."""
+    if fuel >= _MIN_FUEL:
+        return PER_GIGAFUEL
+    if fuel >= _NEGLIGIBLE_FUEL:
+        return f" with {2 ** int(math.log2(fuel / 10**6))} megafuel or more"
+    return ""
 
 
 def _without_upkeep(charges: Charges, keys: Array) -> Charges:

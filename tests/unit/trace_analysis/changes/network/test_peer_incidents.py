@@ -207,6 +207,10 @@ def test_executor_is_compared_by_time_per_unit_of_fuel():
     )
 
 
+def test_larger_input_of_a_small_task_is_no_slowdown():
+    assert _summaries(_only_bob(fuel=9 * 10**7, run_s=0.2)) == []
+
+
 def test_small_task_is_not_compared_with_large_ones():
     assert _summaries(_steady(lambda _: {"fuel": 10**5}, run_s=0.3, fuel=10**9)) == []
 
