@@ -63,7 +63,11 @@ class _Charted(NamedTuple):
 
 @final
 class Explainer:
-    """Spans are read only while the start of a change is new. Later, its summaries suffice."""
+    """Spans are read only while the start of a change is new. Later, its summaries suffice.
+
+    Attributes:
+        backlog: The spans that remained to be read for the past after the last round.
+    """
 
     def __init__(
         self, database: Database, sources: Sources, summariser: Summariser
@@ -78,15 +82,10 @@ class Explainer:
         self._awaits_signals = False
         self._deadline_s = math.inf
         self._deferred: set[int] = set()
+        self.backlog = 0
         self._explained = database.facts("episodes", _Explained)
         self._charts = database.facts("charts", _Charted)
         self.witnessed_s = database.facts("witnesses", float)
-
-    @property
-    def backlog(self) -> int:
-        """The spans that remain to be read for the explanations of the past."""
-        counts = self._summariser.counts
-        return sum(counts.get(each, 1) for each in self._deferred)
 
     @property
     def is_settled(self) -> bool:
@@ -148,7 +147,9 @@ class Explainer:
                 explained |= await self._explain(groups, now_s)
                 incidents = assembled()
         incidents = [with_bypass(each, changes) for each in incidents]
-        if self._deferred:
+        counts = self._summariser.counts
+        self.backlog = sum(counts.get(each, 1) for each in self._deferred)
+        if self.backlog:
             # Until the past is explained, it is unknown which of its explanations are obsolete.
             explained = self._explained | explained
         charts = await asyncio.to_thread(self._store, explained, incidents)
