@@ -240,6 +240,7 @@ def test_demo_ends_on_the_incident_of_the_executor_that_it_kills(tmp_path):
     assert code == 0, "".join(running.progress)
     report = json.loads(out)
     assert report["incident"]["causes"][0]["name"] == "executor"
-    assert report["incident"]["summary"].endswith("as in a crash.")
+    # A count follows if the executor had a task when it was killed.
+    assert "as in a crash" in report["incident"]["summary"]
     assert report["urls"]["incident"].endswith(report["incident"]["id"])
     assert running.processes_left() == []
