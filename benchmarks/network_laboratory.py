@@ -28,7 +28,7 @@ from servers import running_stack
 
 from zerostate.cli.demo.plan import CONTRACT, chain_settings
 from zerostate.client import Client
-from zerostate.errors import ZeroStateError
+from zerostate.errors import InsufficientGasError, ZeroStateError
 from zerostate.payment.chain import ChainConfig
 from zerostate.payment.chain.account import open_chain
 from zerostate.payment.config import KEY_FILE
@@ -267,7 +267,15 @@ class Laboratory:
             config = ChainConfig(data_dir=Path(journal), url=url, confirmations=1)
             async with open_chain(config, source) as chain:
                 amount = int(await chain.balance(source.address) * ratio)
-                await chain.confirm(await chain.transfer(target.address, amount))
+                while True:
+                    try:
+                        await chain.confirm(
+                            await chain.transfer(target.address, amount)
+                        )
+                        return
+                    except InsufficientGasError:
+                        # An account keeps a reserve, which depends on the price of gas.
+                        amount -= 10**14
 
     @contextmanager
     def running(self, script: bytes):
