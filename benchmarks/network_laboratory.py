@@ -144,12 +144,14 @@ class Laboratory:
         self.start("chain")
         self.start_peer("relay", relay_service=True)
         self.start_peer("requester", spot_check_ratio=0.25, **chain)
+        # Every peer pings every other. On one machine, that must not grow with the square.
+        p2p = {"ping_interval_s": max(1.0, len(self.executors) ** 2 / 30)}
         for name in self.executors:
             route = {"bootstrap": self.ready["requester"]["addresses"][:1]}
             if name == self.relayed:
                 relay = self.ready["relay"]["addresses"][0]
                 route = {"listen": [], "relays": [relay]}
-            self.start_peer(name, capabilities=["wasm"], **route, **chain)
+            self.start_peer(name, capabilities=["wasm"], p2p=p2p, **route, **chain)
         # The requester dials the relayed executor, whose address is only now known.
         circuit = f"{relay}/p2p-circuit/p2p/{self.ready[self.relayed]['peer_id']}"
         self.settings["requester"]["bootstrap"] = [circuit]
@@ -272,10 +274,11 @@ class Laboratory:
                         await chain.confirm(
                             await chain.transfer(target.address, amount)
                         )
-                        return
                     except InsufficientGasError:
                         # An account keeps a reserve, which depends on the price of gas.
                         amount -= 10**14
+                    else:
+                        return
 
     @contextmanager
     def running(self, script: bytes):
