@@ -31,3 +31,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged or missing files of {{ $labels.signal }}"
           description: Query results are partial. Restore the files, or stop the stack and run `zerostate repair`.
+      - alert: NotificationsAreNotDelivered
+        expr: zerostate_notifications_failing == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} cannot deliver notifications to {{ $labels.destination }}"
+          description: They remain queued. `zerostate alerts list` shows the cause.
+      - alert: NotificationsAreLost
+        expr: >-
+          increase(zerostate_notifications_dropped_total[15m]) > 0
+          or increase(zerostate_notifications_overflow_total[15m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has dropped notifications"
+      - alert: IncidentsAreNotEvaluated
+        expr: time() - zerostate_incident_evaluator_last_success_timestamp_seconds > 300
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} has not evaluated incidents for {{ $value | humanizeDuration }}"
+      - alert: PeriodicTaskIsStalled
+        expr: time() - zerostate_periodic_task_last_success_timestamp_seconds > 900
+        for: 5m
+        annotations:
+          summary: "{{ $labels.task }} of {{ $labels.instance }} has not succeeded for {{ $value | humanizeDuration }}"

@@ -112,6 +112,7 @@ parameters:
   kind@metrics: "`gauge`, `counter`, `up_down_counter` or `histogram`, if metrics share a name"
   unit: unit of the metric, if metrics share a name
   rule: "`id` of an active rule"
+  incident: "`id` of an incident"
   query.serviceName: service name
   query.operationName: span name
   query.attributes: JSON object of attributes that must match
@@ -328,6 +329,9 @@ sections:
       summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing. For `preview`, see `/api/zs/findings`.
       query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge
       returns: ErrorGroups
+    /api/zs/errors/{group_id}/history:
+      summary: The first and the last occurrence and version of an error group in each of its `environments`; none if the group has expired. Unless `complete`, there may be earlier occurrences.
+      returns: ErrorGroupHistory
     /api/zs/triage/errors/{group_id}:
       summary: Sets the status of an error group. An open group must have occurred in the time range. Needs the triage permission.
       query: status! start end since environment
@@ -393,6 +397,10 @@ sections:
     /api/zs/alerts:
       returns: AlertStatus
       summary: The loaded `rules` with their states and alerts, and any reload or webhook `problem`.
+    /api/zs/alerts/notifications:
+      summary: The `notifications` about an incident, one for each destination. `event` is `opened`, `worsened`, `revised` or `closed`, and `state` is `delivered`, `waiting` or `dropped`.
+      query: incident!
+      returns: SentNotifications
     /api/zs/triage/silences:
       summary: The active silences. A deletion empties their `labels` and `comment`; they keep working.
       returns: SilenceList

@@ -20,9 +20,9 @@ from response_types import (
 )
 from starlette.routing import Mount
 
-from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.api.native.deletions import DeletionsApi
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
+from zerostate.stack.api.native.silences import SilencesApi
 from zerostate.stack.api.native.status import status_route
 from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
@@ -61,7 +61,7 @@ def endpoints() -> dict[str, Json]:
     stack_routes = [
         status_route(stub, stub, stub),
         ImportApi(stub).route(),
-        *Silences(stub, stub).routes(),
+        *SilencesApi(stub).routes(),
         *DeletionsApi(stub, stub, stub, stub).routes(),
         *pipeline_stats_routes(stub, stub, stub),
         *PrometheusApi(stub).routes(),

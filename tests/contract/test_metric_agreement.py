@@ -31,7 +31,7 @@ from kit.stack.workload import (
     started,
     total_ms,
 )
-from zerostate.stack.alerts.api import AlertsApi
+from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo.metrics import MetricsApi

@@ -8,6 +8,7 @@ import pytest
 import yaml
 
 from architecture.repository import ROOT
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.requirements import require
 from kit.processes.stack import StackProcess
 from kit.stack.pipelines import request
@@ -38,6 +39,12 @@ SCENARIOS = [
     ("ServiceFails", {"STATUS_CODE_UNSET": RISING, "STATUS_CODE_ERROR": "0+4x20"}),
     ("StoreIsDamaged", {'damaged_files{signal="traces"}': ONE}),
     ("StoreIsDamaged", {'damaged_files{signal="logs"}': ONE}),
+    (None, {"notifications_failing": "0x11 1 1 1 0x6"}),
+    ("NotificationsAreNotDelivered", {"notifications_failing": ONE}),
+    ("NotificationsAreLost", {"notifications_dropped": RISING}),
+    ("NotificationsAreLost", {"notifications_overflow": RISING}),
+    ("IncidentsAreNotEvaluated", {"evaluator_last_success": ZERO}),
+    ("PeriodicTaskIsStalled", {'timestamp_seconds{task="alert_rules"}': "-900x20"}),
 ]
 
 
@@ -46,7 +53,9 @@ def exposed_series(tmp_path_factory):
     spans = [
         span(1, 1 + error, kind=SpanKind.SERVER, error=error) for error in (False, True)
     ]
-    with StackProcess(tmp_path_factory.mktemp("data")) as stack:
+    alerts = tmp_path_factory.mktemp("alerts") / "alerts.yaml"
+    alerts.write_text(f"webhook: http://{UNREACHABLE_ADDRESS}")
+    with StackProcess(tmp_path_factory.mktemp("data"), "--alerts", alerts) as stack:
         httpx.post(
             f"{stack.ready['otlp_http']}/v1/traces",
             content=request(*spans),
@@ -58,6 +67,7 @@ def exposed_series(tmp_path_factory):
 
 def promtool_test(series, alert, changes):
     values = dict.fromkeys(series, ZERO)
+    values |= {name: RISING for name in series if "last_success_timestamp" in name}
     values |= {f'up{{job="{job}"}}': ONE for job in ("otel-collector", "zerostate")}
     for part, changed in changes.items():
         matching = [name for name in values if part in name]

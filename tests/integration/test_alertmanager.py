@@ -10,6 +10,7 @@ import httpx
 import pytest
 
 from kit.processes.requirements import require
+from kit.stack.alerts import rules
 from kit.stack.notifier import PAGE, notifier
 from kit.stack.spans import batch, of_service, span
 from kit.stack.traffic import DATABASE, during
@@ -59,8 +60,8 @@ def test_alertmanager_shows_alerts_while_they_fire(tmp_path, alertmanager, monke
     async def run():
         text = f"alertmanager: {alertmanager}{_RULES}"
         async with (
-            aclosing(Webhook()) as webhook,
-            notifier(tmp_path, text, webhook.post) as stack,
+            aclosing(Webhook(*rules(text).destinations)) as webhook,
+            notifier(tmp_path, text, lambda _, body: webhook.post(body)) as stack,
             httpx.AsyncClient(base_url=alertmanager, trust_env=False) as client,
         ):
 

@@ -13,7 +13,7 @@ from kit.processes.stack import StackProcess
 from zerostate.cli.main import main
 from zerostate.stack.access.token_file import add_token
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
-from zerostate.stack.alerts.evaluation import Notification
+from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
 
 pytestmark = pytest.mark.e2e

@@ -4,10 +4,17 @@ import asyncio
 
 import pytest
 
+from kit.stack.alerts import rules
 from zerostate.stack.alerts.webhook import DeliveryError, UnreachableError, Webhook
 
 
-def _post(response: bytes, *, user: str = "", text: str = "") -> bytes:
+def _post(
+    response: bytes,
+    *,
+    user: str = "",
+    text: str = "",
+    settings: str = "webhook: http://{}/secret",
+) -> bytes:
     """Post to a server that sends `response`, and return the raw request."""
     requests = []
 
@@ -22,9 +29,11 @@ def _post(response: bytes, *, user: str = "", text: str = "") -> bytes:
     async def run() -> None:
         server = await asyncio.start_server(serve, "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
-        webhook = Webhook()
+        webhook = Webhook(
+            *rules(settings.format(f"{user}127.0.0.1:{port}")).destinations
+        )
         try:
-            await webhook.post(f"http://{user}127.0.0.1:{port}/secret", {"text": text})
+            await webhook.post({"text": text})
         finally:
             await webhook.aclose()
             server.close()
@@ -45,8 +54,8 @@ def test_post_sends_ascii_json_with_basic_auth_from_url():
     ("response", "error"),
     [
         (b"HTTP/1.1 400 No\r\n\r\n", DeliveryError),
-        (b"HTTP/1.1 302 There\r\nLocation: /other\r\n\r\n", DeliveryError),
-        (b"HTTP/1.1 503 Busy\r\n\r\n", UnreachableError),
+        (b"HTTP/1.1 302 There\r\nLocation: /other\r\n\r\n", UnreachableError),
+        (b"HTTP/1.1 503 Busy\r\n\r\n", DeliveryError),
         (b"", UnreachableError),
         (b"nonsense\r\n\r\n", UnreachableError),
     ],
@@ -58,3 +67,41 @@ def test_non_2xx_response_raises_without_leaking_url_path(response, error):
     assert type(caught.value) is error
     assert "127.0.0.1" in str(caught.value)
     assert "secret" not in str(caught.value)
+
+
+_DONE = b"HTTP/1.1 204 Done\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    ("response", "after_s"),
+    [
+        (b"429 Slow\r\nRetry-After: 30", 30),
+        (b"503 Busy\r\nRetry-After: 7", 7),
+        (b"429 Slow", 5),
+        (b"500 Oops", 0),
+    ],
+)
+def test_error_has_the_delay_that_the_receiver_asks_for(response, after_s):
+    with pytest.raises(DeliveryError) as caught:
+        _post(b"HTTP/1.1 " + response + b"\r\n\r\n")
+
+    assert caught.value.after_s == after_s
+
+
+def test_request_goes_through_the_configured_proxy_with_its_headers():
+    settings = (
+        "webhook: {{url: 'http://127.0.0.2:1/hook', proxy_url: 'http://{}',"
+        " headers: {{X-Key: abc}}}}"
+    )
+
+    request = _post(_DONE, settings=settings)
+
+    assert request.startswith(b"POST http://127.0.0.2:1/hook HTTP/1.1\r\n")
+    assert b"X-Key: abc" in request
+
+
+def test_proxy_variables_do_not_apply_to_loopback(monkeypatch):
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+    monkeypatch.setenv("no_proxy", "")
+
+    assert _post(_DONE).startswith(b"POST /secret ")

@@ -8,7 +8,7 @@ import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypedDict
 
 from zerostate import __version__
 from zerostate._base.platform.peers import require_linux
@@ -56,6 +56,10 @@ _PURPOSES: Final = {
     "logs": "structured logs",
     "node": "task network",
 }
+
+
+class _Health(TypedDict):
+    warnings: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,6 +270,8 @@ async def _checks(config: "EffectiveConfig", url: str | None) -> AsyncIterator[C
     yield sent
     if sent.is_good and url != "":
         yield await _check_query(url, trace_id)
+        for warning in await _stack_warnings(url):
+            yield Check("stack", is_good=False, finding=warning)
 
 
 def _check_endpoint(config: "EffectiveConfig") -> Check:
@@ -332,6 +338,16 @@ async def _check_query(named_url: str | None, trace_id: str) -> Check:
         is_good = None if named_url is None else False
         finding = f"{exc}; use --url to query another stack"
         return Check("query", is_good=is_good, finding=finding)
+
+
+async def _stack_warnings(url: str | None) -> list[str]:
+    """Return what a running stack reports about itself, such as failing notifications."""
+    try:
+        async with open_query(url or DEFAULT_UI_URL) as query:
+            health = await _request_optional(query, "/healthz", _Health)
+    except QueryError:
+        return []
+    return health["warnings"] if health else []
 
 
 async def find_test_span(

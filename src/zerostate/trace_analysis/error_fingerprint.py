@@ -133,9 +133,10 @@ def _constant_parts(message: str) -> tuple[list[str], bool]:
 def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
     """Return the root cause of an exception, given its type, message and stack trace."""
     chain = parse_stack_trace(stacktrace)
+    # Node.js records the numeric code of a DOMException as its type.
     if (
         chain
-        and (len(chain) > 1 or not kind)
+        and (len(chain) > 1 or not kind or kind.lstrip("-").isdigit())
         and (own := _HEADER.match(chain[0].header))
     ):
         kind, message = own[1], own[2] or ""

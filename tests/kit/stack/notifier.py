@@ -9,11 +9,13 @@ from kit.stack.response_schemas import checked_client
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.traffic import traffic
 from zerostate.stack.access.audit import AuditLog
-from zerostate.stack.alerts import Alerting, AlertsApi, WatchedRules
-from zerostate.stack.alerts.news import News
+from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.silences import Silences
+from zerostate.stack.alerts.topics import News
 from zerostate.stack.alerts.webhook import UnreachableError
-from zerostate.stack.diagnosis.error_triage import ErrorTriage
+from zerostate.stack.api.native.alerts import AlertsApi
+from zerostate.stack.api.native.silences import SilencesApi
+from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.triage.store import TriageStore
@@ -37,8 +39,8 @@ class Notifier:
         reader, triage = self.store.reader, TriageStore(self.directory)
         silences = Silences(triage, self.clock)
         self.triage = triage
-        self.errors = ErrorTriage(reader, self.store.logs, triage, self.clock)
         self.listing = listing_of(self.store, self.clock, self.directory, triage=triage)
+        self.errors = ErrorTriage(reader, self.listing.evaluator)
         self.alerting = Alerting(
             WatchedRules(self.directory / "alerts.yaml"),
             reader=with_logged_exceptions(reader, self.store.logs),
@@ -50,7 +52,7 @@ class Notifier:
             silences=silences,
         )
         api = AlertsApi(self.alerting, reader, lambda: 0, self.clock)
-        app = Starlette(routes=[*silences.routes(), *api.routes()])
+        app = Starlette(routes=[*SilencesApi(silences).routes(), *api.routes()])
         guard = AccessGuard(
             app, host="127.0.0.1", audit=AuditLog(self.directory / "audit")
         )

@@ -64,7 +64,8 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
         )
     if status["webhook"] and status["webhook"]["problem"]:
         problem = status["webhook"]["problem"]
-        print_notes([f"cannot deliver alerts to the webhook: {problem}"])
+        print_notes([f"cannot deliver notifications: {problem}"])
+    print_notes(status.get("warnings", []))
     if (news := status.get("notifications")) and news["problem"]:
         print_notes([f"cannot check for incidents or errors: {news['problem']}"])
     return EXIT_OK

@@ -11,7 +11,12 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import format_age, format_count
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.diagnosis.schemas import ErrorGroup, ErrorGroups, ErrorGroupState
+from zerostate.stack.diagnosis.schemas import (
+    EnvironmentHistory,
+    ErrorGroup,
+    ErrorGroups,
+    ErrorGroupState,
+)
 from zerostate.units import NS_PER_S
 
 PRECISION: Final = {"estimated": "about ", "lower_bound": "at least "}
@@ -108,19 +113,37 @@ def _group_lines(group: ErrorGroup) -> Iterator[str]:
         endpoints[_LISTED_ENDPOINTS:] = ["…"]
     if endpoints:
         yield "  " + one_line(f"affects {', '.join(endpoints)}")
-    first, last = (
-        format_age((time.time_ns() - int(at_ns)) / NS_PER_S)
-        for at_ns in (group["firstSeenUnixNano"], group["lastSeenUnixNano"])
-    )
+    first, last = _age(group["firstSeenUnixNano"]), _age(group["lastSeenUnixNano"])
     version = (
         group["firstVersion"] and f" in {group['reportedBy']} {group['firstVersion']}"
     )
+    history = group.get("history")
+    if history and not history["complete"]:
+        about = PRECISION["lower_bound"]
     yield "  " + one_line(
         f"first seen {about}{first} ago{version}, last seen {last} ago"
     )
+    if history and len(history["environments"]) > 1:
+        yield from map(_environment_line, history["environments"])
     samples = (
         f"trace {s['traceId']}, span {s['spanId']}" for s in group["samples"][:1]
     )
     yield "  " + one_line(", ".join((f"group {group['id']}", *samples)))
     for line in group.get("stackTrace", "").expandtabs(4).splitlines():
         yield " " * (4 + len(line) - len(line.lstrip(" "))) + one_line(line.lstrip(" "))
+
+
+def _environment_line(history: EnvironmentHistory) -> str:
+    first, last = (
+        f"{_age(time_ns)} ago" + (f" in {version}" if version else "")
+        for time_ns, version in (
+            (history["firstSeenUnixNano"], history["firstVersion"]),
+            (history["lastSeenUnixNano"], history["lastVersion"]),
+        )
+    )
+    name = history["environment"] or "no environment"
+    return "    " + one_line(f"{name}: first {first}, last {last}")
+
+
+def _age(time_ns: str) -> str:
+    return format_age((time.time_ns() - int(time_ns)) / NS_PER_S)

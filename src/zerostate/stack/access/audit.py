@@ -1,6 +1,5 @@
 """The audit log of sign-ins, authentication failures, queries, deletions and triage."""
 
-import asyncio
 import logging
 import os
 from collections.abc import Hashable, Mapping
@@ -139,14 +138,6 @@ class AuditLog:
             raise StoreUnavailableError(
                 f"cannot write the audit log {path}: {error.strerror}"
             ) from error
-
-    async def run(self) -> None:
-        """Flush every `WINDOW_S`, and when cancelled."""
-        while True:
-            try:
-                await asyncio.sleep(WINDOW_S)
-            finally:
-                self.flush()
 
     def flush(self) -> None:
         """Write the counts of repeated events, and start a new interval."""

@@ -3,38 +3,37 @@
 import asyncio
 import json
 import logging
-from collections.abc import Callable
-from contextlib import aclosing
-from dataclasses import dataclass
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final, cast, final
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.stack.alerts.destinations import environment_of, recipients
 from zerostate.stack.alerts.evaluation import (
     Alerts,
-    Notification,
     resolved_notification,
     state_changes,
     update_alerts,
 )
 from zerostate.stack.alerts.measurement import Measurement
-from zerostate.stack.alerts.news import (
-    ERROR_GROUP,
-    INCIDENT,
-    News,
-    is_news,
-    without_text,
-)
+from zerostate.stack.alerts.news import RECENT_NS, Check, without_text
+from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.orphans import orphaned_alerts, unaffected_notifications
 from zerostate.stack.alerts.rules import Group, Rule
+from zerostate.stack.alerts.search_link import alert_path
 from zerostate.stack.alerts.sender import Post, Sender
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
+from zerostate.stack.alerts.topics import TOPICS, News
 from zerostate.stack.alerts.watched_file import WatchedRules
-from zerostate.stack.alerts.webhook import Webhook
 from zerostate.stack.running import RunningSpans, StateReader
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
 from zerostate.stack.store.context.omissions import collect_omissions
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
@@ -46,12 +45,14 @@ from zerostate.units import NS_PER_S
 POLL_INTERVAL_S: Final = 5.0
 """Maximum interval between polls of the rules file. A reload takes two polls."""
 
-NEWS_INTERVAL_NS: Final = 20 * NS_PER_S
-"""Interval between checks for incidents, for expired silences and for alerts to resend."""
+NEWS_INTERVAL_S: Final = 20
+"""Interval between checks for incidents and for errors."""
 
-ERRORS_INTERVAL_NS: Final = 60 * NS_PER_S
+MAX_DOWNTIME_NS: Final = 6 * 3_600 * NS_PER_S
+"""After a restart, what happened since the last check is reported, up to this age."""
 
-_TOPICS: Final = {INCIDENT: "incidents", ERROR_GROUP: "errors"}
+_NOTE_INTERVAL_NS: Final = 300 * NS_PER_S
+"""How often the time of the last check is stored."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -93,43 +94,59 @@ class Alerting:
         """
         self.watched: Final = watched
         self.state_store: Final = AlertStateStore(directory)
-        self._webhook = Webhook()
         self.evaluations: Final[dict[str, Evaluation]] = {}
-        self.sender: Final = Sender(
-            self.state_store, page_url, self._write, post or self._webhook.post, clock
-        )
-        self.sender.url = watched.rules.webhook
-        self.sender.destination = watched.rules.destination
-        if silences:
-            self.sender.is_silenced = silences.matches
-        self._news = news
-        self._checked: dict[str, int] = {}
-        self._reader = adapt_reader(reader)
+        self.news: Final = news
         self._clock = clock or SystemClock()
+        self.sender: Final = Sender(
+            self.state_store,
+            page_url,
+            write=self._write,
+            firing=self._firing,
+            is_silenced=silences.matches if silences else lambda _: False,
+            post=post,
+            clock=self._clock,
+        )
+        self.sender.configure(watched.rules.destinations)
+        self._is_first = True
+        self._resumed_ns = dict(self.state_store.checked_ns)
+        self._first_checks_ns: dict[str, int] = {}
+        self._reader = adapt_reader(reader)
         self._running = RunningSpans(clock) if running is None else running
         self._started_ns = self._clock.wall_ns()
         self._last_ns: dict[Group, int] = {}
         self._measurements: dict[str, Measurement] = {}
         self._write_lock = asyncio.Lock()
+        self._store_lock = threading.Lock()
         self._evaluation_lock = asyncio.Lock()
+        self._topic_locks = {name: asyncio.Lock() for name in TOPICS}
         self._failure_log = FailureLog("writing alerts")
 
     async def run(self) -> None:
-        async with aclosing(self._webhook), asyncio.TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.sender.run())
-            while True:  # noqa: ASYNC110  # a timer, not a poll for an event
-                await asyncio.sleep(await self.evaluate_due())
+            for name, topic in TOPICS.items():
+                check = partial(self._check_news, name)
+                tasks.create_task(
+                    PERIODIC.repeat(f"{topic}_check", check, NEWS_INTERVAL_S)
+                )
+            await PERIODIC.repeat("alert_rules", self._evaluate_rules, POLL_INTERVAL_S)
 
     async def evaluate_due(self) -> float:
-        """Evaluate the groups that are due, and return the seconds until the next call."""
-        if await asyncio.to_thread(self.watched.look) or not self._checked:
+        """Do the periodic work once, except delivery; return the seconds until it is due."""
+        delay_s = await self._evaluate_rules()
+        for name in TOPICS:
+            with suppress(ZeroStateError):  # `evaluations` has the error.
+                await self._check_news(name)
+        return delay_s
+
+    async def _evaluate_rules(self) -> float:
+        if await asyncio.to_thread(self.watched.look) or self._is_first:
+            self._is_first = False
             self._last_ns.clear()
             self._measurements.clear()
+            self.sender.configure(self.watched.rules.destinations)
             async with self._evaluation_lock:
                 await self._resolve_removed_rules()
-            self.sender.url = self.watched.rules.webhook
-            self.sender.destination = self.watched.rules.destination
-            self.sender.wake()
         for group in self.watched.rules.groups:
             # Align to the interval, so that evaluations are evenly spaced.
             due_ns = self._clock.wall_ns() // group.interval_ns * group.interval_ns
@@ -138,8 +155,6 @@ class Alerting:
                 for rule in group.rules:
                     async with self._evaluation_lock:
                         await self._evaluate(group, rule, due_ns)
-        await self._check_news(INCIDENT, NEWS_INTERVAL_NS)
-        await self._check_news(ERROR_GROUP, ERRORS_INTERVAL_NS)
         now_ns = self._clock.wall_ns()
         delays_s = (
             (group.interval_ns - now_ns % group.interval_ns) / NS_PER_S
@@ -147,35 +162,52 @@ class Alerting:
         )
         return min([POLL_INTERVAL_S, *delays_s])
 
-    async def _check_news(self, name: str, interval_ns: int) -> None:
-        """Report the incidents or the error groups, if that is due and enabled."""
-        now_ns = self._clock.wall_ns()
-        if name in self._checked and 0 <= now_ns - self._checked[name] < interval_ns:
-            return
-        self._checked[name] = now_ns
-        self.sender.wake()
-        topic, topics = _TOPICS[name], self.watched.rules.notify
-        if self._news is None or topic not in topics:
+    async def _check_news(self, name: str) -> None:
+        """Report the incidents or the error groups, if that is enabled."""
+        topics, now_ns = self.watched.rules.notify, self._clock.wall_ns()
+        if self.news is None or TOPICS[name] not in topics:
             self.evaluations.pop(name, None)
             return
-        async with self._evaluation_lock:
+        since_ns = now_ns - RECENT_NS
+        # Exporters need some minutes to deliver what they have kept during the downtime.
+        if self._first_checks_ns.get(name, now_ns) > since_ns:
+            resumed_ns = self._resumed_ns.get(name, now_ns) - RECENT_NS
+            since_ns = min(since_ns, max(resumed_ns, now_ns - MAX_DOWNTIME_NS))
+        check = Check(since_ns, now_ns, topics)
+        async with self._topic_locks[name]:
             before = self.state_store.alerts.get(name, {})
             try:
                 with repeatable_reads():
-                    if name == INCIDENT:
-                        after, queue = await self._news.incidents(before, now_ns)
-                    else:
-                        after, queue = await self._news.error_groups(
-                            before, now_ns, with_incidents="incidents" in topics
-                        )
-            except Exception as error:  # noqa: BLE001  # a bug must not crash the stack
-                if not isinstance(error, ZeroStateError):
-                    _log.exception("alerts: failed to check %s", topic)
-                self._record_failure(name, topic, now_ns, str(error) or repr(error))
-                return
+                    after = await self.news.topics[name].check(before, check)
+            except Exception as error:
+                problem = str(error) or repr(error)
+                self.evaluations[name] = Evaluation(now_ns, error=problem)
+                raise
             self.evaluations[name] = Evaluation(now_ns)
-            if queue or after != before:
-                await self._record(name, after, queue)
+            if check.queue or after != before:
+                await self._record(name, after, check.queue)
+        first_ns = self._first_checks_ns.setdefault(name, now_ns)
+        noted_ns = self.state_store.checked_ns.get(name)
+        if noted_ns is None or (
+            now_ns - first_ns >= RECENT_NS
+            and abs(now_ns - noted_ns) >= _NOTE_INTERVAL_NS
+        ):
+            await self._write(partial(self.state_store.note_check, name, now_ns))
+
+    def _firing(self) -> Iterator[Notification]:
+        for rule_id, alerts in list(self.state_store.alerts.items()):
+            yield from self._with_links(rule_id, state_changes({}, alerts))
+
+    def _with_links(
+        self, rule_id: str, notifications: Iterable[Notification]
+    ) -> list[Notification]:
+        for group, rule in self.watched.rules.rules():
+            if rule.id == rule_id:
+                return [
+                    replace(each, path=alert_path(group, rule, each))
+                    for each in notifications
+                ]
+        return list(notifications)
 
     def firing_count(self) -> int:
         return sum(
@@ -196,7 +228,9 @@ class Alerting:
                 alert awaits a webhook that works. If that fails, it is discarded.
         """
         state = self.state_store
-        async with self._evaluation_lock:
+        async with AsyncExitStack() as locks:
+            for lock in (self._evaluation_lock, *self._topic_locks.values()):
+                await locks.enter_async_context(lock)
             # They remember the groups that had spans.
             self._measurements.clear()
             await self._resolve_removed_rules()
@@ -215,33 +249,37 @@ class Alerting:
                             if alerts[key].state is State.FIRING
                         ],
                     )
-            for name in _TOPICS:
-                if self._news and (tracked := state.alerts.get(name)):
-                    erased = await self._news.erase(tracked, self._clock.wall_ns())
-                    await self._record(name, *erased)
-            queued = await self._orphaned_notifications()
-            if queued and self.watched.rules.webhook:
-                if not self.sender.problem:
-                    raise StoreUnavailableError(
-                        "waiting for the webhook to accept the notifications about "
-                        "erased alerts"
-                    )
-                _log.warning(
-                    "alerts: discarded or emptied %d notifications about deleted data, because the "
-                    "webhook is failing; its receiver may still show their alerts",
-                    len(queued),
+            for name, topic in self.news.topics.items() if self.news else ():
+                if tracked := state.alerts.get(name):
+                    now_ns = self._clock.wall_ns()
+                    check = Check(now_ns - RECENT_NS, now_ns)
+                    erased = await topic.erase(tracked, check)
+                    await self._record(name, erased, check.queue)
+            await self._erase_queued()
+
+    async def _erase_queued(self) -> None:
+        state = self.state_store
+        queued = await self._orphaned_notifications()
+        if queued and self.watched.rules.destinations:
+            if not self.sender.problem:
+                raise StoreUnavailableError(
+                    "waiting for the webhook to accept the notifications about "
+                    "erased alerts"
                 )
-            async with self._write_lock:
-                orphaned = set(queued)
-                for number, each in list(state.notifications.items()):
-                    if is_news(each):
-                        is_current = number not in orphaned
-                        state.rewrite(
-                            number, without_text(each, keep_labels=is_current)
-                        )
-                    elif number in orphaned:
-                        await asyncio.to_thread(state.acknowledge, number)
-                await asyncio.to_thread(state.vacuum)
+            _log.warning(
+                "alerts: discarded or emptied %d notifications about deleted data, because the "
+                "webhook is failing; its receiver may still show their alerts",
+                len(queued),
+            )
+        async with self._write_lock:
+            orphaned = set(queued)
+            for number, each in list(state.notifications.items()):
+                if each.is_news:
+                    is_current = number not in orphaned
+                    state.rewrite(number, without_text(each, keep_labels=is_current))
+                elif number in orphaned:
+                    await self._in_thread(partial(state.acknowledge, number))
+            await self._in_thread(state.vacuum)
 
     async def _orphaned_notifications(self) -> list[int]:
         """Return the queued notifications about past alerts whose spans may be deleted."""
@@ -257,7 +295,7 @@ class Alerting:
             for number, notification in list(state.notifications.items())
             if frozenset(notification.labels.items()) not in known
         }
-        if self.watched.rules.webhook:
+        if self.watched.rules.destinations:
             for group, rule in self.watched.rules.rules():
                 for number in await unaffected_notifications(
                     group, rule, orphans, self._reader_of(rule)
@@ -271,7 +309,8 @@ class Alerting:
         return cast("Reader", StateReader(self._running, rule.state))
 
     def close(self) -> None:
-        self.state_store.close()
+        with self._store_lock:
+            self.state_store.close()
 
     async def _evaluate(self, group: Group, rule: Rule, now_ns: int) -> None:
         if (measurement := self._measurements.get(rule.id)) is None:
@@ -325,9 +364,7 @@ class Alerting:
     async def _resolve_removed_rules(self) -> None:
         """Resolve the alerts of deleted rules, so that receivers do not show them forever."""
         known = {rule.id for _, rule in self.watched.rules.rules()}
-        known |= {
-            name for name in _TOPICS if _TOPICS[name] in self.watched.rules.notify
-        }
+        known |= {name for name in TOPICS if TOPICS[name] in self.watched.rules.notify}
         now_ns = self._clock.wall_ns()
         for rule_id in self.state_store.alerts.keys() - known:
             notifications = [
@@ -346,19 +383,33 @@ class Alerting:
     ) -> None:
         for notification in notifications:
             _log.warning("%s", _log_line(notification))
-        queued = notifications if self.watched.rules.webhook else ()
+        destinations, now_ns = self.watched.rules.destinations, self._clock.wall_ns()
+        queued = [
+            replace(each, queued_ns=now_ns)
+            for each in self._with_links(rule_id, notifications)
+            if recipients(destinations, environment_of(each.labels))
+        ]
         await self._write(lambda: self.state_store.record(rule_id, after, queued))
-        self.sender.wake()
+        if queued:
+            self.sender.wake()
 
     async def _write(self, change: Callable[[], None]) -> None:
         """Apply `change` to the state store. On a disk error, it still applies in memory."""
         async with self._write_lock:
             try:
-                await asyncio.to_thread(change)
+                await self._in_thread(change)
             except StoreUnavailableError as error:
                 self._failure_log.failed(error)
             else:
                 self._failure_log.recovered()
+
+    async def _in_thread(self, change: Callable[[], None]) -> None:
+        def locked() -> None:
+            # The thread outlives a cancelled caller, which has released `_write_lock`.
+            with self._store_lock:
+                change()
+
+        await asyncio.to_thread(locked)
 
 
 def _states(alerts: Alerts) -> dict[str, State]:

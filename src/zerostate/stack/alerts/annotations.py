@@ -3,12 +3,14 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from zerostate.stack.alerts.webhook import format_time
+from zerostate.stack.alerts.notifications import format_time
 from zerostate.stack.diagnosis.incident_schemas import Reason
 from zerostate.stack.diagnosis.reason_text import describe_query, describe_reason
 
 _MAX_LINE_CHARACTERS: Final = 1_000
 """Twice the length of the TraceQL query for a feature flag, which is among the longest."""
+
+_QUOTING: Final = ("reasons", "queries", "errors")
 
 _ERASED: Final = "The details were erased by a deletion."
 
@@ -22,9 +24,13 @@ def reason_annotations(reasons: Sequence[Reason]) -> dict[str, str]:
     return {name: "\n".join(map(_line, own)) for name, own in lines.items() if own}
 
 
+def error_annotations(errors: Sequence[str]) -> dict[str, str]:
+    return {"errors": "\n".join(map(_line, errors))} if errors else {}
+
+
 def erased(annotations: Mapping[str, str]) -> dict[str, str]:
     """Return the annotations without their text from telemetry."""
-    names = (name for name in annotations if name not in ("reasons", "queries"))
+    names = (name for name in annotations if name not in _QUOTING)
     return {name: annotations[name] for name in names} | {"summary": _ERASED}
 
 

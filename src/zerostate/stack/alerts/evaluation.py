@@ -2,10 +2,10 @@
 
 import json
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
-from typing import Final, Literal, TypeAlias
+from typing import Final, TypeAlias
 
 from zerostate.stack.alerts.expression import label_strings
+from zerostate.stack.alerts.notifications import NAME_LABEL, Notification
 from zerostate.stack.alerts.rules import Rule
 from zerostate.stack.alerts.states import (
     Alert,
@@ -14,8 +14,6 @@ from zerostate.stack.alerts.states import (
     on_condition_true,
 )
 from zerostate.stack.store.model.records import Labels
-
-NAME_LABEL: Final = "alertname"
 
 ESTIMATED_ANNOTATION: Final = "estimated"
 """Set to "true" if the value is extrapolated from sampled spans.
@@ -28,17 +26,6 @@ _MAX_RESOLVED: Final = 100
 
 Alerts: TypeAlias = Mapping[str, Alert]
 """The alerts of one rule, keyed by the JSON of their series labels."""
-
-
-@dataclass(frozen=True, slots=True)
-class Notification:
-    """A webhook notification that an alert has started firing or has resolved."""
-
-    status: Literal["firing", "resolved"]
-    labels: Mapping[str, str]
-    annotations: Mapping[str, str]
-    starts_ns: int
-    ends_ns: int = 0
 
 
 def update_alerts(

@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from typing import TypeVar
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.alerts.evaluation import NAME_LABEL, Alerts, Notification
+from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.expression import grouping, label_name, label_strings
 from zerostate.stack.alerts.measurement import SILENCE_NS
+from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.store import Reader, SeriesQuery
 from zerostate.stack.traceql.syntax import Series
@@ -39,7 +40,7 @@ async def unaffected_notifications(
     sources = {
         number: (notification.starts_ns, dict(notification.labels))
         for number, notification in notifications.items()
-        if notification.labels.get(NAME_LABEL) == rule.name
+        if notification.name == rule.name
     }
     return sources.keys() - await _orphans(group, rule, sources, reader)
 

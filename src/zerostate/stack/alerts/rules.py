@@ -5,16 +5,16 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Literal, NewType, TypeAlias, get_args
-from urllib.parse import urlsplit
+from typing import Final, Literal, NewType, TypeAlias
 
 import yaml
 
-from zerostate._base.settings_file import MAX_SETTINGS_BYTES, read_text
 from zerostate.errors import ConfigError, QuerySyntaxError
+from zerostate.stack.alerts.destinations import Destination, read_destinations
 from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.templates import Template
 from zerostate.stack.config.yaml_reader import YamlDocument
+from zerostate.stack.pipelines.references import ReferenceExpander
 from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.trace_analysis.span_state import SpanState
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
@@ -26,11 +26,7 @@ DEFAULT_INTERVAL_NS: Final = 60 * NS_PER_S
 DEFAULT_OFFSET_NS: Final = 15 * NS_PER_S
 """Default query offset. Spans arrive in batches, several seconds after they end."""
 
-Destination: TypeAlias = Literal["webhook", "slack", "alertmanager"]
-
 Topic: TypeAlias = Literal["incidents", "errors"]
-
-_ALERTMANAGER_PATH: Final = "/api/v2/alerts"
 
 _Name = NewType("_Name", str)
 _Delay = NewType("_Delay", int)
@@ -76,22 +72,22 @@ class Group:
 @dataclass(frozen=True, slots=True)
 class RulesFile:
     groups: tuple[Group, ...]
-    webhook: str | None = None
-    """The URL of the destination, whatever its kind."""
-    destination: Destination = "webhook"
+    destinations: tuple[Destination, ...] = ()
     notify: tuple[Topic, ...] = ()
     """What is reported without rules; empty if there is no destination."""
+    warnings: tuple[str, ...] = ()
 
     def rules(self) -> Iterator[tuple[Group, Rule]]:
         return ((group, rule) for group in self.groups for rule in group.rules)
 
 
-def read_rules(path: Path) -> RulesFile:
-    return parse_rules(read_text(path, max_bytes=MAX_SETTINGS_BYTES), path)
-
-
-def parse_rules(text: str, path: Path) -> RulesFile:
+def parse_rules(
+    text: str, path: Path, expander: ReferenceExpander | None = None
+) -> RulesFile:
     """Parse the contents of a rules file. `path` is used in error messages.
+
+    Without `expander`, no variable or other file is read, and the destinations that refer
+    to one are omitted.
 
     Raises:
         ConfigError: The rules are invalid. The error lists each problem with its line.
@@ -130,12 +126,12 @@ def parse_rules(text: str, path: Path) -> RulesFile:
                 with collecting_errors():
                     rules.append(read_rule(rule_node))
             groups.append(group.to_group(tuple(rules)))
-    result = RulesFile(tuple(groups))
     with collecting_errors():
-        result = file.with_destination(result, source)
+        destinations, warnings = read_destinations(source, expander)
     if problems:
         raise ConfigError(*problems)
-    return result
+    notify = file.notify if destinations else ()
+    return RulesFile(tuple(groups), tuple(destinations), notify, tuple(warnings))
 
 
 def _parse_name(text: str) -> str:
@@ -170,15 +166,6 @@ _PARSERS: Final[Mapping[object, Callable[[str], object]]] = {
 }
 
 
-def _is_http_url(text: str) -> bool:
-    try:
-        parts = urlsplit(text)
-        _ = parts.port
-    except ValueError:
-        return False
-    return parts.scheme in ("http", "https") and bool(parts.hostname)
-
-
 @dataclass(frozen=True, slots=True)
 class _FileSettings:
     groups: tuple[yaml.Node, ...] = ()
@@ -186,27 +173,6 @@ class _FileSettings:
     slack: yaml.Node | None = None
     alertmanager: yaml.Node | None = None
     notify: tuple[Topic, ...] = ("incidents", "errors")
-
-    def with_destination(self, rules: RulesFile, source: YamlDocument) -> RulesFile:
-        for kind in get_args(Destination):
-            if (node := getattr(self, kind)) is None:
-                continue
-            if not _is_http_url(url := source.text(node, kind)):
-                # The value is not quoted, because it may contain a secret.
-                problem = "expected an HTTP URL such as http://127.0.0.1:9000/alerts"
-                raise source.error(node, f"{kind}: {problem}")
-            if rules.webhook:
-                problem = (
-                    f"only one destination is allowed, and {rules.destination} is set"
-                )
-                raise source.error(node, f"{kind}: {problem}")
-            if kind == "alertmanager":
-                url = (
-                    url.rstrip("/").removesuffix(_ALERTMANAGER_PATH)
-                    + _ALERTMANAGER_PATH
-                )
-            rules = RulesFile(rules.groups, url, kind, self.notify)
-        return rules
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,16 +1,22 @@
-"""Derivation of a TraceQL search for the spans that an alert measures."""
+"""The search for the spans that an alert measures, and the link to its page."""
 
 import json
 import re
 from collections.abc import Mapping
 from typing import Final
+from urllib.parse import quote_plus
 
 from zerostate.stack.alerts.expression import Expression, label_name
+from zerostate.stack.alerts.notifications import Notification, page_path
+from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
 from zerostate.stack.traceql.tokens import tokens
 
 _PLAIN_NAME: Final = re.compile(r"[\w.:/@-]+")
 """An attribute name that needs no quotes in TraceQL."""
+
+_MAX_QUERY_CHARACTERS: Final = 2_000
+"""Slack rejects a message whose link exceeds 3,000 characters."""
 
 
 def search_query(
@@ -31,6 +37,16 @@ def search_query(
         if labels and (name := label_name(str(field))) in labels
     ]
     return " | ".join([selected, *(f"{{ {condition} }}" for condition in conditions)])
+
+
+def alert_path(group: Group, rule: Rule, alert: Notification) -> str:
+    """Return the page of a rule, with the query and the period of one of its alerts."""
+    first_ns = alert.starts_ns - group.offset_ns - rule.hold_ns - rule.range_ns
+    query = "" if rule.state else search_query(rule.expression, alert.labels)
+    if len(quote_plus(query, errors="replace")) > _MAX_QUERY_CHARACTERS:
+        query = ""
+    last_ns = alert.ends_ns or alert.starts_ns
+    return page_path("/alerts", first_ns, last_ns, rule=rule.id, traceql=query)
 
 
 def _spanset_before(text: str, function: str) -> str:

@@ -1,183 +1,179 @@
-"""Delivery of queued alert notifications, with unlimited retries."""
+"""The distribution of queued notifications among the destinations."""
 
 import asyncio
-import json
-import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeAlias, final
 
-from zerostate._base.backoff import Backoff
-from zerostate.clock import Clock, SystemClock
-from zerostate.stack.alerts.evaluation import NAME_LABEL, Notification
-from zerostate.stack.alerts.news import EVENTS
-from zerostate.stack.alerts.payloads import (
-    MAX_SLACK_ITEMS,
-    alertmanager_payload,
-    link_of,
-    slack_payload,
-)
-from zerostate.stack.alerts.rules import Destination
+from zerostate.clock import Clock
+from zerostate.stack.alerts.channel import Channel
+from zerostate.stack.alerts.destinations import Destination, environment_of, recipients
+from zerostate.stack.alerts.notifications import INCIDENT, Delivery, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
-from zerostate.stack.alerts.states import State
-from zerostate.stack.alerts.webhook import (
-    DeliveryError,
-    UnreachableError,
-    build_payload,
-)
-from zerostate.units import NS_PER_S
+from zerostate.stack.alerts.webhook import Webhook
+from zerostate.stack.server.periodic import PERIODIC
 
-INITIAL_BACKOFF_S: Final = 1.0
-"""Backoff after the first failure. It doubles with each further failure."""
-
-MAX_BACKOFF_S: Final = 60.0
-
-RESEND_INTERVAL_NS: Final = 60 * NS_PER_S
+POLL_INTERVAL_S: Final = 0.5
 
 Post: TypeAlias = Callable[[str, object], Awaitable[None]]
-"""The signature of `Webhook.post`."""
-
-_log: Final = logging.getLogger(__name__)
+"""A replacement for `Webhook.post` that also receives the destination's URL."""
 
 
 @final
 class Sender:
-    """Sends queued notifications, oldest first, until each is acknowledged.
+    """Keeps each notification queued until all of its destinations have settled it.
 
-    Attributes:
-        url: The webhook URL, or None to disable delivery.
-        destination: The kind of receiver at `url`.
-        is_silenced: Tells whether a silence matches some labels.
-        problem: The error of the last attempt, or empty if it succeeded.
+    A destination that replaces another, such as a revoked webhook, gets what is still queued.
     """
 
     def __init__(
         self,
         state_store: AlertStateStore,
         page_url: str,
+        *,
         write: Callable[[Callable[[], None]], Awaitable[None]],
-        post: Post,
-        clock: Clock | None = None,
+        firing: Callable[[], Iterable[Notification]],
+        is_silenced: Callable[[Mapping[str, str]], bool],
+        post: Post | None,
+        clock: Clock,
     ) -> None:
-        """Send the queue of `state_store` with `post`, routing all its updates through `write`."""
-        self.url: str | None = None
-        self.destination: Destination = "webhook"
-        self.is_silenced: Callable[[Mapping[str, str]], bool] = lambda _: False
-        self.problem = ""
-        self._clock = clock or SystemClock()
-        self._resent_ns = 0
-        self._state_store = state_store
-        self._page_url = page_url
-        self._write = write
-        self._post = post
-        self._wakeup = asyncio.Event()
+        """Send the queue of `state_store`, routing all its updates through `write`."""
+        self.channels: list[Channel] = []
+        self.is_silenced = is_silenced
+        self._state_store, self._page_url = state_store, page_url
+        self._write, self._firing, self._post = write, firing, post
+        self._clock = clock
+        self._webhooks: dict[Channel, Webhook] = {}
+        self._sending: dict[Channel, asyncio.Task[None]] = {}
+
+    @property
+    def problem(self) -> str:
+        """The errors of the destinations that are failing, or an empty string."""
+        return "; ".join(each.problem for each in self.channels if each.problem)
+
+    def configure(self, destinations: Iterable[Destination]) -> None:
+        """Replace the destinations. Unchanged ones keep their state."""
+        self.channels = [
+            next((each for each in self.channels if each.destination == wanted), None)
+            or self._open(wanted)
+            for wanted in destinations
+        ]
 
     def wake(self) -> None:
-        self._wakeup.set()
+        for channel in self.channels:
+            channel.wake()
 
     async def run(self) -> None:
-        backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
-        while True:
-            await self._wakeup.wait()
-            self._wakeup.clear()
-            try:
-                await self.send_all()
-            except Exception as error:  # noqa: BLE001  # a bug must not crash the stack
-                _log.exception("alerts: webhook delivery failed")
-                self.problem = f"{type(error).__name__}: {error}"
-            if not self.problem:
-                backoff.reset()
-                continue
-            await asyncio.sleep(backoff.next_s())
-            self.wake()
+        try:
+            await PERIODIC.repeat("notifications", self._start_due, POLL_INTERVAL_S)
+        finally:
+            self.channels = []
+            await self._close_removed()
 
     async def send_all(self) -> None:
-        """Send all queued notifications. A rejected one does not block other alerts."""
-        if (url := self.url) is None:
-            return
-        destination, ready = self.destination, await self._unsilenced()
-        is_burst = destination == "slack" and len(ready) > MAX_SLACK_ITEMS
-        problem = ""
-        failed: set[str] = set()
-        for numbers in [ready] if is_burst else [[number] for number in ready]:
-            # Read the queue again, because a deletion may have changed it.
-            queue = self._state_store.notifications
-            batch = [each for each in map(queue.get, numbers) if each]
-            if not batch or _key(batch[0]) in failed:
-                # Preserve the order per alert: "resolved" must not overtake "firing".
-                continue
-            try:
-                await self._post(url, self._payload(destination, batch))
-            except DeliveryError as error:
-                problem = self._failed(error)
-                failed.add(_key(batch[0]))
-                if isinstance(error, UnreachableError):
-                    return
-            else:
-                await self._acknowledge(numbers)
-        if destination == "alertmanager":
-            problem = await self._resend(url) or problem
-        self.problem = problem
+        """Make one attempt at each destination, regardless of its backoff."""
+        await asyncio.gather(*(each.send() for each in self.channels))
+        await self._remove_settled()
 
-    async def _unsilenced(self) -> list[int]:
-        """Return the notifications to send, and drop those that a silence has outlasted.
+    def waiting(self, destination: Destination) -> dict[int, Notification]:
+        state, key = self._state_store, destination.id
+        return {
+            number: each
+            for number, each in list(state.notifications.items())
+            if (number, key) not in state.deliveries
+            and destination in self._recipients(each)
+        }
 
-        A silenced alert stays queued, so it is reported if it outlasts the silence. If the
-        receiver knows that an alert is firing, it is told about the end regardless.
-        """
-        ready, dropped = [], []
-        held: dict[str, int] = {}
-        for number, each in list(self._state_store.notifications.items()):
-            if each.status == "resolved" and _key(each) in held:
-                dropped += [held.pop(_key(each)), number]
-            elif each.status == "resolved" or not self.is_silenced(each.labels):
-                ready.append(number)
-            elif each.labels.get(NAME_LABEL) in EVENTS:
-                dropped.append(number)
-            else:
-                held[_key(each)] = number
-        # In this order, a crash cannot leave an ended alert queued as firing.
-        await self._acknowledge(dropped)
-        return ready
-
-    async def _resend(self, url: str) -> str:
-        """Renew the firing alerts, which Alertmanager would resolve; return any error."""
-        now_ns, state = self._clock.wall_ns(), self._state_store
-        if 0 <= now_ns - self._resent_ns < RESEND_INTERVAL_NS:
-            return ""
-        queued = set(map(_key, list(state.notifications.values())))
-        firing = [
-            Notification("firing", alert.labels, alert.annotations, alert.fired_ns)
-            for alerts in list(state.alerts.values())
-            for alert in alerts.values()
-            if alert.state is State.FIRING
+    def firing(self, destination: Destination) -> list[Notification]:
+        queued = {each.key for each in self.waiting(destination).values()}
+        return [
+            each
+            for each in self._firing()
+            if each.key not in queued and destination in self._recipients(each)
         ]
-        try:
-            if firing := [each for each in firing if _key(each) not in queued]:
-                await self._post(url, self._payload("alertmanager", firing))
-        except DeliveryError as error:
-            return self._failed(error)
-        self._resent_ns = now_ns
-        return ""
 
-    def _payload(self, destination: Destination, batch: list[Notification]) -> object:
-        page_url = self._page_url
-        if destination == "slack":
-            return slack_payload(batch, page_url)
-        if destination == "alertmanager":
-            return alertmanager_payload(batch, page_url, self._clock.wall_ns())
-        return build_payload(batch[0], page_url, link_of(batch[0], page_url))
+    def get(self, number: int) -> Notification | None:
+        return self._state_store.notifications.get(number)
 
-    def _failed(self, error: DeliveryError) -> str:
-        if str(error) != self.problem:
-            _log.warning("alerts: %s; retrying", error)
-        self.problem = str(error)
-        return self.problem
+    async def settle(
+        self, destination: Destination, numbers: Sequence[int], problem: str = ""
+    ) -> None:
+        delivered_ns = 0 if problem else self._clock.wall_ns()
+        deliveries = [
+            _delivery(number, each, destination, delivered_ns, problem)
+            for number in numbers
+            if (each := self.get(number))
+        ]
+        await self._write(partial(self._state_store.settle, deliveries))
+        await self._remove_settled(numbers)
 
-    async def _acknowledge(self, numbers: list[int]) -> None:
-        for number in numbers:
-            await self._write(partial(self._state_store.acknowledge, number))
+    def of_incidents(self) -> tuple[list[Delivery], list[Delivery]]:
+        """Return the settled notifications about incidents, and those that are waiting."""
+        settled = list(self._state_store.deliveries.values())
+        waiting = [
+            _delivery(number, each, channel.destination, 0, channel.problem)
+            for channel in self.channels
+            for number, each in self.waiting(channel.destination).items()
+        ]
+        return [e for e in settled if e.incident], [e for e in waiting if e.incident]
+
+    def _open(self, destination: Destination) -> Channel:
+        webhook, url = Webhook(destination), destination.settings.url
+        post = partial(self._post, url) if self._post else webhook.post
+        channel = Channel(destination, self, post, self._page_url, self._clock)
+        self._webhooks[channel] = webhook
+        return channel
+
+    def _recipients(self, notification: Notification) -> list[Destination]:
+        destinations = [each.destination for each in self.channels]
+        return recipients(destinations, environment_of(notification.labels))
+
+    async def _start_due(self) -> None:
+        """Start the attempts that are due. A slow destination must not delay the others."""
+        await self._close_removed()
+        for channel in self.channels:
+            previous = self._sending.get(channel)
+            if channel.is_due and (previous is None or previous.done()):
+                self._sending[channel] = asyncio.create_task(channel.send())
+
+    async def _close_removed(self) -> None:
+        removed = self._webhooks.keys() - self.channels
+        for channel in removed:
+            if task := self._sending.pop(channel, None):
+                task.cancel()
+                await asyncio.wait([task])
+            await self._webhooks.pop(channel).aclose()
+        if removed:
+            await self._remove_settled()
+
+    async def _remove_settled(self, numbers: Iterable[int] | None = None) -> None:
+        state = self._state_store
+        settled = [
+            number
+            for number in (list(state.notifications) if numbers is None else numbers)
+            if (each := self.get(number))
+            and (own := self._recipients(each))
+            and all((number, one.id) in state.deliveries for one in own)
+        ]
+        if settled:
+            await self._write(partial(state.acknowledge, *settled))
 
 
-def _key(notification: Notification) -> str:
-    return json.dumps(dict(notification.labels), sort_keys=True)
+def _delivery(
+    number: int,
+    notification: Notification,
+    destination: Destination,
+    delivered_ns: int,
+    problem: str,
+) -> Delivery:
+    is_incident = notification.name == INCIDENT
+    return Delivery(
+        number=number,
+        destination_id=destination.id,
+        destination=destination.title,
+        incident=notification.labels.get("id", "") if is_incident else "",
+        event=notification.event,
+        queued_ns=notification.queued_ns or notification.starts_ns,
+        delivered_ns=delivered_ns,
+        problem=problem,
+    )

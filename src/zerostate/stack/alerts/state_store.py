@@ -1,8 +1,8 @@
 """Persistent alert state and notification outbox, stored in SQLite.
 
 A state change and its notification are committed together before anything is sent, and
-the notification is deleted once the receiver acknowledges it. Delivery is therefore at
-least once, and an acknowledged notification is not repeated after a crash.
+the notification is deleted once its receivers have acknowledged it. Delivery is therefore
+at least once, and an acknowledged notification is not repeated after a crash.
 """
 
 import json
@@ -18,7 +18,8 @@ from zerostate._base.files import touch_private
 from zerostate._base.platform.files import make_private_directory
 from zerostate._base.sqlite import open_store, transaction
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.alerts.evaluation import Alerts, Notification
+from zerostate.stack.alerts.evaluation import Alerts
+from zerostate.stack.alerts.notifications import Delivery, Notification
 from zerostate.stack.alerts.states import Alert, State
 
 STATE_FILE_NAME: Final = "alerts.db"
@@ -26,13 +27,24 @@ STATE_FILE_NAME: Final = "alerts.db"
 MAX_QUEUED_NOTIFICATIONS: Final = 10_000
 """Maximum number of queued notifications. The oldest are dropped first."""
 
-FORMAT: Final = 1
+MAX_INCIDENT_DELIVERIES: Final = 20_000
+"""The deliveries that remain listed for incidents: months of them, in 4 MB."""
 
-_SCHEMA: Final = """
-create table alert(rule text, series text, body text, primary key(rule, series));
-create table notice(number integer primary key, body text);
-"""
+FORMAT: Final = 2
 
+_MIGRATIONS: Final = (
+    """
+    create table alert(rule text, series text, body text, primary key(rule, series));
+    create table notice(number integer primary key, body text)
+    """,
+    """
+    create table delivery(
+        number int, destination_id text, destination text, incident text, event text,
+        queued_ns int, delivered_ns int, problem text, primary key(number, destination_id)
+    );
+    create table checked(topic text primary key, time_ns int)
+    """,
+)
 
 _log: Final = logging.getLogger(__name__)
 
@@ -47,6 +59,10 @@ class AlertStateStore:
     Attributes:
         alerts: The alerts by rule id.
         notifications: Unacknowledged notifications by sequence number, oldest first.
+        deliveries: The outcomes of queued notifications, and of those about incidents, by
+            sequence number and destination id.
+        checked_ns: About when each topic was last checked.
+        overflow: The notifications that the full queue has dropped since it was opened.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -63,7 +79,7 @@ class AlertStateStore:
             self._db = open_store(
                 self._path,
                 FORMAT,
-                lambda _, stored: "" if stored else _SCHEMA,
+                lambda _, stored: ";".join(_MIGRATIONS[stored:]),
                 # In this mode the lock outlives the transaction.
                 first=["pragma locking_mode=exclusive", "begin exclusive", "commit"],
                 lock_wait_s=0,
@@ -77,6 +93,11 @@ class AlertStateStore:
                         "select number, body from notice order by number"
                     )
                 }
+                rows = self._db.execute("select * from delivery order by number")
+                self.deliveries: Final = {row[:2]: Delivery(*row) for row in rows}
+                self.checked_ns: Final[dict[str, int]] = dict(
+                    self._db.execute("select * from checked")
+                )
                 undo.pop_all()
         except (OSError, sqlite3.OperationalError) as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
@@ -84,7 +105,10 @@ class AlertStateStore:
             raise StoreCorruptError(
                 f"{self._path} is corrupt ({error}); delete it to reset the alert state"
             ) from error
-        self._last_number = max(self.notifications, default=0)
+        numbers = *self.notifications, *(number for number, _ in self.deliveries)
+        self._last_number = max(numbers, default=0)
+        self.overflow = 0
+        self._dirty_deliveries: dict[tuple[int, str], Delivery | None] = {}
         self._dirty_rules: set[str] = set()
         self._dirty_notifications: dict[int, Notification | None] = {}
 
@@ -124,27 +148,49 @@ class AlertStateStore:
         for number in surplus:
             del self.notifications[number]
             self._dirty_notifications[number] = None
+        self.overflow += len(surplus)
         try:
             self._write()
         finally:
             # The sender must not see them before the write has been attempted.
             self.notifications.update(new)
 
-    def acknowledge(self, number: int) -> None:
-        """Remove an acknowledged notification from the queue.
-
-        Raises:
-            StoreUnavailableError: The disk write failed, so a restart may resend it.
-        """
-        if number not in self.notifications:
-            return
-        self._dirty_notifications[number] = None
+    def settle(self, deliveries: Iterable[Delivery]) -> None:
+        """Record the outcomes of notifications. Raises like `acknowledge`."""
+        new = {(each.number, each.destination_id): each for each in deliveries}
+        self._dirty_deliveries |= new
         try:
             self._write()
         finally:
-            # Remove it last: the API reports it as queued while a restart would resend
-            # it.
-            del self.notifications[number]
+            self.deliveries.update(new)
+
+    def acknowledge(self, *numbers: int) -> None:
+        """Remove notifications from the queue.
+
+        Raises:
+            StoreUnavailableError: The disk write failed, so a restart may resend them.
+        """
+        self._dirty_notifications |= dict.fromkeys(numbers)
+        queued = self.notifications.keys() - numbers
+        unqueued = [e for e in self.deliveries.values() if e.number not in queued]
+        listed = [each for each in unqueued if each.incident]
+        obsolete = [each for each in unqueued if not each.incident]
+        obsolete += listed[:-MAX_INCIDENT_DELIVERIES]
+        self._dirty_deliveries |= dict.fromkeys(each[:2] for each in obsolete)
+        try:
+            self._write()
+        finally:
+            # Remove them last: the API reports them as queued while a restart would
+            # resend them.
+            for number in numbers:
+                self.notifications.pop(number, None)
+            for each in obsolete:
+                del self.deliveries[each[:2]]
+
+    def note_check(self, topic: str, time_ns: int) -> None:
+        """Record that a topic has been checked. Raises like `record`."""
+        self.checked_ns[topic] = time_ns
+        self._write()
 
     def rewrite(self, number: int, notification: Notification) -> None:
         """Replace a notification that is still queued. The next write persists it."""
@@ -189,7 +235,22 @@ class AlertStateStore:
                             "insert into notice values(?,?)",
                             (number, json.dumps(asdict(notification))),
                         )
+                self._write_deliveries()
+                self._db.executemany(
+                    "replace into checked values(?,?)", self.checked_ns.items()
+                )
         except sqlite3.Error as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
         self._dirty_rules.clear()
+        self._dirty_deliveries.clear()
         self._dirty_notifications.clear()
+
+    def _write_deliveries(self) -> None:
+        for key, delivery in self._dirty_deliveries.items():
+            self._db.execute(
+                "delete from delivery where number=? and destination_id=?", key
+            )
+            if delivery:
+                self._db.execute(
+                    "insert into delivery values(?,?,?,?,?,?,?,?)", delivery
+                )

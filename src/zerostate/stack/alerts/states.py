@@ -1,7 +1,7 @@
 """The alert state machine, as pure functions."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
 
@@ -42,6 +42,7 @@ class Alert:
         labels: The labels that identify the alert.
         annotations: Annotations, rendered with the value at which it started firing.
         fired_ns: When it started firing, or 0 if it has not fired.
+        reported: For an incident, the facts that its notifications have stated.
     """
 
     state: State
@@ -52,6 +53,7 @@ class Alert:
     labels: Mapping[str, str]
     annotations: Mapping[str, str]
     fired_ns: int = 0
+    reported: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def is_active(self) -> bool:

@@ -27,7 +27,7 @@ from zerostate.stack.api.native.spans import SpansApi
 from zerostate.stack.api.native.tasks import TasksApi
 from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
 from zerostate.stack.api.shared_views import SharedViews
-from zerostate.stack.diagnosis.error_triage import ErrorTriage
+from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.incidents.sources import Sources
@@ -53,11 +53,10 @@ def query_routes(
     Unknown paths under ``/api`` return a JSON 404, so that clients never receive HTML.
     `clock` resolves relative time ranges and defaults to the system clock.
     TraceQL, comparisons and error groups search `logs` for exceptions. The views of one
-    trace include `running`. Without `errors`, the states of error groups are not persisted.
+    trace include `running`. Without `finder`, the states of error groups are not persisted.
     """
     clock = clock or SystemClock()
     reader = with_logged_exceptions(reader, logs)
-    errors = errors or ErrorTriage(reader, logs, TriageStore(None), clock)
     running = RunningSpans(clock) if running is None else running
     live = live_reader(reader, running)
     if finder is None:
@@ -70,6 +69,7 @@ def query_routes(
             running=running,
         )
         finder = IncidentListing(Evaluator(sources, clock))
+    errors = errors or ErrorTriage(reader, finder.evaluator)
     jobs = JobsApi(reader, clock, running)
     incidents = IncidentsApi(finder, clock)
     shared = SharedViews(

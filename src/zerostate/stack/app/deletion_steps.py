@@ -57,6 +57,7 @@ def deletion_service(  # one argument for each place
 
     async def erase_incidents(_intent: Intent) -> None:
         await evaluator.erase_deleted()
+        await incidents.errors.history.erase_deleted()
 
     async def erase_alerts(_intent: Intent) -> None:
         if alerting:

@@ -10,6 +10,7 @@ from typing import Final, final
 from zerostate._base.platform.files import lock, make_private_directory, open_file
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
+from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator, Retention
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.running import RunningSpans
@@ -50,6 +51,7 @@ class StoredIncidents:
             Retention() if config.read_only else retention,
         )
         self._resources.callback(self.evaluator.close)
+        self.errors: Final = ErrorTriage(store.reader, self.evaluator)
 
     def close(self) -> None:
         """Close the database, and then release the lock. Blocks."""

@@ -7,7 +7,7 @@ import os
 import shutil
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import cache, partial
@@ -16,23 +16,23 @@ from typing import Final, final
 from starlette.types import ASGIApp
 
 from zerostate._base.sqlite import ensure_temporary_directory
-from zerostate.stack.access.audit import AuditLog
+from zerostate.stack.access.audit import WINDOW_S, AuditLog
 from zerostate.stack.access.token_file import restrict_token_file
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import Alerting, WatchedRules
-from zerostate.stack.alerts.news import News
 from zerostate.stack.alerts.silences import Silences
+from zerostate.stack.alerts.topics import News
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
+from zerostate.stack.api.native.silences import SilencesApi
 from zerostate.stack.api.native.status import status_route
 from zerostate.stack.api.native.trace_import import ImportApi
-from zerostate.stack.api.prometheus.exposition import unsuffixed
-from zerostate.stack.api.prometheus.self_metrics import SelfMetrics, metric_store_lines
+from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.deletion_steps import deletion_service
 from zerostate.stack.app.incident_evaluator import StoredIncidents
-from zerostate.stack.app.incident_health import metric_lines
 from zerostate.stack.app.listeners import Listeners, open_listeners
+from zerostate.stack.app.own_metrics import own_metric_lines
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.saved_retention import (
     describe_retention,
@@ -47,8 +47,6 @@ from zerostate.stack.collector import (
 )
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
-from zerostate.stack.diagnosis.error_triage import ErrorTriage
-from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
 from zerostate.stack.pipelines import (
@@ -69,12 +67,13 @@ from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.event_loop import on_stop_signal, run_loop
 from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.memory_use import trim_allocators
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.server.request_limit import RequestLimit
 from zerostate.stack.server.reverse_proxy import BehindProxy
 from zerostate.stack.server.sd_notify import SystemdNotifier
 from zerostate.stack.store import ProtobufWriter, Store, open_store
 from zerostate.stack.store.context.cancellation import RetainingExecutor
-from zerostate.stack.store.factory import SharedStore, damaged_files
+from zerostate.stack.store.factory import SharedStore
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.store.segments.write.segment_store import READ_ONLY
 from zerostate.stack.triage.store import TriageStore
@@ -210,7 +209,7 @@ class _Stack:
         incidents = StoredIncidents(self._config, store, triage, running)
         evaluator = incidents.evaluator
         finder = IncidentListing(evaluator)
-        errors = ErrorTriage(store.reader, store.logs, triage, running.clock)
+        errors = incidents.errors
         silences = Silences(triage, running.clock)
         page_url = self._config.public_url.rstrip("/") or urls.ui
         alerting = rules and Alerting(
@@ -225,10 +224,11 @@ class _Stack:
         prometheus = PrometheusApi(
             store.reader,
             own_lines=partial(
-                _self_metric_lines,
+                own_metric_lines,
                 SelfMetrics(ingest.ledger, pipelines),
                 store,
                 evaluator,
+                alerting,
             ),
             span_totals=pipelines.span_totals.totals if pipelines.span_totals else None,
             is_exporter=shared.exports_metrics if shared else None,
@@ -251,7 +251,7 @@ class _Stack:
             *pipeline_stats_routes(ingest.ledger, pipelines, store),
             *prometheus.routes(),
             *deletion_routes,
-            *silences.routes(),
+            *SilencesApi(silences).routes(),
         ]
         page = ui_app(
             store,
@@ -284,7 +284,7 @@ class _Stack:
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
         servers += _otlp_http_servers(listeners, receivers, descriptors)
-        services = pipelines, upkeep, evaluator, alerting, self._audit, deleter
+        services = pipelines, upkeep, evaluator, errors.history, alerting, deleter
         try:
             await _start_grpc(listeners, receivers)
             async with self._in_background(each.run for each in services if each):
@@ -301,11 +301,22 @@ class _Stack:
         self, services: Iterable[Callable[[], Coroutine[object, object, None]]]
     ) -> AsyncIterator[None]:
         async with asyncio.TaskGroup() as tasks:
-            runs = self._notifier.run_watchdog, *services
+            runs = self._notifier.run_watchdog, self._flush_audit_log, *services
             background = [tasks.create_task(each()) for each in runs]
             yield
             for task in background:
                 task.cancel()
+
+    async def _flush_audit_log(self) -> None:
+        if audit := self._audit:
+
+            async def flush() -> None:
+                audit.flush()
+
+            try:
+                await PERIODIC.repeat("audit_log", flush, WINDOW_S, delay_s=WINDOW_S)
+            finally:
+                audit.flush()
 
     def _guarded(self, page: ASGIApp, listeners: Listeners, tokens: Tokens) -> ASGIApp:
         guard = AccessGuard(
@@ -416,21 +427,6 @@ def _force_exit() -> None:
 def _free_bytes(config: StackConfig) -> int:
     # A database server manages its own disk space.
     return sys.maxsize if config.store else shutil.disk_usage(config.data_dir).free
-
-
-def _self_metric_lines(
-    metrics: SelfMetrics, store: Store, evaluator: Evaluator, *, is_open: bool
-) -> Iterator[str]:
-    yield from metrics.lines(is_open=is_open)
-    yield from metric_store_lines(store.metrics, is_open=is_open)
-    yield from metric_lines(evaluator, is_open=is_open)
-    yield from unsuffixed(
-        "gauge",
-        "zerostate_store_damaged_files",
-        "Segment files that are damaged, missing or quarantined; results are partial.",
-        [({"signal": name}, count) for name, count in damaged_files(store).items()],
-        is_open=is_open,
-    )
 
 
 def _problem(writer: WatchedWriter, shared: SharedStore | None) -> str:

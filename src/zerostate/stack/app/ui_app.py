@@ -8,7 +8,8 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute
 from starlette.types import ASGIApp
 
-from zerostate.stack.alerts import Alerting, AlertsApi
+from zerostate.stack.alerts import Alerting
+from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.error_origin import ErrorOriginApi
 from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.native.metrics import MetricsApi
@@ -16,12 +17,13 @@ from zerostate.stack.api.partial_results import PartialResults, damage_warnings
 from zerostate.stack.api.query_limits import QueryLimits
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
+from zerostate.stack.app.background_health import background_warnings
 from zerostate.stack.app.incident_health import health_fields, health_warnings
 from zerostate.stack.collector import (
     health_route,
     readiness_route,
 )
-from zerostate.stack.diagnosis.error_triage import ErrorTriage
+from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.running import (
     RunningSpans,
@@ -56,7 +58,9 @@ def ui_app(
                 problem,
                 alerting.firing_count if alerting else None,
                 lambda: (
-                    warnings() | (health_warnings(finder.evaluator) if finder else {})
+                    warnings()
+                    | background_warnings(alerting)
+                    | (health_warnings(finder.evaluator) if finder else {})
                 ),
                 lambda: health_fields(finder.evaluator) if finder else {},
             ),

@@ -4,7 +4,6 @@ import asyncio
 import logging
 import secrets
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, TypeAlias, final
@@ -13,6 +12,7 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ZeroStateError
 from zerostate.stack.deletion.intents import Intent, intent_files, read_intent
 from zerostate.stack.deletion.tombstones import Tombstones
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store.capabilities.erasure import (
     Deletion,
     DeletionDeniedError,
@@ -118,11 +118,9 @@ class Deleter:
 
     async def run(self) -> None:
         """Run deletions until cancelled."""
-        while True:
-            self._submitted.clear()
-            idle_s = await self.run_due()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._submitted.wait(), idle_s)
+        await PERIODIC.repeat(
+            "deletions", self.run_due, _MAX_IDLE_S, wakeup=self._submitted
+        )
 
     async def run_due(self) -> float:
         """Attempt each pass that is due, and return the seconds until the next call."""

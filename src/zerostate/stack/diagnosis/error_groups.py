@@ -1,7 +1,6 @@
 """Failed traces, grouped by the origin of their error."""
 
 import asyncio
-import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
@@ -53,7 +52,7 @@ class ErrorGrouper:
     """Groups the failed traces and logged exceptions of a window, and caches the results."""
 
     def __init__(self, reader: Reader, logs: LogReader | None, clock: Clock) -> None:
-        self._search = FailureSearch(reader, logs, clock)
+        self.search: Final = FailureSearch(reader, logs, clock)
         self._cache = AnalysisCache[Grouping](adapt_reader(reader).analysis, clock)
 
     async def groups(self, window: Window) -> Grouping:
@@ -61,10 +60,10 @@ class ErrorGrouper:
         return grouping._replace(body=grouping.body | {"preview": window.is_preview})
 
     async def stack_trace(self, grouping: Grouping, group_id: str) -> str:
-        return await self._search.stack_trace(grouping.examples[group_id])
+        return await self.search.stack_trace(grouping.examples[group_id])
 
     async def _analyse(self, window: Window) -> Grouping:
-        failures = await self._search.search(window)
+        failures = await self.search.search(window)
         return await asyncio.to_thread(_grouping, failures, window)
 
 
@@ -131,7 +130,7 @@ def _group_json(indices: list[int], failures: Failures, window: Window) -> Error
         steps.clip(0, TREND_STEPS - 1).astype(int), weights, TREND_STEPS
     )
     return {
-        "id": hashlib.sha256(repr(first.fingerprint).encode()).hexdigest()[:16],
+        "id": first.group_id,
         "title": first.title,
         "service": reported_by if first.is_own else first.origin["service"],
         "reportedBy": reported_by,

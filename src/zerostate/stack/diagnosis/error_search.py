@@ -67,6 +67,9 @@ _MAX_LARGE_TRACES: Final = 10
 _REUSE_NS: Final = 10 * MINUTE_NS
 """Maximum age of a diagnosis, which also depends on log records and on other traces."""
 
+MAX_CUT_NS: Final = 10 * MINUTE_NS
+"""The longest time between a log record and the start of a failed span that explains it."""
+
 _FAILED: Final = condition_of("status = error")
 
 
@@ -136,6 +139,7 @@ class FailureSearch:
             since_ns = min(table["last_ns"][-1:].to_pylist() or [window.end_ns])
             since_ns *= is_truncated
             rest = await asyncio.to_thread(unexplained, logged.table, table, since_ns)
+            rest = await self._outside_cut_traces(window, rest, timeout_s)
             logged = Listing(rest, logged.is_truncated or is_truncated)
         return failures.joined(await self._search_logs(window, logged))
 
@@ -153,6 +157,33 @@ class FailureSearch:
                 causes = [await self._diagnoser[1].diagnose(failure.trace_id)]
         cause = next(iter(causes), None)
         return first_text(cause.exception, "exception.stacktrace") if cause else ""
+
+    async def _outside_cut_traces(
+        self, window: Window, logged: pa.Table, timeout_s: float
+    ) -> pa.Table:
+        """Omit the records of traces whose failed spans start just outside the window.
+
+        Otherwise they would form a group that no wider window has.
+        """
+        spans, traced = (
+            window.spans(_FAILED),
+            logged.filter(pc.field("trace_id") != b""),
+        )
+        times_ns = traced["time_ns"].to_numpy()
+        margins = []
+        if (times_ns < spans.first_ns + MAX_CUT_NS).any():
+            margins.append((max(0, spans.first_ns - MAX_CUT_NS), spans.first_ns))
+        if (times_ns + MAX_CUT_NS > spans.last_ns).any():
+            margins.append((spans.last_ns, spans.last_ns + MAX_CUT_NS))
+        for first_ns, last_ns in margins:
+            failed, _ = await self._analysis.failed_traces(
+                spans._replace(first_ns=first_ns, last_ns=last_ns),
+                MAX_FAILED_TRACES,
+                timeout_s,
+            )
+            is_cut = pc.is_in(logged["trace_id"], failed["trace_id"].combine_chunks())
+            logged = logged.filter(pc.invert(is_cut))
+        return logged
 
     async def _search_logs(self, window: Window, logged: Listing) -> Failures:
         table = logged.table

@@ -153,6 +153,10 @@ class Failure(NamedTuple):
     version: str
     weight: float
 
+    @property
+    def group_id(self) -> str:
+        return hashlib.sha256(repr(self.fingerprint).encode()).hexdigest()[:16]
+
     @classmethod
     def of(cls, cause: Cause) -> Self:
         if (error := cause.program) is None:

@@ -164,6 +164,19 @@ class ErrorGroupState(TypedDict):
     status: str
 
 
+class EnvironmentHistory(TypedDict):
+    environment: str
+    firstSeenUnixNano: str
+    firstVersion: str
+    lastSeenUnixNano: str
+    lastVersion: str
+
+
+class ErrorGroupHistory(TypedDict):
+    environments: list[EnvironmentHistory]
+    complete: bool
+
+
 class ErrorGroup(TypedDict):
     id: str
     title: str
@@ -186,6 +199,9 @@ class ErrorGroup(TypedDict):
     status: NotRequired[TriageStatus]
     statusSinceUnixNano: NotRequired[str]
     stackTrace: NotRequired[str]
+    history: NotRequired[ErrorGroupHistory]
+    firstInRangeUnixNano: NotRequired[str]
+    lastInRangeUnixNano: NotRequired[str]
 
 
 class ErrorGroups(TypedDict):

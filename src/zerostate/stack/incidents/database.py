@@ -1,4 +1,4 @@
-"""The SQLite file that holds the summaries, changes and explanations of incidents."""
+"""The SQLite file that holds incidents, their summaries, and the history of error groups."""
 
 import logging
 import shutil
@@ -20,11 +20,11 @@ from zerostate._base.sqlite import open_store, transaction, translate_errors
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 
 INCIDENTS_FILE: Final = "incidents.db"
-FORMAT_VERSION: Final = 1
+FORMAT_VERSION: Final = 2
 
 _SUFFIXES: Final = ("", "-wal", "-shm")
 
-_SCHEMA: Final = """
+_INCIDENT_TABLES: Final = """
 create table minutes(
     minute integer primary key, spans int, logs int, running int, cells int,
     reach_s real, stored_s real, is_pruned int
@@ -40,6 +40,19 @@ create table presence(
 create index presence_by_environment on presence(environment, minute);
 create table facts(kind text, key text, content blob not null, primary key(kind, key))
 """
+
+_ERROR_TABLES: Final = """
+create table errors(
+    id text, period int, environment text, version text, service text,
+    first_ns int, last_ns int, primary key(id, period, environment, version)
+) without rowid;
+create index errors_by_period on errors(period);
+create table error_periods(
+    period integer primary key, spans int, logs int, is_expired int, searched_s real
+)
+"""
+
+_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES)
 
 _PRAGMAS: Final = (
     "PRAGMA auto_vacuum = INCREMENTAL",
@@ -185,7 +198,7 @@ class Database:
         connection = open_store(
             path or Path(":memory:"),
             FORMAT_VERSION,
-            lambda _, stored: "" if stored else _SCHEMA,
+            lambda _, stored: ";".join(_MIGRATIONS[stored:]),
             pragmas=_PRAGMAS,
         )
         self._resources.callback(connection.close)

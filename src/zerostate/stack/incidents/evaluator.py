@@ -20,6 +20,7 @@ from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.triage.store import Entry, Section
 from zerostate.trace_analysis.changes.episodes import Chart
 from zerostate.trace_analysis.changes.incidents import Incident, clusters
@@ -110,14 +111,16 @@ class Evaluator:
         database: Database | None = None,
         retention: Retention | None = None,
     ) -> None:
-        self._sources, self.clock = sources, clock
-        self._database = database or Database(None)
-        self._retention = retention or Retention()
-        self.presence: Final = Presence(self._database)
-        self.surveys: Final = Surveys(self._database, sources.evidence)
+        self.sources, self.clock = sources, clock
+        self.database = database or Database(None)
+        self.retention = retention or Retention()
+        self.presence: Final = Presence(self.database)
+        self.surveys: Final = Surveys(self.database, sources.evidence)
         self.results = Results()
         self.is_deleting: Callable[[], bool] = lambda: False
         """Whether spans may be missing through a deletion that `erase_deleted` has yet to see."""
+        self.damage: DamagedError | None = None
+        """Damage that another user of the database has found, which the next round repairs."""
         self.started_s: Final = self._now_s()
         self._health = Health(success_s=self.started_s)
         self._state: _State | None = None
@@ -136,19 +139,28 @@ class Evaluator:
     async def run(self) -> None:
         """Evaluate until cancelled."""
         try:
-            while True:
-                await asyncio.wait([self._current_round()])
-                if self.health.problem or not self.health.backlog_spans:
-                    while (idle_s := self._last_start_s + INTERVAL_S - monotonic()) > 0:  # noqa: ASYNC110  # a timer that reads postpone
-                        await asyncio.sleep(idle_s)
+            await PERIODIC.repeat("incidents", self._run_due, INTERVAL_S)
         finally:
             self._is_closed = True
             if self._round:
                 self._round.cancel()
 
+    async def _run_due(self) -> float:
+        """Run a round unless a read has just done so, and return the time until the next."""
+        if not self._idle_s():
+            await asyncio.wait([self._current_round()])
+        if self._health.problem:
+            raise StoreUnavailableError(self._health.problem)
+        return self._idle_s()
+
+    def _idle_s(self) -> float:
+        if self.health.backlog_spans:
+            return 0
+        return max(0, self._last_start_s + INTERVAL_S - monotonic())
+
     def close(self) -> None:
         self._is_closed = True
-        self._database.close()
+        self.database.close()
 
     async def catch_up(self, timeout_s: float = READ_WAIT_S) -> bool:
         """Wait until the results cover all acknowledged data, and return whether they do."""
@@ -177,7 +189,7 @@ class Evaluator:
             raise StoreUnavailableError(
                 f"cannot evaluate incidents: {self._health.problem}"
             )
-        await asyncio.to_thread(self._database.scrub)
+        await asyncio.to_thread(self.database.scrub)
 
     def has_expired_history(self) -> bool:
         """Return whether incidents outlive their spans, so that no deletion can find them."""
@@ -224,7 +236,7 @@ class Evaluator:
                 del entries[key]
             entries[incident.id] = entry
 
-        await self._sources.triage.update(_ACCEPTED, add)
+        await self.sources.triage.update(_ACCEPTED, add)
 
     def _now_s(self) -> float:
         return self.clock.wall_ns() / NS_PER_S
@@ -251,9 +263,10 @@ class Evaluator:
             raise
         except Exception as error:  # noqa: BLE001  # task entry point: a bug must not stop the stack
             self._state, problem = None, str(error) or repr(error)
-            if problem != self._health.problem and not self._is_closed:
-                is_bug = not isinstance(error, ZeroStateError)
-                _log.error("cannot evaluate incidents: %s", problem, exc_info=is_bug)
+            is_new = problem != self._health.problem and not self._is_closed
+            # The runner logs the problem, but does not get its traceback.
+            if is_new and not isinstance(error, ZeroStateError):
+                _log.exception("cannot evaluate incidents")
         old = self.health
         is_complete = not problem and not old.backlog_spans
         self._last_complete = number if is_complete else self._last_complete
@@ -267,20 +280,23 @@ class Evaluator:
 
     def _rebuild(self) -> None:
         """Start a new file, with the incidents that were loaded before the damage showed."""
-        self._database.discard()
+        self.database.discard()
         if state := self._state:
-            self._database.update_facts("changes", {}, state.changes)
+            self.database.update_facts("changes", {}, state.changes)
             state.explainer.save_all()
         self._state = None
 
     async def _evaluate(self, now_s: float) -> None:
+        if damage := self.damage:
+            self.damage = None
+            raise damage
         if self._state is None:
-            self._state = await asyncio.to_thread(_State, self._database, self._sources)
+            self._state = await asyncio.to_thread(_State, self.database, self.sources)
         state, erasures = self._state, self._erasures
         is_upkeep_due = now_s - state.upkeep_s >= min(
-            _UPKEEP_INTERVAL_S, self._retention.keep_s / 10
+            _UPKEEP_INTERVAL_S, self.retention.keep_s / 10
         )
-        is_shared = self._sources.arrivals() is None
+        is_shared = self.sources.arrivals() is None
         if erasures > self._done_erasures:
             await asyncio.to_thread(state.summariser.drop_expired)
             # A minute may have gained as many spans as it lost, or been read in between.
@@ -295,9 +311,9 @@ class Evaluator:
             await state.explainer.forget_logs()
             await asyncio.to_thread(self.surveys.keep, ())
             state.is_explained, self._done_erasures = False, erasures
-        elif is_upkeep_due and is_shared and math.isfinite(self._retention.keep_s):
+        elif is_upkeep_due and is_shared and math.isfinite(self.retention.keep_s):
             # Another stack may have deleted spans. The database expires only the oldest.
-            oldest = (now_s - self._retention.keep_s) // 60 + 1
+            oldest = (now_s - self.retention.keep_s) // 60 + 1
             await self._forget(
                 state,
                 [n for n in await state.summariser.shrunken() if n > oldest],
@@ -336,7 +352,7 @@ class Evaluator:
         if state.needs_scrub:
             # After a backup has finished reading, a later round succeeds.
             with suppress(StoreUnavailableError):
-                await asyncio.to_thread(self._database.scrub)
+                await asyncio.to_thread(self.database.scrub)
                 state.needs_scrub = False
 
     async def _forget(
@@ -350,7 +366,7 @@ class Evaluator:
 
     def _accepted(self) -> dict[str, list[float]]:
         accepted = defaultdict(list)
-        for entry in self._sources.triage.entries(_ACCEPTED).values():
+        for entry in self.sources.triage.entries(_ACCEPTED).values():
             for name in entry.digests:
                 accepted[name].append(entry.at_ns / NS_PER_S)
         return accepted
@@ -371,8 +387,8 @@ class Evaluator:
         new = {each.key: each for each in changes}
         has_changed = new != state.changes
         if has_changed or is_forced:
-            with self._database.transaction():
-                self._database.update_facts("changes", state.changes, new)
+            with self.database.transaction():
+                self.database.update_facts("changes", state.changes, new)
                 state.summariser.save_position()
         state.changes = new
         return has_changed
@@ -382,7 +398,7 @@ class Evaluator:
             raise StoreUnavailableError("the stack is stopping")
 
     def _expire(self, state: _State, now_s: float) -> bool:
-        keep_s, keep_incidents_s = self._retention
+        keep_s, keep_incidents_s = self.retention
         has_changed = state.summariser.expire(now_s - keep_s)
         minutes, witnessed_s = (
             state.summariser.archive.minutes,

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, final
 
 import numpy as np
@@ -140,6 +140,20 @@ class IncidentListing:
                     rank = match[2] not in digests[:2], abs(alarm_s - at_s)
                     candidates.append((rank, incident, chart))
         return min(candidates, key=lambda each: each[0])[1:] if candidates else None
+
+    async def aliases(self, incident_id: str, ids: Iterable[str]) -> set[str]:
+        """Return those of `ids` that lead to the same incident as `incident_id`."""
+        if (found := await self._find(incident_id)) is None:
+            return set()
+        incident, aliases = found[0], set()
+        first_s = incident.start_s - AFTERMATH_S
+        last_s = max(incident.end_s, incident.episodes[0].alarm_s) + AFTERMATH_S
+        for match in filter(None, map(_ID.fullmatch, ids)):
+            if first_s <= int(match[1], 16) <= last_s:
+                other = await self._find(match[0])
+                if other and other[0].id == incident.id:
+                    aliases.add(match[0])
+        return aliases
 
     def _now_s(self) -> float:
         return self.evaluator.clock.wall_ns() / NS_PER_S

@@ -117,6 +117,19 @@ class Presence:
             [(name,)] = self._database.rows(f"{statement} where environment > ?", name)
         return found
 
+    def versions(
+        self, environment: str, service: str, first_s: float, last_s: float
+    ) -> dict[str, tuple[float, float]]:
+        """Return the first and the last request of each version of a service in a range."""
+        rows = self._database.rows(
+            "select version, min(first_s), max(last_s) from presence where environment = ?"
+            " and minute between ? and ? and name = ? and version != '' group by version",
+            *(environment, first_s // 60, last_s // 60, service),
+        )
+        return {
+            version: (earliest_s, latest_s) for version, earliest_s, latest_s in rows
+        }
+
     def active_minutes(self, environment: str, last_s: float) -> list[int]:
         """Return the minutes in which an environment had requests, in the day up to a time."""
         rows = self._database.rows(

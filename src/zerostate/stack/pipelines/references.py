@@ -21,12 +21,18 @@ _PROVIDER: Final = re.compile(r"\$\{(?:env|file|https?|yaml):[^}]*\}")
 
 @final
 class ReferenceExpander:
-    """Reference expander. `unset` collects the undefined variables that had no default."""
+    """Reference expander.
+
+    Attributes:
+        unset: The undefined variables that had no default.
+        files: The files that were referred to.
+    """
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         self._environ = environ
         self._count = 0
         self.unset: Final[set[str]] = set()
+        self.files: Final[set[Path]] = set()
 
     def expand(self, text: str) -> str:
         """Return `text` with its references replaced, innermost first, and ``$$`` as ``$``.
@@ -67,9 +73,10 @@ class ReferenceExpander:
         if uri.startswith("yaml:"):
             return uri.removeprefix("yaml:")
         if uri.startswith("file:"):
+            self.files.add(path := Path(uri.removeprefix("file:")))
             try:
                 # Strip the trailing newline that editors and `echo` add.
-                return read_text(Path(uri.removeprefix("file:"))).rstrip("\r\n")
+                return read_text(path).rstrip("\r\n")
             except ConfigError as error:
                 raise ValueError(str(error)) from error
         variable = _VARIABLE.fullmatch(uri)

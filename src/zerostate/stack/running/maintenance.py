@@ -12,6 +12,7 @@ from zerostate._base.files import remove_durably, replace_atomically
 from zerostate._base.platform.files import remove
 from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.running.table import Entry, RunningSpans
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
 from zerostate.stack.store.writing.failure_log import FailureLog
 from zerostate.trace_analysis.span_state import SpanState
@@ -70,12 +71,9 @@ class Maintenance:
 
     async def run(self) -> None:
         """Sweep until cancelled."""
-        while True:
-            await asyncio.sleep(SWEEP_INTERVAL_S)
-            try:
-                await self.sweep()
-            except Exception:  # noqa: BLE001  # task entry point: a bug must not stop the stack
-                _log.exception("failed to maintain the running spans")
+        await PERIODIC.repeat(
+            "running_spans", self.sweep, SWEEP_INTERVAL_S, delay_s=SWEEP_INTERVAL_S
+        )
 
     async def sweep(self) -> None:
         now_ns = self._running.clock.wall_ns()

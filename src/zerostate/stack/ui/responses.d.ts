@@ -36,6 +36,7 @@ export interface AlertInstance extends Labelled {
   /** query for the spans that triggered the alert */
   traceql: string;
   silenced?: boolean;
+  firedAt?: string | null;
 }
 
 export interface AlertStatus {
@@ -44,6 +45,7 @@ export interface AlertStatus {
   webhook: WebhookStatus | null;
   rules: RuleStatus[];
   notifications?: NotificationStatus;
+  warnings?: string[];
 }
 
 export interface AnyValue {
@@ -199,6 +201,11 @@ export interface Deployment {
   commitsUrl?: string;
 }
 
+export interface DestinationStatus extends WebhookStatus {
+  name: string;
+  environment: string;
+}
+
 export interface Diagnosis {
   traceId: string;
   origin: ErrorOrigin | null;
@@ -253,6 +260,14 @@ export interface Edge extends RedMetrics {
   condition?: string;
 }
 
+export interface EnvironmentHistory {
+  environment: string;
+  firstSeenUnixNano: string;
+  firstVersion: string;
+  lastSeenUnixNano: string;
+  lastVersion: string;
+}
+
 export interface Episode {
   startTimeUnixNano: string;
   endTimeUnixNano: string;
@@ -283,6 +298,15 @@ export interface ErrorGroup {
   statusSinceUnixNano?: string;
   /** only if the group was requested by `id` */
   stackTrace?: string;
+  history?: ErrorGroupHistory;
+  firstInRangeUnixNano?: string;
+  lastInRangeUnixNano?: string;
+}
+
+export interface ErrorGroupHistory {
+  /** the deployment environments that have spans, regardless of the filter */
+  environments: EnvironmentHistory[];
+  complete: boolean;
 }
 
 export interface ErrorGroupState {
@@ -753,6 +777,7 @@ export interface Network {
 
 export interface NotificationStatus {
   destination: string;
+  destinations?: DestinationStatus[];
   /** what is reported without rules */
   topics: string[];
   problem: string | null;
@@ -1114,6 +1139,19 @@ export interface ScopeSpans {
 export interface SelfTime {
   sampledSpans: number;
   mean: number | null;
+}
+
+export interface SentNotification {
+  event: string;
+  destination: string;
+  timeUnixNano: string;
+  state: string;
+  deliveredUnixNano: string | null;
+  problem: string | null;
+}
+
+export interface SentNotifications {
+  notifications: SentNotification[];
 }
 
 export interface ServiceGraph extends Services {

@@ -2,11 +2,11 @@
 
 import asyncio
 import os
+from types import SimpleNamespace
 
 import pytest
 from starlette.applications import Starlette
 
-from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.stack.alerts import RULES, Stack
 from kit.stack.client import AppClient
 from kit.stack.stores import file_size_limit
@@ -60,6 +60,8 @@ def test_payload_uses_alertmanager_format(stack):
 
     firing, resolved = stack.webhook.messages
     labels = {"alertname": "Failures", "part": "a", "severity": "page"}
+    link = firing["alerts"][0]["generatorURL"]
+    assert link.startswith("http://127.0.0.1:16686/alerts?rule=Failures&")
     assert firing == {
         "version": "4",
         "groupKey": '{}:{alertname="Failures", part="a", severity="page"}',
@@ -77,7 +79,7 @@ def test_payload_uses_alertmanager_format(stack):
                 "annotations": {"summary": "a: 2"},
                 "startsAt": "2027-01-15T08:04:00Z",
                 "endsAt": "0001-01-01T00:00:00Z",
-                "generatorURL": "http://127.0.0.1:16686",
+                "generatorURL": link,
                 "fingerprint": firing["alerts"][0]["fingerprint"],
             }
         ],
@@ -206,6 +208,9 @@ def test_retries_back_off_exponentially_while_webhook_is_down(stack):
         _next_minute(stack, a=2.0)
     attempts_s = []
 
+    def now_ns():
+        return round(asyncio.get_running_loop().time() * 10**9)
+
     async def fail(_url, _content):
         attempts_s.append(round(asyncio.get_running_loop().time() - started_s))
         raise UnreachableError("is down")
@@ -213,12 +218,19 @@ def test_retries_back_off_exponentially_while_webhook_is_down(stack):
     async def run_for_minutes():
         nonlocal started_s
         started_s = asyncio.get_running_loop().time()
-        sender = Sender(stack.alerting.state_store, "", stack.loop.run, fail)
-        sender.url = f"http://{UNREACHABLE_ADDRESS}"
-        sender.wake()
+        sender = Sender(
+            stack.alerting.state_store,
+            "",
+            write=stack.loop.run,
+            firing=list,
+            is_silenced=lambda _: False,
+            post=fail,
+            clock=SimpleNamespace(monotonic_ns=now_ns, wall_ns=now_ns),
+        )
+        sender.configure(each.destination for each in stack.alerting.sender.channels)
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(sender.run(), 200)
+            await asyncio.wait_for(sender.run(), 100)
 
     started_s = 0.0
     run_jumping(run_for_minutes())
-    assert attempts_s == [0, 1, 3, 7, 15, 31, 63, 123, 183]
+    assert attempts_s == [0, 1, 3, 7, 15, 31, 61, 91]

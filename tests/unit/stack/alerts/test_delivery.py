@@ -9,7 +9,7 @@ from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.logs import exception_record, log_request
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError
-from zerostate.stack.alerts.evaluation import Notification
+from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.alerts.payloads import slack_payload
 from zerostate.stack.store import logged_exceptions
 
@@ -50,14 +50,17 @@ def test_keep_firing_for_bridges_gaps_and_restarts(tmp_path):
 def test_alertmanager_url_gets_the_api_path(suffix):
     file = rules(f"alertmanager: http://127.0.0.1:1/am{suffix}")
 
-    assert file.webhook == "http://127.0.0.1:1/am/api/v2/alerts"
+    assert file.destinations[0].settings.url == "http://127.0.0.1:1/am/api/v2/alerts"
     assert file.notify == ("incidents", "errors")
 
 
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        (f"webhook: {PAGE}\nslack: {PAGE}", "line 2: slack: only one destination"),
+        (f"webhook: {PAGE}\nslack: {PAGE},{PAGE}", "line 2: slack: expected one URL"),
+        (f"slack: {{url: '{PAGE}', env: a}}", "env is not a supported setting"),
+        (f"slack: {{url: '{PAGE}', proxy_url: a}}", "proxy_url: expected a URL"),
+        (f"slack: {{url: '{PAGE}', tls: {{ca_file: a}}}}", "not encrypted"),
         ("slack: secret", "slack: expected an HTTP URL"),
         (f"slack: {PAGE}\nnotify: [bugs]", "incidents"),
     ],

@@ -9,7 +9,8 @@ from kit.stack.notifier import PAGE, WEBHOOK, notifier
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.alerts.news import ERROR_GROUP, INCIDENT, LIMIT, MAX_PER_PERIOD
+from zerostate.stack.alerts.news import MAX_PER_PERIOD
+from zerostate.stack.alerts.notifications import ERROR_GROUP, INCIDENT, LIMIT
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
@@ -161,7 +162,7 @@ def test_deletion_erases_the_text_of_queued_and_tracked_items(tmp_path):
             await stack.store.eraser.locate(deletion)
             await stack.store.eraser.erase(deletion)
             await stack.listing.evaluator.erase_deleted()
-            stack.alerting.sender.problem = ""
+            stack.alerting.sender.channels[0].problem = ""
             with pytest.raises(StoreUnavailableError, match="waiting for the webhook"):
                 await stack.alerting.erase_orphaned()
             await stack.alerting.sender.send_all()

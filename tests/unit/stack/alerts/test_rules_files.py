@@ -7,7 +7,7 @@ import pytest
 from architecture.repository import ROOT
 from kit.stack.alerts import rules
 from zerostate.errors import ConfigError
-from zerostate.stack.alerts.rules import read_rules
+from zerostate.stack.alerts import WatchedRules
 from zerostate.units import NS_PER_S
 
 _RULE = """\
@@ -51,11 +51,11 @@ def test_bom_crlf_and_document_markers_are_accepted(tmp_path, data):
     path = tmp_path / "alerts.yaml"
     path.write_bytes(data)
 
-    assert read_rules(path) == rules(_RULE)
+    assert WatchedRules(path).rules == rules(_RULE)
 
 
 def test_example_rules_file_is_valid():
-    example = read_rules(ROOT / "examples" / "alerts.yaml")
+    example = WatchedRules(ROOT / "examples" / "alerts.yaml").rules
 
     assert {rule.name for _, rule in example.rules()} >= {"ManyErrors", "NoSpans"}
 

@@ -13,6 +13,7 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.incidents import evaluator, explainer, span_reader, summariser
 from zerostate.stack.incidents.evaluator import INTERVAL_S
+from zerostate.stack.server import periodic
 from zerostate.trace_analysis.changes import replay
 
 
@@ -39,7 +40,7 @@ def timer(monkeypatch):
     timer = _Timer()
     # The store's tasks must keep the real function.
     own = SimpleNamespace(**vars(asyncio) | {"sleep": timer.sleep})
-    monkeypatch.setattr(evaluator, "asyncio", own)
+    monkeypatch.setattr(periodic, "asyncio", own)
     monkeypatch.setattr(evaluator, "monotonic", lambda: timer.now_s)
     return timer
 
@@ -100,9 +101,11 @@ def test_backlog_is_evaluated_without_a_pause(timer, monkeypatch):
 
     async def run():
         async with _running(_outage().batch()) as (_, running, _):
-            await timer.sleeps_s.get()
+            sleep_s = await timer.sleeps_s.get()
+            while running.health.backlog_spans:
+                assert sleep_s == 0
+                sleep_s = await timer.wake(0)
             assert running.health.rounds >= 3
-            assert running.health.backlog_spans == 0
             assert len(running.results.incidents) == 1
 
     asyncio.run(run())

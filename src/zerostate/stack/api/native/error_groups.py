@@ -14,8 +14,8 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.access.audit import record_triage
 from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.responses import json_response, v3_errors
-from zerostate.stack.diagnosis.error_triage import STATES, ErrorTriage, find_group
 from zerostate.stack.diagnosis.schemas import ErrorGroup, ErrorGroupState
+from zerostate.stack.incidents.error_triage import STATES, ErrorTriage, find_group
 from zerostate.stack.store import Reader
 
 _STATUSES: Final[Mapping[str, tuple[str, ...]]] = {
@@ -44,6 +44,7 @@ class ErrorGroupsApi:
         decide = v3_errors(self._decide)
         return [
             Route("/api/zs/errors", v3_errors(self._errors)),
+            Route("/api/zs/errors/{group_id}/history", v3_errors(self._history)),
             Route("/api/zs/triage/errors/{group_id}", decide, methods=["POST"]),
         ]
 
@@ -68,6 +69,10 @@ class ErrorGroupsApi:
             groups = [g | {"stackTrace": text} for g in groups if g["id"] == key]
         groups = sorted((g for g in groups if g["status"] in statuses), key=order)
         return json_response(grouping.body | {"groups": groups, "statusCounts": counts})
+
+    async def _history(self, request: Request) -> Response:
+        key = request.path_params["group_id"].lower()
+        return json_response(await self._triage.history_of(key))
 
     async def _decide(self, request: Request) -> Response:
         params = request.query_params

@@ -158,6 +158,7 @@ class AlertInstance(Labelled):
     value: float
     traceql: str
     silenced: NotRequired[bool]
+    firedAt: NotRequired[str | None]
 
 
 class RuleStatus(RuleDefinition):
@@ -174,8 +175,27 @@ class WebhookStatus(TypedDict):
     problem: str | None
 
 
+class DestinationStatus(WebhookStatus):
+    name: str
+    environment: str
+
+
+class SentNotification(TypedDict):
+    event: str
+    destination: str
+    timeUnixNano: str
+    state: str
+    deliveredUnixNano: str | None
+    problem: str | None
+
+
+class SentNotifications(TypedDict):
+    notifications: list[SentNotification]
+
+
 class NotificationStatus(TypedDict):
     destination: str
+    destinations: NotRequired[list[DestinationStatus]]
     topics: list[str]
     problem: str | None
 
@@ -198,6 +218,7 @@ class AlertStatus(TypedDict):
     webhook: WebhookStatus | None
     rules: list[RuleStatus]
     notifications: NotRequired[NotificationStatus]
+    warnings: NotRequired[list[str]]
 
 
 class Firing(Labelled):

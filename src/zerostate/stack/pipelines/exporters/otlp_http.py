@@ -6,11 +6,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from importlib.metadata import version
-from typing import TYPE_CHECKING, Final, Literal, final
+from typing import Final, Literal, final
 from urllib.parse import urlsplit
 
-from zerostate._base.retry_after import parse_retry_after
 from zerostate.stack.otlp import read_export_response, read_status
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.exporters.auth import Credentials
@@ -19,6 +17,7 @@ from zerostate.stack.pipelines.exporters.encoding import (
     Compression,
     json_request,
 )
+from zerostate.stack.pipelines.exporters.http_client import HttpClient
 from zerostate.stack.pipelines.exporters.sending import (
     PermanentError,
     QueueSettings,
@@ -33,9 +32,6 @@ from zerostate.stack.pipelines.receivers.otlp import AuthSettings
 from zerostate.stack.pipelines.settings import Duration
 from zerostate.units import NS_PER_S
 
-if TYPE_CHECKING:
-    import httpx
-
 _TIMEOUT: Final = Duration(30 * NS_PER_S)
 
 _RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
@@ -48,11 +44,6 @@ _CONTENT_TYPES: Final = {
 
 _REPLACED_BY_GZIP: Final = frozenset({"snappy", "x-snappy-framed", "lz4"})
 """Codecs that the stack lacks. Every OTLP server must accept gzip."""
-
-_MAX_RESPONSE_BYTES: Final = 65_536
-
-_MAX_HOPS: Final = 5
-"""Maximum number of requests in a chain of redirects, which ends a loop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,92 +109,45 @@ class HttpSender:
     def __init__(
         self, settings: OtlpHttpSettings, signal: PipelineSignal = "traces"
     ) -> None:
-        import httpx  # noqa: PLC0415  # lazy: the import takes 250 ms
-
         self._settings = settings
         self._credentials = Credentials(settings.auth)
         self._signal: Final = signal
-        self._url = settings.urls[signal]
         compression = settings.compression
         if compression in _REPLACED_BY_GZIP:
             compression = "gzip"
         self._compress = COMPRESSORS.get(compression)
         headers = {
             "Content-Type": _CONTENT_TYPES[settings.encoding],
-            "User-Agent": f"zerostate/{version('zerostate')}",
             **({"Content-Encoding": compression} if self._compress else {}),
             **validate_headers(settings.headers),
         }
-        url = urlsplit(self._url)
-        self._origin = _origin(self._url)
-        self._client = httpx.AsyncClient(
+        self._client = HttpClient(
+            settings.urls[signal],
             headers=headers,
-            timeout=None,  # noqa: S113  # `send` applies an overall timeout
-            verify=settings.tls.context() if url.scheme == "https" else False,
-            proxy=settings.proxy_url or None,
+            tls=settings.tls,
+            proxy_url=settings.proxy_url,
+            timeout_s=settings.timeout / NS_PER_S,
         )
-        self._http_error = httpx.HTTPError
 
     async def send(self, request: bytes) -> tuple[int, str]:
         content = await asyncio.to_thread(self._encode, request)
-        try:
-            async with asyncio.timeout(self._settings.timeout / NS_PER_S or None):
-                response, body = await self._post(content)
-        except TimeoutError as error:
-            raise RetryableError(f"request to {self._origin} timed out") from error
-        except self._http_error as error:
-            cause = str(error) or type(error).__name__
-            if "CERTIFICATE_VERIFY_FAILED" in cause:
-                cause += "; set tls.ca_file to the CA certificate that signed it"
-            raise RetryableError(f"cannot reach {self._origin}: {cause}") from error
+        status, is_success, body, delay_s = await self._client.post(
+            content, self._credentials.headers()
+        )
         # Not every server responds in the request's encoding, or declares the one it uses.
         document = _json_object(body)
-        if response.is_success:
+        if is_success:
             return (
                 _partial_success(document) if document else read_export_response(body)
             )
-        problem = f"{self._origin} responded with {response.status_code}"
-        if redirect := response.next_request:
-            # The data stays queued, so that it is sent once the endpoint is corrected.
-            raise RetryableError(
-                f"{problem}, a redirect to {_origin(redirect.url)} that is not followed; "
-                "check the endpoint and the credentials"
-            )
+        problem = f"{self._client.origin} responded with {status}"
         if detail := str(document.get("message") or read_status(body)).strip():
             problem += f": {detail}"
-        if response.status_code in _RETRYABLE_STATUSES:
-            delay_s = parse_retry_after(response.headers.get("Retry-After", ""))
-            raise RetryableError(problem, delay_s or 0)
-        if response.status_code == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+        if status in _RETRYABLE_STATUSES:
+            raise RetryableError(problem, delay_s)
+        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
             raise TooLargeError(problem)
         raise PermanentError(problem)
-
-    async def _post(self, content: bytes) -> tuple["httpx.Response", bytes]:
-        """Return the response and the start of its body, after any safe redirects."""
-        name = self._settings.tls.server_name_override
-        url: httpx.URL | str = self._url
-        hops = 0
-        while True:
-            hops += 1
-            async with self._client.stream(
-                "POST",
-                url,
-                content=content,
-                headers=self._credentials.headers(),
-                extensions={"sni_hostname": name} if name else {},
-            ) as response:
-                body = b""
-                async for part in response.aiter_bytes():
-                    body += part
-                    if len(body) > _MAX_RESPONSE_BYTES:
-                        break
-            # A GET would lose the data, and another origin would see the credentials.
-            target = response.next_request
-            if not target or target.method != "POST" or hops == _MAX_HOPS:
-                return response, body
-            if _origin(target.url) != _origin(response.url):
-                return response, body
-            url = response.url.copy_with(raw_path=target.url.raw_path)
 
     async def aclose(self) -> None:
         await self._client.aclose()
@@ -212,12 +156,6 @@ class HttpSender:
         if self._settings.encoding == "json":
             request = json_request(request, self._signal)
         return self._compress(request) if self._compress else request
-
-
-def _origin(address: "httpx.URL | str") -> str:
-    """Return `address` without the user, path and query, which can contain secrets."""
-    url = urlsplit(str(address))
-    return f"{url.scheme}://{url.netloc.rpartition('@')[2]}"
 
 
 def _json_object(body: bytes) -> dict[str, object]:

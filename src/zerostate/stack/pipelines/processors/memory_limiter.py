@@ -12,6 +12,7 @@ from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.settings import Duration
 from zerostate.stack.server.memory_use import release_unused
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.units import NS_PER_S
 
 _MIB: Final = 1 << 20
@@ -109,9 +110,8 @@ class MemoryLimiter:
         await self._next_consumer.consume(spans)
 
     async def run(self) -> None:
-        while True:
-            await asyncio.sleep(self._interval_s)
-            await self.check()
+        interval_s = self._interval_s
+        await PERIODIC.repeat(self._name, self.check, interval_s, delay_s=interval_s)
 
     async def check(self) -> None:
         """Check memory usage, first trying to release memory if it is above the soft limit."""

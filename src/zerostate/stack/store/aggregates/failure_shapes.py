@@ -4,8 +4,8 @@ A trace's shape is the sum of the distinct hashes of its failed spans, so the sh
 parts of a trace can be summed to a shape of the whole. Each level refines the one before it:
 
 - ``by_operation``: service, operation, kind, callee, status code and exception type.
-- ``by_frames``: also the service's version, the frames of the stack trace, and the error
-  classes in a program's standard error.
+- ``by_frames``: also the service's version and environment, the frames of the stack trace, and
+  the error classes in a program's standard error.
 - ``by_message``: also the message and the URL of a call, without their variable parts.
 
 Hashes are comparable only within one backend and process.
@@ -22,7 +22,7 @@ from zerostate.semconv.attributes import STDERR
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.stack.store.model.service_identity import NAMESPACE_KEY
+from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS, NAMESPACE_KEY
 from zerostate.trace_analysis.conventions import PEER_KEYS, STATUS_KEYS, URL, first_text
 from zerostate.trace_analysis.error_fingerprint import (
     ERROR_CLASS,
@@ -102,6 +102,7 @@ def _hashes(row: StoredSpan) -> list[int]:
     by_frames = (
         by_operation,
         first_text(resource, VERSION_KEY),
+        *(first_text(resource, key) for key in ENVIRONMENT_KEYS),
         *re.findall(FRAME_LINE, stacktrace),
         *re.findall(ERROR_CLASS, first_text(attributes, STDERR)),
     )

@@ -3,17 +3,18 @@
 import asyncio
 import logging
 from contextlib import suppress
+from functools import partial
 from math import inf
 from time import monotonic
 from typing import Final, final
 
-from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.errors import ZeroStateError
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store.clickhouse.client import AccessDeniedError, Client
 from zerostate.stack.store.clickhouse.leases import Lease
 from zerostate.stack.store.clickhouse.rollups import Rollups
 from zerostate.stack.store.clickhouse.schema import Schema
 from zerostate.stack.store.clickhouse.views import LEASES, Views
-from zerostate.stack.store.writing.failure_log import FailureLog
 
 _PROBE_INTERVAL_S: Final = 2
 _PROBE_TIMEOUT_S: Final = 5
@@ -42,7 +43,6 @@ class Maintenance:
         self._rollups = Rollups(client, schema, views)
         self._refresher = Lease(client, schema.table(LEASES), "rollups")
         self._exporter = Lease(client, schema.table(LEASES), "metrics")
-        self._failures = FailureLog("maintaining ClickHouse views")
         self._scraped_s = self._expired_s = self._created_s = -inf
         self._is_closed = False
 
@@ -74,8 +74,14 @@ class Maintenance:
         """Run until cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._monitor())
-                tasks.create_task(self._maintain())
+                # Inserts that started before the views existed must end before the backfill.
+                repeat = partial(PERIODIC.repeat, delay_s=_PROBE_INTERVAL_S)
+                tasks.create_task(
+                    repeat("clickhouse_probe", self._monitor, _PROBE_INTERVAL_S)
+                )
+                tasks.create_task(
+                    repeat("clickhouse_views", self._maintain, _REFRESH_INTERVAL_S)
+                )
         finally:
             self._is_closed = True
 
@@ -111,34 +117,27 @@ class Maintenance:
             for _ in self._rollups.refresh()
         )
 
-    async def _maintain(self) -> None:
-        # Inserts that started before the views existed must end before the backfill.
-        await asyncio.sleep(_PROBE_INTERVAL_S)
-        while True:
-            has_backlog = False
-            try:
-                if not self.problem:
-                    has_backlog = await asyncio.to_thread(self.step)
-                    self._failures.recovered()
-            except ZeroStateError as error:
-                # An outage is reported by the health checks and by writes.
-                if not await asyncio.to_thread(self._probe):
-                    self._failures.failed(StoreUnavailableError(str(error)))
-            await asyncio.sleep(0 if has_backlog else _REFRESH_INTERVAL_S)
+    async def _maintain(self) -> float | None:
+        try:
+            if not self.problem and await asyncio.to_thread(self.step):
+                return 0
+        except ZeroStateError:
+            # An outage is reported by the health checks and by writes.
+            if not await asyncio.to_thread(self._probe):
+                raise
+        return None
 
     async def _monitor(self) -> None:
-        while True:
-            await asyncio.sleep(_PROBE_INTERVAL_S)
-            probe = asyncio.ensure_future(asyncio.to_thread(self._probe))
-            try:
-                await asyncio.wait_for(asyncio.shield(probe), _PROBE_TIMEOUT_S)
-            except TimeoutError:
-                self.problem = f"ClickHouse did not respond in {_PROBE_TIMEOUT_S} s"
-            self.problem = await probe
-            if self._views.exist and not self.problem:
-                # `step` reports the same failures.
-                with suppress(ZeroStateError):
-                    await asyncio.to_thread(self._renew)
+        probe = asyncio.ensure_future(asyncio.to_thread(self._probe))
+        try:
+            await asyncio.wait_for(asyncio.shield(probe), _PROBE_TIMEOUT_S)
+        except TimeoutError:
+            self.problem = f"ClickHouse did not respond in {_PROBE_TIMEOUT_S} s"
+        self.problem = await probe
+        if self._views.exist and not self.problem:
+            # `step` reports the same failures.
+            with suppress(ZeroStateError):
+                await asyncio.to_thread(self._renew)
 
     def _probe(self) -> str:
         try:

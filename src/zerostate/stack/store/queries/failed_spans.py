@@ -21,7 +21,7 @@ from zerostate.stack.store.aggregates.failure_shapes import (
     VERSION_KEY,
 )
 from zerostate.stack.store.model.sampling_weight import DUCKDB_WEIGHT
-from zerostate.stack.store.model.service_identity import NAMESPACE_KEY
+from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS, NAMESPACE_KEY
 from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Dialect
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
@@ -38,6 +38,8 @@ _FUNCTIONS: Final = {
 _SHARED: Final = {
     "namespace": (Scope.RESOURCE, NAMESPACE_KEY),
     "version": (Scope.RESOURCE, VERSION_KEY),
+    "environment": (Scope.RESOURCE, ENVIRONMENT_KEYS[0]),
+    "older_environment": (Scope.RESOURCE, ENVIRONMENT_KEYS[1]),
     "thrown_type": (Scope.EVENT, "exception.type"),
     "thrown_message": (Scope.EVENT, "exception.message"),
     "stacktrace": (Scope.EVENT, "exception.stacktrace"),
@@ -176,7 +178,8 @@ def _hashes(dialect: Dialect) -> str:
         {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,
             callee, code, {_matches(dialect, "url", URL_ORIGIN)},
             coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
-        {hash_of}(hash0, version, classes, {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
+        {hash_of}(hash0, version, environment, older_environment, classes,
+            {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
         {hash_of}(hash1, {message}, {url}) AS hash2"""
 
 

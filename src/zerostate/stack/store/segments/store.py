@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -12,6 +11,7 @@ from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.queries.reader import SqlReader
@@ -153,24 +153,19 @@ class DurableStore:
         return await self._spans.write(body)
 
     async def tend(self) -> None:
-        """Run scrubbing, retention and compaction until the store is closed."""
+        """Run scrubbing, retention and compaction until cancelled."""
+        interval_s = self._interval_s
         # Independently: on a full disk, one store may wait for the other to free space.
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._repeat(self._spans.tidy, self._interval_s))
-            for substore in self._substores:
-                tasks.create_task(self._repeat(substore.tidy, self._interval_s))
-            tasks.create_task(self._repeat(self._scrub, 0))
-
-    async def _repeat(
-        self, work: Callable[[], Awaitable[None]], delay_s: float
-    ) -> None:
-        while not self._spans.closing.is_set():
-            await asyncio.sleep(delay_s)
-            delay_s = self._interval_s
-            try:
-                await work()
-            except Exception:  # noqa: BLE001 - the next round may succeed
-                _log.exception("segment maintenance failed")
+            for name, work, delay_s in (
+                ("span_segments", self._spans.tidy, interval_s),
+                ("log_segments", self.logs.tidy, interval_s),
+                ("metric_segments", self.metric_segments.tidy, interval_s),
+                ("scrubbing", self._scrub, 0),
+            ):
+                tasks.create_task(
+                    PERIODIC.repeat(name, work, interval_s, delay_s=delay_s)
+                )
 
     async def tidy(self) -> None:
         await self._spans.tidy()

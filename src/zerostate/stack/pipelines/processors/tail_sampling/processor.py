@@ -28,6 +28,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool
 from zerostate.stack.pipelines.processors.tail_sampling.tasks import failing_traces
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.thresholds import scale_probability
+from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Accepted
 from zerostate.stack.store.writing.failure_log import FailureLog
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue
@@ -117,17 +118,9 @@ class TailSampling:
     async def run(self) -> None:
         """Run decision rounds until cancelled. Pending traces stay spooled until the next start."""
         try:
-            while True:
-                try:
-                    await self.decide()
-                except Exception:  # noqa: BLE001 - retried in the next round
-                    _log.exception("%s: sampling round failed", self._name)
-                try:
-                    async with asyncio.timeout(ROUND_S):
-                        await self._overflow.wait()
-                except TimeoutError:
-                    pass
-                self._overflow.clear()
+            await PERIODIC.repeat(
+                self._name, self.decide, ROUND_S, wakeup=self._overflow
+            )
         finally:
             await self._writes.aclose()
             self._spool.close()

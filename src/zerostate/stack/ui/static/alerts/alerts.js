@@ -1,15 +1,15 @@
 // @ts-check
 // Alerts view: rules with their current values and active alerts.
 
-/** @import { AlertInstance, AlertStatus, RuleStatus } from "../../responses.js" */
+/** @import { AlertInstance, AlertStatus, DestinationStatus, RuleStatus } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson } from "../base/api.js";
 import { copyButton, h, notice, untrustedText } from "../base/dom.js";
-import { plural } from "../base/format.js";
+import { dateTime, plural } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { PREFIX } from "../base/prefix.js";
-import { buildUrl, rangeParams } from "../base/timerange.js";
+import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
 import { history, labelChips } from "./history.js";
 import { EXAMPLE, STATES, alertRange, condition, ownLabels, sortByUrgency, stateAge, valueFormat } from "./labels.js";
 import { silencesCard } from "./silences.js";
@@ -55,8 +55,8 @@ export function show(page) {
  * @param {AlertStatus} status
  * @param {(rule: RuleStatus) => HTMLElement} historyOf
  */
-function draw(page, { file, problem, webhook, rules, notifications }, historyOf) {
-  if (file === null) return [emptyState()];
+function draw(page, { file, problem, rules, notifications, warnings = [] }, historyOf) {
+  if (file === null) return [linkedAlert(page), emptyState()].filter((node) => node !== null);
   const chosen = page.url.searchParams.get("rule");
   const nowMs = Date.now();
   return [
@@ -65,18 +65,40 @@ function draw(page, { file, problem, webhook, rules, notifications }, historyOf)
       { class: "hint" },
       `${plural(rules.length, "rule")} in `,
       h("code", {}, untrustedText(file)),
-      notifications ? `. Notifications go to ${DESTINATIONS[notifications.destination]} and the server log.` : ". No destination configured; notifications go to the server log only.",
+      notifications ? "." : ". No destination configured; notifications go to the server log only.",
       notifications?.topics.length ? ` New ${notifications.topics.join(" and ")} are reported without rules.` : "",
     ),
     problem && warning("Invalid rule file; the previous rules remain active.", problem),
-    webhook?.problem && warning(`Delivery failed; ${plural(webhook.waiting, "notification")} queued for retry.`, webhook.problem),
+    ...warnings.map((text) => warning("A destination is empty.", text)),
+    linkedAlert(page),
+    notifications?.destinations && h("ul", { class: "card entries", "aria-label": "Destinations" }, ...notifications.destinations.map(destinationItem)),
     notifications?.problem && warning("The check for incidents or errors failed.", notifications.problem),
     ...sortByUrgency(rules).map((rule) => ruleCard(rule, rule.id === chosen ? historyOf(rule) : null, nowMs)),
   ].filter((node) => node instanceof Node);
 }
 
-/** @type {Record<string, string>} */
-const DESTINATIONS = { webhook: "the webhook", slack: "Slack", alertmanager: "Alertmanager" };
+/** @param {DestinationStatus} destination */
+function destinationItem({ name, environment, waiting, problem }) {
+  return h(
+    "li",
+    { "data-testid": "destination" },
+    h("p", {}, h("span", {}, "Notifications go to ", untrustedText(name)), environment && h("span", {}, "only for ", untrustedText(environment)), !problem && waiting > 0 && h("span", {}, `${waiting} waiting`)),
+    problem && warning(`Delivery failed; ${plural(waiting, "notification")} queued for retry.`, problem),
+  );
+}
+
+/**
+ * Render the alert that a notification links to. The link has all the facts, so it outlasts the alert and its rule.
+ *
+ * @param {Page} page
+ */
+function linkedAlert({ url: { searchParams } }) {
+  const [range, traceql] = [readRange(searchParams, Date.now()), searchParams.get("traceql")];
+  if (range.lookback || !traceql) return null;
+  const [start, end] = [range.startMs, range.endMs].map((timeMs) => dateTime(BigInt(timeMs) * 1_000_000n));
+  const traces = h("a", { href: buildUrl("/search", { traceql, ...rangeParams(range) }), "data-nav": true }, "View their traces");
+  return h("p", { class: "card", "data-testid": "linked-alert" }, `The notification was about the spans from ${start} to ${end}. `, traces);
+}
 
 /**
  * @param {string} summary

@@ -89,9 +89,9 @@ export function sortByUrgency(rules) {
  * @param {AlertInstance} alert
  * @param {number} nowMs
  */
-export function alertRange({ rangeSeconds, forSeconds }, { state, since }, nowMs) {
+export function alertRange({ rangeSeconds, forSeconds }, { state, since, firedAt }, nowMs) {
   const sinceMs = Date.parse(since);
-  const startMs = sinceMs - (rangeSeconds + forSeconds) * 1000;
+  const startMs = Date.parse(firedAt ?? since) - (rangeSeconds + forSeconds) * 1000;
   return { startMs, endMs: state === "resolved" ? sinceMs : nowMs, lookback: "" };
 }
 
@@ -110,7 +110,7 @@ export function parseMatchers(text) {
 }
 
 /** Example rule file. Lines are short so that they do not wrap in the UI. */
-export const EXAMPLE = `# Set one destination to be notified, also of incidents and new errors.
+export const EXAMPLE = `# Set a destination to be notified, also of incidents and new errors.
 # slack: https://hooks.slack.com/services/...
 # alertmanager: http://127.0.0.1:9093
 # webhook: http://127.0.0.1:9000/alerts

@@ -11,6 +11,7 @@ import { asyncSection } from "../base/page.js";
 import { stackTrace } from "../base/stack_trace.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { PREFIXES } from "./groups.js";
+import { historyList } from "./history.js";
 
 const MAX_ATTRIBUTES = 3;
 
@@ -48,6 +49,7 @@ export function groupDetails(page, range, group, onStatus) {
     { class: "error-body" },
     actions(page, scope, group, onStatus),
     asyncSection(page, example, (/** @type {ErrorGroups} */ { groups }) => (groups[0].stackTrace ? [stackTrace(groups[0].stackTrace)] : []), "error-stack"),
+    group.history && group.history.environments.length > 0 && section("History", historyList(group.history)),
     affected.length > 0 && section("Affected endpoints", h("ul", {}, ...affected)),
     !isLogged && section("Distinguishing attributes", asyncSection(page, getJson(buildUrl("/api/zs/compare", { selection: traceql, ...times }), page.signal), drawAttributes)),
     section(traces.length ? "Sample traces" : "Log records", h("ul", {}, ...traces), search),

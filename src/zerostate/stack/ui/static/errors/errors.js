@@ -15,6 +15,7 @@ import { environmentPicker } from "../services/environment.js";
 import { readView, withParams } from "../services/urls.js";
 import { groupDetails } from "./details.js";
 import { countText, impactMark, incompleteNotice, PREFIXES, statusMark } from "./groups.js";
+import { missingGroup } from "./history.js";
 import { FILTERS, listed, ORDERS, readListing } from "./listing.js";
 
 const currentListing = () => readListing(new URL(location.href).searchParams);
@@ -45,9 +46,11 @@ export function show(page) {
   const draw = (result) => {
     shown = result.groups;
     drawList();
+    const linked = currentListing().group;
+    if (linked && !result.preview && !shown.some(({ id }) => id === linked)) return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
     if (!shown.length) return [notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")), ...incompleteNotice(result)];
     const isEstimated = shown.some(({ precision }) => precision === "estimated");
-    const hint = h("p", { class: "hint" }, "Each failed trace counts once, at the origin of its error. Times and versions refer to this time range.", isEstimated && " ≈ marks an estimate.");
+    const hint = h("p", { class: "hint" }, "Each failed trace counts once, at the origin of its error. Counts refer to this time range; the first and last occurrence do not.", isEstimated && " ≈ marks an estimate.");
     return [list, hint, ...incompleteNotice(result)];
   };
   const content = refinedSection(page, analysisLoader("errors", range, page.signal, service), draw);
@@ -111,7 +114,7 @@ function entry(page, range, group, isOpen, onStatus) {
     h("span", { class: "error-name" }, h("b", {}, untrustedText(group.title)), " ", status, " ", impactMark(group), h("span", { class: "evidence clamped" }, ...evidence)),
     fact(group.impact === "logged" ? "Records" : "Traces", countText(group)),
     sparkline(group.trend, `Trend: peak ${number(Math.round(Math.max(...group.trend)))}`, group.impact === "request" || group.impact === "job" ? "bad" : "quiet"),
-    fact("First seen", PREFIXES[group.precision] + ago(firstNs, Date.now()), dateTime(firstNs)),
+    fact("First seen", (group.history?.complete === false ? PREFIXES.lower_bound : PREFIXES[group.precision]) + ago(firstNs, Date.now()), dateTime(firstNs)),
     fact("Last seen", ago(lastNs, Date.now()), dateTime(lastNs)),
     fact("First version", untrustedText(group.firstVersion && group.reportedBy !== group.service ? `${group.reportedBy} ${group.firstVersion}` : group.firstVersion, "", "unknown")),
   );

@@ -68,7 +68,7 @@ export function drawErrorSummary(result, range) {
         statusMark(group),
         h("span", {}, `${countText(group)} ${group.impact === "logged" ? "record" : "trace"}${group.count === 1 ? "" : "s"}`),
         group.operation && untrustedText(group.operation),
-        h("span", {}, ago(BigInt(group.lastSeenUnixNano), Date.now())),
+        h("span", {}, ago(BigInt(group.lastInRangeUnixNano ?? group.lastSeenUnixNano), Date.now())),
       ),
     ),
   );

@@ -88,10 +88,10 @@ export function periodText(incident) {
  * @param {ErrorGroup} group
  * @param {Incident[]} incidents
  */
-export function isSymptom({ firstSeenUnixNano, lastSeenUnixNano, endpoints = [], status }, incidents) {
+export function isSymptom({ firstSeenUnixNano, lastSeenUnixNano, firstInRangeUnixNano = firstSeenUnixNano, lastInRangeUnixNano = lastSeenUnixNano, endpoints = [], status }, incidents) {
   return status === "open" && incidents.some((incident) => {
     const { startMs, endMs } = periodOf(incident);
-    const isDuring = Number(firstSeenUnixNano) / 1e6 >= startMs - SLACK_MS && Number(lastSeenUnixNano) / 1e6 <= endMs + SLACK_MS;
+    const isDuring = Number(firstInRangeUnixNano) / 1e6 >= startMs - SLACK_MS && Number(lastInRangeUnixNano) / 1e6 <= endMs + SLACK_MS;
     return isDuring && incident.operations.some(({ service, operation, failed }) => failed && endpoints.some((each) => each.service === service && each.name === operation));
   });
 }

@@ -78,6 +78,7 @@ async function alternatives(page, search) {
     const since = dateMinute(BigInt(sinceMs) * 1_000_000n);
     entries.unshift(h("li", {}, sinceMs === oldestMs ? `No matches in any stored trace (oldest: ${since}).` : `No matches since ${since}.`));
   }
+  if (search.range.endMs < oldestMs) entries.unshift(h("li", {}, "The traces of this time range have expired, or were never stored."));
   return entries;
 }
 

@@ -7,6 +7,7 @@ import httpx
 import pytest
 from starlette.applications import Starlette
 
+from kit.stack.incidents import listing_of
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.query import QueryClient
@@ -14,9 +15,9 @@ from zerostate.cli.stack.error_groups import error_lines, fetch_errors
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.diagnosis import error_signature
-from zerostate.stack.diagnosis.error_triage import ErrorTriage
+from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.triage.store import TRIAGE_FILE, TriageStore
+from zerostate.stack.triage.store import TRIAGE_FILE
 from zerostate.stack.ui import AccessGuard
 from zerostate.testing.clocks import FakeClock
 
@@ -34,12 +35,15 @@ class Stack:
         self.store, self.directory = store, directory
         self.clock = FakeClock()
         self.clock.advance((T0_NS - self.clock.wall_ns()) / 1e9)
-        self.traces = 0
+        self.traces, self.listing = 0, None
         self.restart()
 
-    def restart(self):
-        reader, logs = self.store.reader, self.store.logs
-        self.triage = ErrorTriage(reader, logs, TriageStore(self.directory), self.clock)
+    def restart(self, retention=None):
+        if self.listing:
+            self.listing.evaluator.close()
+        self.listing = listing_of(self.store, self.clock, self.directory, retention)
+        reader = self.store.reader
+        self.triage = ErrorTriage(reader, self.listing.evaluator)
         app = Starlette(routes=query_routes(reader, self.clock, errors=self.triage))
         guard = AccessGuard(
             app, host="127.0.0.1", audit=AuditLog(self.directory / "audit")
@@ -48,7 +52,10 @@ class Stack:
             transport=httpx.ASGITransport(guard), base_url="http://127.0.0.1"
         )
 
-    async def fail(self, kind, message="", stacktrace="", route="GET /cart"):
+    async def fail(
+        self, kind, message="", stacktrace="", route="GET /cart", **resource
+    ):
+        """Store a request that fails with an exception of a kind, or succeeds without one."""
         self.traces += 1
         start_ms = (self.clock.wall_ns() - T0_NS) // MS_NS + 1000
         events = exception(kind, message, stacktrace)
@@ -58,10 +65,12 @@ class Stack:
             route,
             start_ms=start_ms,
             kind=SpanKind.SERVER,
-            error=True,
-            events=events,
+            error=bool(kind),
+            events=events if kind else (),
         )
-        await self.store.write(batch(of_service("shop", failed)))
+        keys = {"version": "service.version", "environment": "deployment.environment"}
+        pairs = tuple((keys[name], value) for name, value in resource.items())
+        await self.store.write(batch(of_service("shop", failed, resource=pairs)))
         self.clock.advance(2)
 
     async def groups(self, **params):
@@ -77,9 +86,6 @@ class Stack:
         response = await self.http.post(path, params={"status": status})
         assert response.json() == {"id": group["id"], "status": status}
         return group["id"]
-
-    async def news(self):
-        return [(kind, group["title"]) for kind, group in await self.triage.news()]
 
 
 @pytest.fixture
@@ -152,25 +158,6 @@ def test_state_follows_its_occurrences_when_the_grouping_changes(
             "OSError": "regressed",
             "TypeError": "open",
         }
-
-    with_stack(scenario)
-
-
-def test_news_reports_each_new_group_and_regression_once(with_stack):
-    async def scenario(stack):
-        await stack.fail("KeyError")
-        assert await stack.news() == []
-        await stack.fail("KeyError")
-        await stack.fail("OSError")
-        assert await stack.news() == [("new", "OSError in shop")]
-        stack.restart()
-        for _ in range(2):
-            await stack.decide("KeyError", "resolved")
-            assert await stack.news() == []
-            await stack.fail("KeyError")
-            assert await stack.news() == [("regressed", "KeyError in shop")]
-            await stack.fail("KeyError")
-            assert await stack.news() == []
 
     with_stack(scenario)
 

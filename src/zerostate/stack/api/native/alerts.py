@@ -21,11 +21,15 @@ from zerostate.stack.alerts.history import (
     firing_periods,
     value_history,
 )
-from zerostate.stack.alerts.news import ERROR_GROUP, INCIDENT
+from zerostate.stack.alerts.notifications import (
+    ERROR_GROUP,
+    INCIDENT,
+    Delivery,
+    format_time,
+)
 from zerostate.stack.alerts.rules import Group, Rule, parse_rules
 from zerostate.stack.alerts.search_link import search_query
 from zerostate.stack.alerts.states import Alert, State
-from zerostate.stack.alerts.webhook import format_time
 from zerostate.stack.api.native.schemas import (
     AlertInstance,
     AlertStatus,
@@ -36,6 +40,8 @@ from zerostate.stack.api.native.schemas import (
     RuleDefinition,
     RuleHistory,
     RuleStatus,
+    SentNotification,
+    SentNotifications,
 )
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
@@ -70,6 +76,7 @@ class AlertsApi:
             Route("/api/zs/alerts", v3_errors(self._list), methods=["GET"]),
             Route("/api/zs/alerts/check", v3_errors(self._check), methods=["POST"]),
             Route("/api/zs/alerts/history", v3_errors(self._history), methods=["GET"]),
+            Route("/api/zs/alerts/notifications", v3_errors(self._notifications)),
         ]
 
     async def _list(self, _request: Request) -> Response:
@@ -85,7 +92,7 @@ class AlertsApi:
                 "waiting": len(self._alerting.state_store.notifications),
                 "problem": sender.problem or None,
             }
-            if watched.rules.webhook
+            if watched.rules.destinations
             else None,
             "rules": [
                 _status_json(
@@ -97,18 +104,50 @@ class AlertsApi:
                 for group, rule in watched.rules.rules()
             ],
         }
-        if watched.rules.webhook:
+        if watched.rules.destinations:
             checks = map(self._alerting.evaluations.get, (INCIDENT, ERROR_GROUP))
             status["notifications"] = {
-                "destination": watched.rules.destination,
+                "destination": watched.rules.destinations[0].kind,
+                "destinations": [
+                    {
+                        "name": each.destination.title,
+                        "environment": each.destination.settings.environment,
+                        "waiting": len(sender.waiting(each.destination)),
+                        "problem": each.problem or None,
+                    }
+                    for each in sender.channels
+                ],
                 "topics": list(watched.rules.notify),
                 "problem": next((c.error for c in checks if c and c.error), None),
             }
+        if watched.rules.warnings:
+            status["warnings"] = list(watched.rules.warnings)
         for rule in status["rules"]:
             for alert in rule["alerts"]:
                 if sender.is_silenced(alert["labels"]):
                     alert["silenced"] = True
         return json_response(status)
+
+    async def _notifications(self, request: Request) -> Response:
+        if not (wanted := request.query_params.get("incident")):
+            raise InvalidQueryError(
+                "parameter 'incident' must be the id of an incident"
+            )
+        if self._alerting is None:
+            return json_response(SentNotifications(notifications=[]))
+        settled, waiting = self._alerting.sender.of_incidents()
+        ids = {wanted}
+        if news := self._alerting.news:
+            reported = {each.incident for each in (*settled, *waiting)}
+            ids |= await news.incidents.aliases(wanted, reported)
+        found = [
+            _delivery_json(each, state if not each.delivered_ns else "delivered")
+            for state, own in (("dropped", settled), ("waiting", waiting))
+            for each in own
+            if each.incident in ids
+        ]
+        found.sort(key=lambda each: int(each["timeUnixNano"]))
+        return json_response(SentNotifications(notifications=found))
 
     async def _check(self, request: Request) -> Response:
         since = get_param(request.query_params, "since")
@@ -221,12 +260,24 @@ def _status_json(
 
 def _alert_json(expression: Expression, alert: Alert) -> AlertInstance:
     return {
+        "firedAt": format_time(alert.fired_ns) if alert.fired_ns else None,
         "state": alert.state.value,
         "since": format_time(alert.since_ns),
         "value": alert.value,
         "labels": dict(alert.labels),
         "annotations": dict(alert.annotations),
         "traceql": search_query(expression, alert.labels),
+    }
+
+
+def _delivery_json(delivery: Delivery, state: str) -> SentNotification:
+    return {
+        "event": delivery.event,
+        "destination": delivery.destination,
+        "timeUnixNano": str(delivery.queued_ns),
+        "state": state,
+        "deliveredUnixNano": str(delivery.delivered_ns or "") or None,
+        "problem": delivery.problem or None,
     }
 
 

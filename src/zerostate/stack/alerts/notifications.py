@@ -1,0 +1,94 @@
+"""Notifications, and the records of their delivery."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Final, Literal, NamedTuple
+from urllib.parse import urlencode
+
+from zerostate.units import NS_PER_S
+
+NAME_LABEL: Final = "alertname"
+
+INCIDENT: Final = "ZeroStateIncident"
+ERROR_GROUP: Final = "ZeroStateErrorGroup"
+LIMIT: Final = "ZeroStateNotificationLimit"
+
+UPDATES: Final = ("worsened", "revised")
+"""The events of an incident between ``opened`` and ``closed``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Notification:
+    """A message that an alert has started firing, has changed, or has resolved.
+
+    Attributes:
+        path: For the alert of a rule, its page in the web UI.
+        queued_ns: When it was created, or 0 in the data of release 0.3.0.
+    """
+
+    status: Literal["firing", "resolved"]
+    labels: Mapping[str, str]
+    annotations: Mapping[str, str]
+    starts_ns: int
+    ends_ns: int = 0
+    path: str = ""
+    queued_ns: int = 0
+
+    @property
+    def key(self) -> str:
+        """The identity of its alert at a receiver."""
+        return json.dumps(dict(self.labels), sort_keys=True)
+
+    @property
+    def name(self) -> str:
+        return self.labels.get(NAME_LABEL, "")
+
+    @property
+    def is_news(self) -> bool:
+        """Whether the stack sends it without a rule."""
+        return self.name in (INCIDENT, ERROR_GROUP, LIMIT)
+
+    @property
+    def event(self) -> str:
+        if self.status == "resolved":
+            return "closed"
+        return self.annotations.get("event", "opened") if self.is_news else "opened"
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether no resolution depends on its delivery."""
+        return self.name in (ERROR_GROUP, LIMIT) or self.event in UPDATES
+
+
+class Delivery(NamedTuple):
+    """The outcome of a notification at one destination.
+
+    Attributes:
+        incident: The id of the incident that it reports, or an empty string.
+        delivered_ns: When the destination accepted it, or 0 if it was dropped.
+        problem: Why it was dropped.
+    """
+
+    number: int
+    destination_id: str
+    destination: str
+    incident: str
+    event: str
+    queued_ns: int
+    delivered_ns: int
+    problem: str
+
+
+def format_time(time_ns: int) -> str:
+    """Format a timestamp as RFC 3339, in UTC with second precision."""
+    moment = datetime.fromtimestamp(time_ns // NS_PER_S, UTC)
+    return moment.isoformat().replace("+00:00", "Z")
+
+
+def page_path(path: str, first_ns: int, last_ns: int, **parameters: str) -> str:
+    """Return a link to a view with a fixed time range, which shows the same data later."""
+    times = {"start": format_time(first_ns), "end": format_time(last_ns + NS_PER_S)}
+    query = {name: text for name, text in (parameters | times).items() if text}
+    return f"{path}?{urlencode(query, errors='replace')}"

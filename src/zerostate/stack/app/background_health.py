@@ -1,0 +1,95 @@
+"""The state of periodic tasks and notifications, as ``/healthz`` and ``/metrics`` report it."""
+
+from collections.abc import Iterator
+
+from zerostate.stack.alerts import Alerting
+from zerostate.stack.api.prometheus.exposition import counter, unsuffixed
+from zerostate.stack.server.periodic import PERIODIC
+
+
+def background_warnings(alerting: Alerting | None) -> dict[str, str]:
+    warnings = {
+        each.name: f"the periodic task {each.name} fails: {each.problem}"
+        for each in PERIODIC.tasks
+        if each.problem
+    }
+    if alerting is None:
+        return warnings
+    for channel in alerting.sender.channels:
+        if channel.problem:
+            name = channel.destination.name
+            warnings[name] = (
+                f"notifications cannot be delivered to {name}: {channel.problem}"
+            )
+    # The details name files and variables, and this endpoint needs no token.
+    if alerting.watched.problem:
+        warnings["rules"] = (
+            "the alerts file is invalid, so its previous version applies"
+        )
+    if alerting.watched.rules.warnings:
+        warnings["destinations"] = "a destination of notifications is empty"
+    return warnings
+
+
+def background_lines(alerting: Alerting | None, *, is_open: bool) -> Iterator[str]:
+    yield from _task_lines(is_open=is_open)
+    if alerting:
+        yield from _notification_lines(alerting, is_open=is_open)
+
+
+def _task_lines(*, is_open: bool) -> Iterator[str]:
+    prefix = "zerostate_periodic_task"
+    # A processor that several pipelines use has a task in each. The stalest one is shown.
+    tasks = {e.name: e for e in sorted(PERIODIC.tasks, key=lambda e: -e.success_s)}
+
+    def rows(field: str) -> list[tuple[dict[str, str], float]]:
+        return [({"task": name}, getattr(tasks[name], field)) for name in sorted(tasks)]
+
+    for field, help_text in (
+        ("runs", "Runs of a periodic task."),
+        ("failures", "Runs of a periodic task that failed."),
+    ):
+        yield from counter(f"{prefix}_{field}", help_text, rows(field), is_open=is_open)
+    for name, field, help_text in (
+        ("duration_seconds", "duration_s", "Duration of the last run."),
+        (
+            "last_success_timestamp_seconds",
+            "success_s",
+            "End of the last successful run, or else the start of the task.",
+        ),
+    ):
+        yield from unsuffixed(
+            "gauge", f"{prefix}_{name}", help_text, rows(field), is_open=is_open
+        )
+
+
+def _notification_lines(alerting: Alerting, *, is_open: bool) -> Iterator[str]:
+    prefix, sender = "zerostate_notifications", alerting.sender
+    channels = [({"destination": e.destination.name}, e) for e in sender.channels]
+    for name, help_text in (
+        ("sent", "Notifications that a destination accepted."),
+        ("failed", "Requests to a destination that failed."),
+        ("dropped", "Notifications that a destination kept rejecting."),
+    ):
+        rows = [(labels, each.counts[name]) for labels, each in channels]
+        yield from counter(f"{prefix}_{name}", help_text, rows, is_open=is_open)
+    yield from counter(
+        f"{prefix}_overflow",
+        "Notifications that were dropped because the queue was full.",
+        [({}, alerting.state_store.overflow)],
+        is_open=is_open,
+    )
+    yield from unsuffixed(
+        "gauge",
+        f"{prefix}_waiting",
+        "Queued notifications, including silenced ones.",
+        [(labels, len(sender.waiting(e.destination))) for labels, e in channels],
+        is_open=is_open,
+    )
+    yield from unsuffixed(
+        "gauge",
+        f"{prefix}_failing",
+        "1 if the last attempt to deliver to a destination failed.",
+        [(labels, 1 if each.problem else 0) for labels, each in channels],
+        is_open=is_open,
+    )

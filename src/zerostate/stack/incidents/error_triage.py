@@ -1,0 +1,311 @@
+"""Error groups with their history and their states: open, resolved, ignored or regressed.
+
+The triage store holds only hashes and times. A decision is stored under the id of its
+group, with the digests of some occurrences. These do not depend on the grouping rules,
+so the decision follows its occurrences to another id.
+"""
+
+import asyncio
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import attrgetter
+from typing import Final, NamedTuple, cast, final
+
+from msgspec.structs import replace
+
+from zerostate.errors import InvalidQueryError, StoreError, StoreUnavailableError
+from zerostate.stack.diagnosis.error_groups import ErrorGrouper, Grouping
+from zerostate.stack.diagnosis.schemas import (
+    EnvironmentHistory,
+    ErrorGroup,
+    ErrorGroupHistory,
+    TriageStatus,
+)
+from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.incidents.error_history import READ_WAIT_S, ErrorHistory
+from zerostate.stack.incidents.error_table import Occurrences
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.regressions import is_outdated
+from zerostate.stack.store import Reader
+from zerostate.stack.triage.store import Entry, Section
+
+STATES: Final = ("open", "resolved", "ignored")
+"""The states that can be set. A resolved group becomes ``regressed`` by recurring."""
+
+_DECISIONS: Final = "errors"
+
+_PREVIEW_WAIT_S: Final = 0.5
+
+_log: Final = logging.getLogger(__name__)
+
+
+class Appearance(NamedTuple):
+    """The first occurrence of a group in an environment, or the first since it was resolved.
+
+    Attributes:
+        regressed_ns: When the group regressed in any environment, or 0 if it is new.
+    """
+
+    group_id: str
+    environment: str
+    at_ns: int
+    regressed_ns: int = 0
+
+
+@final
+class ErrorTriage:
+    """Error groups with their states and their history."""
+
+    def __init__(self, reader: Reader, evaluator: Evaluator) -> None:
+        self._clock, self._store = evaluator.clock, evaluator.sources.triage
+        self._evaluator = evaluator
+        self.grouper: Final = ErrorGrouper(reader, evaluator.sources.logs, self._clock)
+        self.history: Final = ErrorHistory(reader, self.grouper.search, evaluator)
+
+    def decisions(self) -> Mapping[str, Entry]:
+        return self._store.entries(_DECISIONS)
+
+    async def groups(self, window: Window) -> Grouping:
+        """Return the groups with their `status` and `history`, and store their regressions."""
+        grouping = await self.grouper.groups(window)
+        if not grouping.digests:
+            return grouping
+        wait_s = _PREVIEW_WAIT_S if window.is_preview else READ_WAIT_S
+        is_complete = await self.history.catch_up(wait_s)
+        try:
+            totals = await asyncio.to_thread(
+                self.history.table.totals, grouping.digests
+            )
+        except StoreError:  # The history's own task reports the failure.
+            totals, is_complete = {}, False
+        decisions = dict(self.decisions())
+        _adopt(decisions, grouping)
+        resolved = _times_ns(decisions, "resolved", totals)
+        regressed = await self._regressions(resolved)
+        _mark_regressed(decisions, resolved, regressed)
+        if decisions != self.decisions() and not self._store.is_read_only:
+
+            def change(entries: Section) -> None:
+                _adopt(entries, grouping)
+                _mark_regressed(entries, resolved, regressed)
+
+            try:
+                await self._store.update(_DECISIONS, change)
+            except StoreUnavailableError as error:
+                _log.warning("%s", error)  # the next request tries again
+        groups = [
+            _with_history(
+                _with_status(group, decisions.get(group["id"])),
+                _history(totals.get(group["id"], ()), is_complete=is_complete),
+                window.environment,
+            )
+            for group in grouping.body["groups"]
+        ]
+        return grouping._replace(body=grouping.body | {"groups": groups})
+
+    async def history_of(self, group_id: str) -> ErrorGroupHistory:
+        """Return the history of a group. It has no environments if it has expired."""
+        is_complete = await self.history.catch_up()
+        totals = await asyncio.to_thread(self.history.table.totals, [group_id])
+        return _history(totals.get(group_id, ()), is_complete=is_complete)
+
+    async def environments(self, group_id: str) -> list[EnvironmentHistory]:
+        """Like `history_of`, but without waiting for new data."""
+        totals = await asyncio.to_thread(self.history.table.totals, [group_id])
+        return _history(totals.get(group_id, ()), is_complete=False)["environments"]
+
+    async def appearances(self, since_ns: int) -> list[Appearance]:
+        """Return the appearances since a time, oldest first. `history` must have caught up.
+
+        Raises:
+            StoreError: The history cannot be read, or a regression cannot be stored.
+        """
+        resolved = _times_ns(self.decisions(), "resolved", self.decisions())
+        if regressed := await self._regressions(resolved):
+            await self._store.update(
+                _DECISIONS, lambda each: _mark_regressed(each, resolved, regressed)
+            )
+        times_ns = _times_ns(self.decisions(), "regressed", self.decisions())
+        returned = await self._recurrences({k: at - 1 for k, at in times_ns.items()})
+        new = await asyncio.to_thread(self.history.table.new_since, since_ns)
+        found = {
+            key: Appearance(*key, at_ns)
+            for key, at_ns in new.items()
+            if key[0] not in self.decisions()
+        }
+        for key, own in returned.items():
+            for each in sorted(own, key=attrgetter("first_ns")):
+                at_ns = max(each.first_ns, times_ns[key])
+                appearance = Appearance(key, each.environment, at_ns, times_ns[key])
+                found.setdefault((key, each.environment), appearance)
+        recent = (each for each in found.values() if each.at_ns >= since_ns)
+        return sorted(recent, key=attrgetter("at_ns", "group_id"))
+
+    async def _regressions(self, resolved_ns: Mapping[str, int]) -> dict[str, int]:
+        """Return the first known time at which each group recurred after it was resolved."""
+        return {
+            key: min(
+                each.first_ns if each.first_ns > resolved_ns[key] else each.last_ns
+                for each in own
+            )
+            for key, own in (await self._recurrences(resolved_ns)).items()
+            if own
+        }
+
+    async def _recurrences(
+        self, times_ns: Mapping[str, int]
+    ) -> dict[str, list[Occurrences]]:
+        """Return the occurrences after a time, without those of outdated instances."""
+        table, presence = self.history.table, self._evaluator.presence
+        found = await asyncio.to_thread(table.after, times_ns) if times_ns else {}
+        if not any(each.version for own in found.values() for each in own):
+            return found
+        # The evaluator knows which versions are running.
+        if not await self._evaluator.catch_up():
+            return {}
+
+        def earliest() -> dict[str, list[Occurrences]]:
+            totals, kept = (
+                table.totals(found),
+                defaultdict[str, list[Occurrences]](list),
+            )
+            for key, own in found.items():
+                for each in sorted(own, key=attrgetter("first_ns")):
+                    is_later = any(
+                        other.environment == each.environment for other in kept[key]
+                    )
+                    if not is_later and not is_outdated(
+                        each, totals[key], times_ns[key], presence
+                    ):
+                        kept[key].append(each)
+            return kept
+
+        return await asyncio.to_thread(earliest)
+
+    async def decide(
+        self, window: Window, prefix: str, state: str, audit: Callable[[str], None]
+    ) -> str:
+        """Set the state of the group whose id starts with `prefix`, and return its id.
+
+        `audit` receives the id before the change. A group without a state must have
+        occurred in `window`.
+
+        Raises:
+            InvalidQueryError: No single group matches, or the store rejects the change.
+            StoreUnavailableError: The write failed.
+        """
+        grouping = await self.groups(window)
+        groups = {group["id"]: group for group in grouping.body["groups"]}
+        key = find_group(groups.keys() | self.decisions(), prefix)
+        # The clock of the service may be ahead.
+        last_ns = int(groups[key]["lastSeenUnixNano"]) if key in groups else 0
+        at_ns = max(self._clock.wall_ns(), last_ns)
+
+        def change(entries: Section) -> None:
+            audit(key)
+            earlier = entries.pop(key, None)
+            digests = grouping.digests.get(key, earlier.digests if earlier else ())
+            if state != "open":
+                entries[key] = Entry(state, at_ns, digests=digests)
+
+        await self._store.update(_DECISIONS, change)
+        return key
+
+
+def find_group(ids: Iterable[str], prefix: str) -> str:
+    """Return the only id that starts with `prefix`, or raise `InvalidQueryError`."""
+    matches = sorted(key for key in ids if prefix and key.startswith(prefix.lower()))
+    if len(matches) == 1:
+        return matches[0]
+    raise InvalidQueryError(
+        f"the error group id {prefix!r} is ambiguous: {', '.join(matches[:5])}"
+        if matches
+        else f"no error group {prefix[:40]!r} in this time range; check the id, or "
+        "widen the range"
+    )
+
+
+def _adopt(entries: Section, grouping: Grouping) -> None:
+    """Move the entries of former groups to the groups that now have their occurrences."""
+    former = {
+        digest: key
+        for key, entry in entries.items()
+        if key not in grouping.digests
+        for digest in entry.digests
+    }
+    adopted = set()
+    for key, digests in grouping.digests.items():
+        source = next((former[each] for each in digests if each in former), None)
+        if source and key not in entries:
+            entries[key] = entries[source]
+            adopted.add(source)
+    for key in adopted:
+        del entries[key]
+
+
+def _times_ns(
+    decisions: Mapping[str, Entry], state: str, ids: Iterable[str]
+) -> dict[str, int]:
+    """Return the time since which each of some groups has been in a state."""
+    return {
+        key: entry.at_ns
+        for key in ids
+        if (entry := decisions.get(key)) and entry.state == state
+    }
+
+
+def _mark_regressed(
+    decisions: Section, resolved_ns: Mapping[str, int], regressed_ns: Mapping[str, int]
+) -> None:
+    for key, at_ns in _times_ns(decisions, "resolved", regressed_ns).items():
+        # An operator may have decided again in the meantime.
+        if at_ns == resolved_ns[key]:
+            decisions[key] = replace(
+                decisions[key], state="regressed", at_ns=regressed_ns[key]
+            )
+
+
+def _history(totals: Sequence[Occurrences], *, is_complete: bool) -> ErrorGroupHistory:
+    environments: list[EnvironmentHistory] = []
+    for name in sorted({each.environment for each in totals}):
+        own = [each for each in totals if each.environment == name]
+        first = min(own, key=attrgetter("first_ns"))
+        last = max(own, key=attrgetter("last_ns"))
+        environments.append(
+            {
+                "environment": name,
+                "firstSeenUnixNano": str(first.first_ns),
+                # A version that is only the first so far would suggest a wrong rollback.
+                "firstVersion": first.version if is_complete else "",
+                "lastSeenUnixNano": str(last.last_ns),
+                "lastVersion": last.version,
+            }
+        )
+    return {"environments": environments, "complete": is_complete}
+
+
+def _with_history(
+    group: ErrorGroup, history: ErrorGroupHistory, environment: str
+) -> ErrorGroup:
+    """Extend the first and the last occurrence of a group beyond the time range."""
+    own = [
+        group,
+        *(e for e in history["environments"] if environment in ("", e["environment"])),
+    ]
+    first = min(own, key=lambda each: int(each["firstSeenUnixNano"]))
+    return group | {
+        "firstInRangeUnixNano": group["firstSeenUnixNano"],
+        "lastInRangeUnixNano": group["lastSeenUnixNano"],
+        "firstSeenUnixNano": first["firstSeenUnixNano"],
+        "lastSeenUnixNano": max((each["lastSeenUnixNano"] for each in own), key=int),
+        "firstVersion": first["firstVersion"] if history["complete"] else "",
+        "history": history,
+    }
+
+
+def _with_status(group: ErrorGroup, entry: Entry | None) -> ErrorGroup:
+    if entry is None:
+        return group | {"status": "open"}
+    status = cast("TriageStatus", entry.state)
+    return group | {"status": status, "statusSinceUnixNano": str(entry.at_ns)}
