@@ -1,6 +1,6 @@
 # Alerting rules for `zerostate up --alerts alerts.yaml`; docs/investigate/alerts.md explains them.
 
-# Alertmanager-compatible webhook for notifications. Without it, alerts are only logged.
+# A webhook that receives Alertmanager's format. Without a destination, alerts are only logged.
 # webhook: http://127.0.0.1:9000/alerts
 
 groups:
