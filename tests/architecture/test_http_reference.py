@@ -186,6 +186,7 @@ def test_native_responses_match_their_schemas(tmp_path):
         ids["incident_id"] = client.get("/api/zs/incidents").json()["incidents"][0][
             "id"
         ]
+        ids["group_id"] = client.get("/api/zs/errors").json()["groups"][0]["id"]
         statuses = set()
         for path, item in SPEC["paths"].items():
             if not path.startswith("/api/zs/") or "get" not in item:

@@ -73,7 +73,8 @@ def test_alert_links_use_public_url_and_locked_state_is_backed_up(tmp_path, webh
     with StackProcess(data, "--alerts", str(rules), env=env):
         payload = payloads.get(timeout=30)
         assert main(["backup", str(tmp_path / "copy"), "--data", str(data)]) == 0
-    assert payload["externalURL"] == payload["alerts"][0]["generatorURL"] == PUBLIC_URL
+    assert payload["externalURL"] == PUBLIC_URL
+    assert payload["alerts"][0]["generatorURL"] == f"{PUBLIC_URL}/alerts"
     assert queued(tmp_path / "copy") == [NOTIFICATION]
 
 

@@ -43,8 +43,9 @@ class Webhook:
         # ASCII-only JSON, because span data may contain unpaired surrogates.
         body = json.dumps(content).encode()
         try:
-            client = self._client or await asyncio.to_thread(self._connect)
-            self._client = client
+            if self._client is None:
+                self._client = await asyncio.to_thread(self._connect)
+            client = self._client
             reply = await client.post(body, {"Content-Type": "application/json"})
         except (RetryableError, ConfigError) as error:
             raise UnreachableError(str(error)) from error

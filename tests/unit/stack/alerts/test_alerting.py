@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -61,7 +62,8 @@ def test_payload_uses_alertmanager_format(stack):
     firing, resolved = stack.webhook.messages
     labels = {"alertname": "Failures", "part": "a", "severity": "page"}
     link = firing["alerts"][0]["generatorURL"]
-    assert link.startswith("http://127.0.0.1:16686/alerts?rule=Failures&")
+    [(_, rule)] = stack.alerting.watched.rules.rules()
+    assert link.startswith(f"http://127.0.0.1:16686/alerts?rule={rule.id}&")
     assert firing == {
         "version": "4",
         "groupKey": '{}:{alertname="Failures", part="a", severity="page"}',
@@ -212,12 +214,10 @@ def test_retries_back_off_exponentially_while_webhook_is_down(stack):
         return round(asyncio.get_running_loop().time() * 10**9)
 
     async def fail(_url, _content):
-        attempts_s.append(round(asyncio.get_running_loop().time() - started_s))
+        attempts_s.append(asyncio.get_running_loop().time())
         raise UnreachableError("is down")
 
     async def run_for_minutes():
-        nonlocal started_s
-        started_s = asyncio.get_running_loop().time()
         sender = Sender(
             stack.alerting.state_store,
             "",
@@ -231,6 +231,7 @@ def test_retries_back_off_exponentially_while_webhook_is_down(stack):
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(sender.run(), 100)
 
-    started_s = 0.0
     run_jumping(run_for_minutes())
-    assert attempts_s == [0, 1, 3, 7, 15, 31, 61, 91]
+    # An attempt starts at the first poll after its backoff.
+    delays_s = [after - before for before, after in pairwise(attempts_s)]
+    assert [int(each + 0.01) for each in delays_s] == [1, 2, 4, 8, 16, 30, 30]
