@@ -318,6 +318,12 @@ sections:
     /api/zs/incidents/{incident_id}/changes:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
       returns: ConcurrentChanges
+    /api/zs/triage/incidents/{incident_id}/acknowledge:
+      summary: Sets the `acknowledgement` of an open incident to the requesting user or token, and returns the incident. 400 if it has ended. Needs the triage permission.
+      returns: Incident
+    /api/zs/triage/incidents/{incident_id}/unacknowledge:
+      summary: Withdraws the `acknowledgement` of an open incident, and returns the incident. 400 if it has ended. Needs the triage permission.
+      returns: Incident
     /api/zs/triage/incidents/{incident_id}/accept:
       summary: Ends an open incident by accepting its behaviour as normal, and returns it. This cannot be undone. 400 if it has ended. Needs the triage permission.
       returns: Incident

@@ -82,6 +82,7 @@ KNOWN_VARIABLES: Final = frozenset(
         "ZEROSTATE_TLS_CLIENT_CA",
         "ZEROSTATE_TLS_KEY",
         "ZEROSTATE_TOKEN",
+        "ZEROSTATE_TRIAGE_USERS",
         "ZEROSTATE_TRUSTED_PROXIES",
         "ZEROSTATE_UI",
         "ZEROSTATE_URL",

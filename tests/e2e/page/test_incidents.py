@@ -59,13 +59,13 @@ def test_overview_leads_with_the_ongoing_incident(page: Page, url: str) -> None:
     expect(page.get_by_test_id("verdict")).to_contain_text("1 ongoing incident")
     page.get_by_role("button", name="Live").click()
     rows = page.get_by_test_id("incident")
-    expect(rows).to_contain_text(["worker", "api 2", "cache", DATABASE])
+    expect(rows).to_contain_text(["worker", "api 2", "Redis", "PostgreSQL"])
     expect(rows.last).to_be_in_viewport(ratio=1)
     worker = page.locator(".home-services tbody tr").first
     expect(worker).to_contain_text(re.compile("worker.*silent"))
     # The slow query is a symptom of the stalled cache, and is listed only there.
     finding = page.locator('[data-kind="slow_query"]')
-    expect(rows.filter(has=finding)).to_contain_text("cache")
+    expect(rows.filter(has=finding)).to_contain_text("Redis")
     expect(finding).to_have_count(1)
     expect(finding).to_be_hidden()
     # So are the errors of the failing database.
@@ -104,7 +104,7 @@ def test_lanes_align_and_dragging_selects_a_range(page: Page, url: str) -> None:
 def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> None:
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.goto(url)
-    page.get_by_test_id("incident").filter(has_text=DATABASE).get_by_role(
+    page.get_by_test_id("incident").filter(has_text="PostgreSQL").get_by_role(
         "link"
     ).click()
     expect(page).to_have_url(re.compile("/incidents/[0-9a-f]{16}$"))
@@ -116,6 +116,9 @@ def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> No
     expect(healthy).not_to_contain_text("error")
     metric = page.get_by_test_id("metric-change")
     expect(metric).to_contain_text("1 → 40")
+    # No reason cites it, so it is folded away.
+    expect(metric).to_be_hidden()
+    page.get_by_text("Other changes at the same time").click()
     # A negative value stays inside its sparkline.
     line, frame = (metric.locator(name).bounding_box() for name in ("path", "svg"))
     assert line["height"] <= frame["height"] + 4

@@ -34,15 +34,17 @@ class Clock:
 
 def listing_of(store, clock, directory=None, retention=None, triage=None):
     """Return the incidents of an embedded store. Without a directory, they stay in memory."""
+    triage = triage or TriageStore(directory)
     sources = Sources(
         samples=store.reader.samples,
         analysis=store.reader.analysis,
-        triage=triage or TriageStore(directory),
+        triage=triage,
         logs=store.logs,
         metrics=store.metrics,
         arrivals=lambda: (store.metrics.stored_points, store.logs.counters.spans),
     )
-    return IncidentListing(Evaluator(sources, clock, Database(directory), retention))
+    evaluator = Evaluator(sources, clock, Database(directory), retention)
+    return IncidentListing(evaluator, triage)
 
 
 class Watched:

@@ -114,3 +114,15 @@ def test_query_of_a_metric_has_its_statistic_and_parameters():
     *_, line = incident_lines(body)
 
     assert line.endswith(" UTC: rate of cpu, groupBy=state, step=5s")
+
+
+def test_title_comes_first_and_an_acknowledgement_names_its_author():
+    fields = {"title": "api is slow"}
+    fields["acknowledgement"] = {"by": "anna", "timeUnixNano": "0"}
+    body = _RELEASED | {"incidents": [_INCIDENT | fields]}
+
+    assert list(incident_lines(body))[:3] == [
+        "api is slow",
+        f"  {_INCIDENT['summary']}",
+        "  acknowledged by anna at 1970-01-01 00:00:00 UTC",
+    ]

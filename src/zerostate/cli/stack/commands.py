@@ -162,6 +162,16 @@ def incidents(
     *,
     since: Since = "1h",
     environment: Environment = "",
+    acknowledge: Annotated[
+        list[str] | None, option("ID", "Declare that you are handling an incident.")
+    ] = None,
+    unacknowledge: Annotated[
+        list[str] | None, option("ID", "Withdraw an acknowledgement.")
+    ] = None,
+    silence: Annotated[
+        list[str] | None, option("ID", "Hold back the notifications of an incident.")
+    ] = None,
+    duration: Annotated[str, option("--for TIME", "Length of a silence.")] = "2h",
     accept: Annotated[
         list[str] | None,
         option("ID", "End an open incident by accepting its behaviour as normal."),
@@ -172,16 +182,21 @@ def incidents(
 ) -> int:
     """List slowdowns, failures and backlogs, with their causes.
 
-    Each service, dependency and queue is compared with its own recent past. --accept
-    can be repeated, and cannot be undone.
+    Each service, dependency and queue is compared with its own recent past. Options
+    that take an ID can be repeated. --accept cannot be undone.
     """
     from zerostate.cli.stack.diagnoses import range_params
-    from zerostate.cli.stack.incidents import accept_incidents, show_incidents
+    from zerostate.cli.stack.incidents import show_incidents, triage_incidents
 
-    if accept:
-        return run_async(
-            accept_incidents(accept, url=url, as_json=as_json), as_json=as_json
-        )
+    actions = {
+        "acknowledge": acknowledge,
+        "unacknowledge": unacknowledge,
+        "silence": silence,
+        "accept": accept,
+    }
+    if steps := [(name, key) for name, keys in actions.items() for key in keys or ()]:
+        triage = triage_incidents(steps, duration, url=url, as_json=as_json)
+        return run_async(triage, as_json=as_json)
     with json_errors(as_json=as_json):
         params = range_params("--since", since, service, environment)
     return run_async(show_incidents(params, url=url, as_json=as_json), as_json=as_json)

@@ -1,11 +1,13 @@
 """Incidents as text, for ``zerostate incidents`` and MCP."""
 
+import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from zerostate._base.control_characters import escape
 from zerostate.cli.failures import EXIT_OK, one_line
+from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
@@ -20,6 +22,13 @@ _ENDINGS: Final = {
     "became_baseline": ", when it became the baseline",
     "no_data": ", when its spans stopped",
 }
+_TRIAGE: Final = "/api/zs/triage"
+_OUTCOMES: Final = {
+    "acknowledge": "acknowledged",
+    "unacknowledge": "no longer acknowledged",
+    "silence": "silenced",
+    "accept": "accepted as normal",
+}
 
 
 async def show_incidents(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
@@ -29,24 +38,34 @@ async def show_incidents(params: Mapping[str, str], *, url: str, as_json: bool) 
     return EXIT_OK
 
 
-async def accept_incidents(keys: Sequence[str], *, url: str, as_json: bool) -> int:
-    """Accept incidents in order, and stop at the first failure."""
-    for key in keys:
+async def triage_incidents(
+    steps: Sequence[tuple[str, str]], duration: str, *, url: str, as_json: bool
+) -> int:
+    """Apply pairs of an action and an incident id in order, and stop at the first failure."""
+    duration_s = seconds_of("--for", duration)
+    for _, key in steps:
         if not re.fullmatch(r"[0-9a-f]{16}", key):
             raise InvalidQueryError(
                 f"invalid incident id {key[:40]!r}; expected the 16 hex digits that "
                 "`zerostate incidents` prints"
             )
-    accepted = []
+    incidents = []
     async with open_query(url) as query:
-        for key in keys:
-            path = f"/api/zs/triage/incidents/{key}/accept"
-            response = await query.request(path, content="")
-            accepted.append(check_response(Incident, response, "an incident"))
+        for action, key in steps:
+            response = await (
+                query.request(f"/api/zs/incidents/{key}")
+                if action == "silence"
+                else query.request(f"{_TRIAGE}/incidents/{key}/{action}", content="")
+            )
+            incidents.append(check_response(Incident, response, "an incident"))
+            if action == "silence":
+                labels = json.dumps({"id": incidents[-1]["id"]})
+                params = {"labels": labels, "duration": f"{duration_s}s"}
+                await query.request(f"{_TRIAGE}/silences/add", params, content="")
             if not as_json:
-                print_text([f"Incident {key} is accepted as normal."])
+                print_text([f"Incident {key} is {_OUTCOMES[action]}."])
     if as_json:
-        print_json({"incidents": accepted})
+        print_json({"incidents": incidents})
     return EXIT_OK
 
 
@@ -63,7 +82,7 @@ def incident_lines(response: Incidents) -> Iterator[str]:
     if response["notice"] or not is_current:
         yield one_line(response["notice"] or "Incidents may be missing.")
     for incident in response["incidents"]:
-        yield one_line(incident["summary"])
+        yield one_line(incident.get("title", incident["summary"]))
         yield from (f"  {one_line(line)}" for line in _details(incident))
         yield from (f"  {line}" for line in reason_lines(incident.get("reasons", [])))
     if is_current and not response["incidents"]:
@@ -89,6 +108,10 @@ def reason_lines(reasons: Sequence[Reason]) -> Iterator[str]:
 
 
 def _details(incident: Incident) -> Iterator[str]:
+    if "title" in incident:
+        yield incident["summary"]
+    if taken := incident.get("acknowledgement"):
+        yield f"acknowledged by {taken['by']} at {format_time(int(taken['timeUnixNano']))}"
     start, end = format_time(int(incident["startTimeUnixNano"])), "ongoing"
     if end_ns := incident["endTimeUnixNano"]:
         end = f"until {format_time(int(end_ns))}{_ENDINGS.get(incident['status'], '')}"

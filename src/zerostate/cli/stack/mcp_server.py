@@ -263,7 +263,7 @@ class TraceTools:
     ) -> str:
         """List what changed and why: slowdowns, failures, backlogs and bad deployments.
 
-        Each incident has its times, ranked causes, affected operations, a sample trace
+        Each incident has a title, its times, ranked causes, affected operations, a sample trace
         beside a healthy one, and any reasons, each with its evidence and a query.
         Ongoing ones come first. since: lookback period, such as 15m.
         service, environment: empty for all. offset: number of lines to skip.

@@ -38,6 +38,7 @@ from zerostate.stack.config.store_address import STORE_VARIABLE
 from zerostate.stack.server.cors import ORIGINS_VARIABLE
 from zerostate.stack.server.public_url import (
     PUBLIC_URL_VARIABLE,
+    TRIAGE_USERS_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
     USER_HEADER_VARIABLE,
 )
@@ -108,6 +109,15 @@ UserHeader = Annotated[
         "Header in which a --trusted-proxy names the signed-in user, such as"
         " X-Forwarded-User. The user can read without a token.",
         envvar=USER_HEADER_VARIABLE,
+    ),
+]
+TriageUsers = Annotated[
+    list[str] | None,
+    option(
+        "NAME",
+        "User of --user-header who may also acknowledge, silence, accept and resolve;"
+        " repeatable, or * for all. Default: none.",
+        envvar=TRIAGE_USERS_VARIABLE,
     ),
 ]
 AuditLog = Annotated[
@@ -242,6 +252,7 @@ def up(
     public_url: PublicUrl = "",
     trusted_proxy: TrustedProxies = None,
     user_header: UserHeader = "",
+    triage_user: TriageUsers = None,
     audit_log: AuditLog = None,
     json_logs: Annotated[
         bool,

@@ -184,9 +184,15 @@ class AuditLog:
         return {"time": time, "event": event, **fields}
 
 
-def attach(scope: Scope, log: AuditLog, actor: Fields) -> None:
-    """Enable `record_deletion` and `record_triage` for a request that `actor` made."""
+def attach(scope: Scope, log: AuditLog | None, actor: Fields) -> None:
+    """Enable `actor_name`, `record_deletion` and `record_triage` for a request of `actor`."""
     scope[_TRAIL_KEY] = (log, actor)
+
+
+def actor_name(scope: Scope) -> str:
+    """Return the name of the user or the token that made a request, or ``anonymous``."""
+    _, actor = scope.get(_TRAIL_KEY, (None, {}))
+    return str(actor.get("user") or actor.get("token") or "anonymous")
 
 
 def record_deletion(scope: Scope, **fields: object) -> None:
@@ -204,6 +210,6 @@ def record_triage(scope: Scope, **fields: object) -> None:
 
 
 def _record_change(scope: Scope, event: Event, fields: Fields) -> None:
-    if trail := scope.get(_TRAIL_KEY):
-        log, actor = trail
+    log, actor = scope.get(_TRAIL_KEY, (None, {}))
+    if log:
         log.change(event, {**actor, **fields})

@@ -74,7 +74,7 @@ def query_routes(
     incidents = IncidentsApi(finder, clock)
     shared = SharedViews(
         clock,
-        lambda: (reader.analysis.generation, errors.decisions(), incidents.acceptances),
+        lambda: (reader.analysis.generation, errors.decisions(), incidents.decisions),
     )
     routes = [
         # First, because routes are tried in order and these have the cheapest requests.

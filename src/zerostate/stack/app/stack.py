@@ -208,7 +208,7 @@ class _Stack:
         reader = with_logged_exceptions(store.reader, store.logs)
         incidents = StoredIncidents(self._config, store, triage, running)
         evaluator = incidents.evaluator
-        finder = IncidentListing(evaluator)
+        finder = IncidentListing(evaluator, triage)
         errors = incidents.errors
         silences = Silences(triage, running.clock)
         page_url = self._config.public_url.rstrip("/") or urls.ui
@@ -324,6 +324,7 @@ class _Stack:
             host=listeners.page.port.host,
             tokens=tokens if listeners.page.port.protection == "token" else None,
             audit=self._audit,
+            triage_users=self._config.triage_users,
         )
         config = self._config
         return BehindProxy(

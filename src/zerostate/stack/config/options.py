@@ -44,6 +44,7 @@ class StackOptions:
     public_url: str
     trusted_proxy: Sequence[str] | None
     user_header: str
+    triage_user: Sequence[str] | None
     audit_log: Path | None
 
     def to_config(self, chosen: frozenset[str] = frozenset()) -> StackConfig:
@@ -59,6 +60,7 @@ class StackOptions:
         )
         if "".join(self.trusted_proxy or ()).strip(", \t\n"):
             chosen |= {"trusted_proxies"}
+        triage_users = ",".join(self.triage_user or ()).split(",")
         return StackConfig(
             data_dir=data_dir,
             host=self.host,
@@ -78,6 +80,7 @@ class StackOptions:
             public_url=self.public_url.strip(),
             trusted_proxies=split_proxies(self.trusted_proxy or ()),
             user_header=self.user_header.strip(),
+            triage_users=tuple(filter(None, map(str.strip, triage_users))),
             audit_log=self.audit_log and self.audit_log.absolute(),
             chosen=chosen,
         )

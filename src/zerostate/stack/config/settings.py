@@ -104,6 +104,9 @@ class StackConfig:
     """The header in which a trusted proxy names the signed-in user, who may then read
     without a token. Requires `public_url` and explicit `trusted_proxies`."""
 
+    triage_users: tuple[str, ...] = ()
+    """The values of `user_header` whose users may also triage; ``*`` stands for all."""
+
     audit_log: Path | None = None
     """The directory of the audit log, outside `data_dir`; None disables it."""
 
@@ -138,6 +141,8 @@ class StackConfig:
             self.public_url,
             self.trusted_proxies if self.is_chosen("trusted_proxies") else (),
         )
+        if self.triage_users and not self.user_header:
+            problems.append("triage_users: --triage-user requires --user-header")
         if self.audit_log and _real(self.audit_log).is_relative_to(
             _real(self.data_dir)
         ):

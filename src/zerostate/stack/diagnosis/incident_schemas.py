@@ -74,14 +74,22 @@ class Episode(TypedDict):
     endTimeUnixNano: str
 
 
+class Acknowledgement(TypedDict):
+    by: str
+    timeUnixNano: str
+
+
 class Incident(TypedDict):
     id: str
+    title: NotRequired[str]
     summary: str
     environment: str
     startTimeUnixNano: str
     endTimeUnixNano: str | None
     status: str
+    acknowledgement: NotRequired[Acknowledgement]
     effect: str
+    symptom: NotRequired[str]
     episodes: NotRequired[list[Episode]]
     causes: list[Cause]
     mechanism: Mechanism | None

@@ -7,6 +7,7 @@ from zerostate.stack.diagnosis.evidence import reason_json
 from zerostate.trace_analysis.changes.episodes import Chart, Example
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.records import Status
+from zerostate.trace_analysis.changes.titles import title_of
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.units import NS_PER_MS, NS_PER_S
 
@@ -33,12 +34,14 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
     requests, failed = (0, 0) if main.effect is Effect.LOGGING else incident.requests
     return {
         "id": incident.id,
+        "title": title_of(incident, status),
         "summary": incident.summary(status),
         "environment": main.environment,
         "startTimeUnixNano": nanos(incident.start_s),
         "endTimeUnixNano": None if status is Status.ONGOING else nanos(incident.end_s),
         "status": status.value,
         "effect": effect.value,
+        "symptom": main.effect.value,
         "episodes": [
             {"startTimeUnixNano": nanos(start_s), "endTimeUnixNano": nanos(end_s)}
             for start_s, end_s in incident.periods_s

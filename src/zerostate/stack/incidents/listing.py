@@ -12,9 +12,11 @@ from zerostate.stack.diagnosis import incident_schemas as schemas
 from zerostate.stack.diagnosis.concurrent_changes import period_ns, periods_of
 from zerostate.stack.diagnosis.log_changes import places_of
 from zerostate.stack.diagnosis.schemas import ConcurrentChanges
+from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
 from zerostate.stack.incidents.encoding import incident_json, nanos
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
+from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.changes.episodes import Chart
 from zerostate.trace_analysis.changes.incidents import Incident, digest, format_length
 from zerostate.trace_analysis.changes.records import Change, Status, Witness
@@ -39,8 +41,14 @@ _ID: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})")
 
 @final
 class IncidentListing:
-    def __init__(self, evaluator: Evaluator) -> None:
+    def __init__(self, evaluator: Evaluator, triage: TriageStore | None = None) -> None:
+        """Without `triage`, acknowledgements are not persisted."""
         self.evaluator: Final = evaluator
+        self._acknowledgements = Acknowledgements(
+            triage or TriageStore(None),
+            evaluator.clock,
+            lambda key: found[0] if (found := self._resolve(key)) else None,
+        )
 
     async def incidents(
         self, times: tuple[int, int], service: str = "", environment: str = ""
@@ -57,7 +65,7 @@ class IncidentListing:
     async def incident(self, incident_id: str) -> schemas.Incident | None:
         """Return an incident, or None if the id is invalid or the incident has expired."""
         found = await self._find(incident_id)
-        return found and incident_json(*found, self._now_s())
+        return found and self._encode([found], self._now_s())[0]
 
     async def changes(self, incident_id: str) -> ConcurrentChanges | None:
         """Return the logs and metrics that changed with an incident, or None like `incident`."""
@@ -85,11 +93,16 @@ class IncidentListing:
             InvalidQueryError: The incident has ended, or the stack is read-only.
             StoreUnavailableError: The decision cannot be stored.
         """
-        if (found := await self._find(incident_id)) is None:
-            return None
-        if found[0].status(self._now_s()) not in (Status.ONGOING, Status.NO_DATA):
-            raise InvalidQueryError(f"incident {incident_id} has already ended")
-        await self.evaluator.accept(found[0])
+        if incident := await self._find_open(incident_id):
+            await self.evaluator.accept(incident)
+        return await self.incident(incident_id)
+
+    async def acknowledge(
+        self, incident_id: str, by: str | None
+    ) -> schemas.Incident | None:
+        """Acknowledge an open incident, or withdraw that if `by` is None. Otherwise like `accept`."""
+        if incident := await self._find_open(incident_id):
+            await self._acknowledgements.update(incident.id, by)
         return await self.incident(incident_id)
 
     async def unusual_stops(self) -> dict[str, float]:
@@ -114,7 +127,28 @@ class IncidentListing:
             and is_unusual(presence.active_minutes(name, last_s))
         }
 
+    def _encode(
+        self, found: Sequence[tuple[Incident, Chart]], now_s: float
+    ) -> list[schemas.Incident]:
+        active = self._acknowledgements.active()
+        bodies = [incident_json(*each, now_s) for each in found]
+        for body in bodies:
+            if body["id"] in active:
+                body["acknowledgement"] = active[body["id"]]
+        return bodies
+
+    async def _find_open(self, incident_id: str) -> Incident | None:
+        if (found := await self._find(incident_id)) is None:
+            return None
+        if found[0].status(self._now_s()) not in OPEN:
+            raise InvalidQueryError(f"incident {incident_id} has already ended")
+        return found[0]
+
     async def _find(self, incident_id: str) -> tuple[Incident, Chart] | None:
+        await self.evaluator.catch_up()
+        return self._resolve(incident_id)
+
+    def _resolve(self, incident_id: str) -> tuple[Incident, Chart] | None:
         """Find an incident by the time and the resource in an id.
 
         Later spans may move the start of an incident or revise its cause, which changes its
@@ -122,7 +156,6 @@ class IncidentListing:
         """
         if not (match := _ID.fullmatch(incident_id)):
             return None
-        await self.evaluator.catch_up()
         at_s, candidates = int(match[1], 16), []
         for incident, chart in self.evaluator.results.incidents:
             if incident.id == incident_id:
@@ -229,9 +262,7 @@ class IncidentListing:
                 blind, results.early_spans if end_s > now_s - MAX_IDLE_S else 0
             )
         return {
-            "incidents": [
-                incident_json(*each, now_s) for each in found[:MAX_INCIDENTS]
-            ],
+            "incidents": self._encode(found[:MAX_INCIDENTS], now_s),
             "deployments": [
                 each
                 for each in deployments

@@ -1,5 +1,6 @@
 """ASGI middleware for access control of the web UI and the query API."""
 
+from collections.abc import Collection
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
@@ -66,7 +67,8 @@ class AccessGuard:
     A browser submits the token once, in the sign-in form or the older ``?token=``
     parameter. It receives an ``HttpOnly``, ``SameSite=Strict`` session cookie, which
     does not reveal the token and is valid only as long as the token is. A user whom
-    `BehindProxy` has identified needs no token, and may only read.
+    `BehindProxy` has identified needs no token, and may only read, unless `triage_users`
+    also allows triage.
 
     Lifespan events pass through. WebSockets are unused and rejected.
     """
@@ -80,6 +82,7 @@ class AccessGuard:
         tokens: Tokens | None = None,
         permission: Permission | None = None,
         audit: AuditLog | None = None,
+        triage_users: Collection[str] = (),
     ) -> None:
         """Wrap `app`.
 
@@ -90,6 +93,7 @@ class AccessGuard:
             tokens: The accepted tokens; overrides `token`.
             permission: The required permission, or None to derive it from the route.
             audit: Records sign-ins, failures and API requests.
+            triage_users: The signed-in users who may triage; ``*`` stands for all.
 
         Raises:
             ValueError: `host` is not a loopback address and no token is set. This
@@ -105,6 +109,7 @@ class AccessGuard:
         self._tokens = tokens
         self._permission = permission
         self._audit = audit
+        self._triage_users = frozenset(triage_users)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
@@ -216,13 +221,16 @@ class AccessGuard:
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         if self._audit:
             self._audit.sign_in(_actor(request, user=user))
-        if (needed := self._needed(request)) == "read":
+        needed = self._needed(request)
+        may_triage = not self._triage_users.isdisjoint((user, "*"))
+        if needed == "read" or (needed == "triage" and may_triage):
             self._admit(request, {"user": user})
             return None
         self._record_failure(request, f"no {needed} permission", user=user)
+        remedy = " Or add the user to --triage-user." if needed == "triage" else ""
         return PlainTextResponse(
-            f"Single sign-on grants only the read permission. Use the CLI with a token "
-            f"from `zerostate token add NAME --{needed}`.\n",
+            f"The signed-in user lacks the {needed} permission. Use the CLI with a token "
+            f"from `zerostate token add NAME --{needed}`.{remedy}\n",
             403,
         )
 
@@ -237,10 +245,10 @@ class AccessGuard:
         return "write" if path in WRITING_PATHS else "read"
 
     def _admit(self, request: Request, identity: dict[str, str]) -> None:
-        if self._audit is None:
-            return
         actor = _actor(request, **identity)
         attach(request.scope, self._audit, actor)
+        if self._audit is None:
+            return
         # Triage has entries of its own, without the text of the request.
         is_query = self._permission is None and self._needed(request) != "triage"
         if is_query and request.scope["path"].startswith(_AUDITED_PREFIXES):

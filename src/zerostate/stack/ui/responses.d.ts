@@ -14,6 +14,11 @@ export interface About {
   settings: Settings;
 }
 
+export interface Acknowledgement {
+  by: string;
+  timeUnixNano: string;
+}
+
 export interface AffectedEndpoint {
   service: string;
   name: string;
@@ -472,12 +477,15 @@ export interface Imported {
 
 export interface Incident {
   id: string;
+  title?: string;
   summary: string;
   environment: string;
   startTimeUnixNano: string;
   endTimeUnixNano: string | null;
   status: string;
+  acknowledgement?: Acknowledgement;
   effect: string;
+  symptom?: string;
   episodes?: Episode[];
   causes: Cause[];
   mechanism: Mechanism | null;

@@ -73,6 +73,7 @@ _VIEWS: Final = (
     "/trace/{trace_id}",
     "/compare",
     "/import",
+    "/incidents",
     "/incidents/{incident_id}",
     "/errors",
     "/running",

@@ -123,6 +123,21 @@ async def test_signed_in_user_needs_token_to_import_or_delete(call, path):
     assert (await call(USER | BEARER, path, method="POST")).status_code == 200
 
 
+@pytest.mark.parametrize(
+    ("users", "status"), [((), 403), (("bob",), 403), (("anna",), 200), (("*",), 200)]
+)
+async def test_triage_users_gain_only_the_triage_permission(app, users, status):
+    guard = AccessGuard(app, host="::1", tokens=tokens_of("x"), triage_users=users)
+    proxied = BehindProxy(guard, PUBLIC_URL, [PROXY], "X-User")
+    async with httpx.AsyncClient(
+        transport=httpx.ASGITransport(proxied, client=(PROXY, 1)),
+        base_url="http://ops.example/api/zs",
+        headers={"x-user": "anna"},
+    ) as http:
+        responses = [await http.post(each) for each in ("triage/x", "import", "delete")]
+    assert [each.status_code for each in responses] == [status, 403, 403]
+
+
 async def test_bearer_token_of_identity_provider_does_not_prevent_sign_in(call):
     assert (await call(USER | {"authorization": "Bearer eyJ.a.b"})).is_success
 
@@ -148,6 +163,7 @@ async def test_audit_log_has_user_and_last_untrusted_forwarded_address(call, tmp
     [
         ({"trusted_proxies": ("127.0.0.1", "::1")}, "requires --trusted-proxy"),
         ({"trusted_proxies": ("0.0.0.0/0",)}, "anyone could sign in"),
+        ({"user_header": "", "triage_users": ("a",)}, "requires --user-header"),
         ({"public_url": ""}, "requires --public-url"),
         ({"user_header": "X-User: anna"}, "must name the header"),
         ({"user_header": "Authorization"}, "must name the header"),

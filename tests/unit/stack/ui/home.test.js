@@ -7,7 +7,7 @@ import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
 import { byUrgency, excludeFrequentQuery, groupByRoot, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
-import { bandsOf, isSymptom, periodText, signalOf } from "./static/incidents/model.js";
+import { bandsOf, isSymptom, periodText, severityOf, signalOf } from "./static/incidents/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
@@ -141,4 +141,19 @@ test("periodText leaves the duration of an ongoing incident to its summary", () 
   const incident = { startTimeUnixNano: "60000000000", endTimeUnixNano: null };
   assert.match(periodText(incident), /^Since [^,]+$/);
   assert.match(periodText({ ...incident, endTimeUnixNano: "90000000000" }), /^From .+, for 30 s$/);
+});
+
+test("severityOf is red if requests failed or stopped, whatever the effect", () => {
+  const cases = [
+    [{ effect: "slow", failedRequests: 925 }, "error"],
+    [{ effect: "slow", failedRequests: 0 }, "warn"],
+    [{ effect: "silent", failedRequests: 0 }, "error"],
+    [{ effect: "failing", symptom: "logging_errors", failedRequests: 0 }, "warn"],
+  ];
+  for (const [incident, expected] of cases) assert.equal(severityOf(incident), expected);
+});
+
+test("verdictOf is not green while the stack has warnings", () => {
+  assert.equal(verdictOf(found(), busy(0), ["notifications fail"]).tone, "warn");
+  assert.equal(verdictOf(found(), busy(40), ["notifications fail"]).tone, "error");
 });

@@ -1,6 +1,7 @@
-"""Incident endpoints: those of a time range, one by its id, and its acceptance."""
+"""Incident endpoints: those of a time range, one by its id, and its triage."""
 
-from typing import TypeVar, final
+from functools import partial
+from typing import Final, TypeVar, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -8,14 +9,21 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
-from zerostate.stack.access.audit import record_triage
+from zerostate.stack.access.audit import actor_name, record_triage
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.diagnosis.incident_schemas import Incident
+from zerostate.stack.incidents.acknowledgements import OPEN
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.trace_analysis.changes.records import Status
 
 _Body = TypeVar("_Body")
+
+_DECISIONS: Final = {
+    "accept": "accepted",
+    "acknowledge": "acknowledged",
+    "unacknowledge": "unacknowledged",
+}
+"""The last segment of each triage route, and the state that the audit log records."""
 
 
 @final
@@ -23,7 +31,7 @@ class IncidentsApi:
     def __init__(self, finder: IncidentListing, clock: Clock) -> None:
         self._finder = finder
         self._clock = clock
-        self.acceptances = 0
+        self.decisions = 0
         """A count whose change invalidates shared responses."""
 
     def routes(self) -> list[BaseRoute]:
@@ -31,10 +39,13 @@ class IncidentsApi:
             Route("/api/zs/incidents", v3_errors(self._of_range)),
             Route("/api/zs/incidents/{incident_id}", v3_errors(self._by_id)),
             Route("/api/zs/incidents/{incident_id}/changes", v3_errors(self._changes)),
-            Route(
-                "/api/zs/triage/incidents/{incident_id}/accept",
-                v3_errors(self._accept),
-                methods=["POST"],
+            *(
+                Route(
+                    f"/api/zs/triage/incidents/{{incident_id}}/{action}",
+                    v3_errors(partial(self._decide, action)),
+                    methods=["POST"],
+                )
+                for action in _DECISIONS
             ),
         ]
 
@@ -54,16 +65,19 @@ class IncidentsApi:
         body = await self._finder.changes(request.path_params["incident_id"])
         return json_response(_found(body))
 
-    async def _accept(self, request: Request) -> Response:
+    async def _decide(self, action: str, request: Request) -> Response:
         incident = await self._find(request)
         key = incident["id"]
-        if incident["status"] not in (Status.ONGOING, Status.NO_DATA):
+        if incident["status"] not in OPEN:
             raise InvalidQueryError(f"incident {key} has already ended")
-        record_triage(request.scope, incident=key, state="accepted")
+        record_triage(request.scope, incident=key, state=_DECISIONS[action])
         try:
-            return json_response(_found(await self._finder.accept(key)))
+            if action == "accept":
+                return json_response(_found(await self._finder.accept(key)))
+            by = actor_name(request.scope) if action == "acknowledge" else None
+            return json_response(_found(await self._finder.acknowledge(key, by)))
         finally:
-            self.acceptances += 1
+            self.decisions += 1
 
     async def _find(self, request: Request) -> Incident:
         return _found(await self._finder.incident(request.path_params["incident_id"]))

@@ -10,6 +10,7 @@ import { listenForKeys } from "./base/keyboard.js";
 import { updateLinks, updateNavigation, viewUrl } from "./base/navigation.js";
 import { errorNotice } from "./base/page.js";
 import { routePath, withPrefix } from "./base/prefix.js";
+import { checkHealth, showWarnings } from "./base/warnings.js";
 
 /**
  * Lazily loaded views by path; `src/zerostate/stack/ui/routes.py` serves the same paths. A view
@@ -23,6 +24,7 @@ const VIEWS = [
   [/^\/trace\/[^/]*$/, () => import("./trace/trace.js")],
   [/^\/compare$/, () => import("./trace/comparison.js")],
   [/^\/import$/, () => import("./trace/import_view.js")],
+  [/^\/incidents$/, () => import("./incidents/history.js")],
   [/^\/incidents\/[^/]*$/, () => import("./incidents/incident.js")],
   [/^\/errors$/, () => import("./errors/errors.js")],
   [/^\/running$/, () => import("./running/running.js")],
@@ -42,8 +44,6 @@ const view = /** @type {HTMLElement} */ (document.getElementById("view"));
 let navigation = new AbortController();
 /** @type {Key[]} */
 let viewKeys = [];
-/** The warnings about damaged files, and that of the view's latest partial response. */
-const reported = { damage: /** @type {string[]} */ ([]), partial: "" };
 listenForPartial((partial) => showWarnings({ partial }));
 
 async function render() {
@@ -71,24 +71,7 @@ async function render() {
   }
   if (!page.signal.aborted) updateNavigation(page.signal);
   // After the view's queries, which may be what detects the damage.
-  await showDamage(page.signal);
-}
-
-/** @param {AbortSignal} signal */
-async function showDamage(signal) {
-  // Not getJson: a 503 response carries the warnings too.
-  const health = await fetch(withPrefix("/healthz"), { signal }).then((response) => response.json()).catch(() => null);
-  if (health) showWarnings({ damage: health.warnings ?? [] });
-}
-
-/** @param {Partial<typeof reported>} changes */
-function showWarnings(changes) {
-  const { damage, partial } = Object.assign(reported, changes);
-  const banner = /** @type {HTMLElement} */ (document.getElementById("damage"));
-  // A response repeats the damage warning of its signal.
-  const warnings = partial ? [partial, ...damage.filter((text) => !partial.includes(text))] : damage;
-  banner.textContent = warnings.map((text) => `${text[0].toUpperCase()}${text.slice(1)}.`).join(" ");
-  banner.hidden = !warnings.length;
+  await checkHealth(page.signal);
 }
 
 /** @param {string} target A same-origin URL. */

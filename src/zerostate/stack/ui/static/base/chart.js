@@ -37,6 +37,7 @@ const TIME_FORMATS = [
  * @typedef {object} Series
  * @property {string} label
  * @property {(number | null)[]} values One per timestamp; null for gaps.
+ * @property {number} [overall] The figure that the legend shows without a cursor.
  * @property {string} [colour] A custom property of base.css.
  * @property {string} [className] The class that defines the property, if it is not global: "svc-3".
  *
@@ -44,6 +45,8 @@ const TIME_FORMATS = [
  *
  * @typedef {object} ChartOptions
  * @property {string} title
+ * @property {string} [scope] The period of the series' `overall` figures.
+ * @property {boolean} [showsLatest] Without a cursor, show the last step. It may be partial, so the view must have no figure for a longer period.
  * @property {number[]} timesS Since the Unix epoch, ascending.
  * @property {number} [endS] The end of the last step. If set, each value is drawn across its step.
  * @property {Series[]} series
@@ -62,7 +65,7 @@ const TIME_FORMATS = [
  */
 
 /** @param {ChartOptions} options */
-export function timeChart({ title, timesS, series, format, heightPx = 180, isBars = false, markers = [], unit, deployments, periods, lane, minTop = 0, endS, onSelect }) {
+export function timeChart({ title, scope = "", showsLatest = false, timesS, series, format, heightPx = 180, isBars = false, markers = [], unit, deployments, periods, lane, minTop = 0, endS, onSelect }) {
   const holder = h("div", { class: "chart-canvas" });
   // A refresh measures the layout before the chart is drawn.
   holder.style.minHeight = `${heightPx}px`;
@@ -133,7 +136,6 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
     if (lane) yAxis = { ticks: [0, Number(yAxis.ticks.at(-1))], labels: ["0", String(yAxis.labels.at(-1))] };
     return [yAxis.ticks[0], yAxis.ticks[yAxis.ticks.length - 1]];
   };
-  // Without a cursor, the legend shows the latest values.
   const latest = timesS.findLastIndex((_, at) => series.some(({ values }) => (values[at] ?? null) !== null));
 
   const draw = () => {
@@ -156,12 +158,13 @@ export function timeChart({ title, timesS, series, format, heightPx = 180, isBar
           { ...axis, splits: () => yAxis.ticks, values: () => yAxis.labels, size: () => (lane ? LANE_AXIS_PX : 20 + LABEL_CHAR_PX * Math.max(...yAxis.labels.map(({ length }) => length))) },
         ],
         series: [
-          { label: "Time", value: (_plot, atS) => (timesS.length ? dateMinute(BigInt(Math.round((atS ?? timesS.at(latest)) * 1000)) * 1_000_000n) : "") },
-          ...series.map(({ label, values, colour = "--accent", className }) => {
+          { label: "Time", value: (_plot, atS) => (timesS.length && (atS || showsLatest) ? dateMinute(BigInt(Math.round((atS ?? timesS.at(latest)) * 1000)) * 1_000_000n) : scope) },
+          ...series.map(({ label, values, overall, colour = "--accent", className }) => {
             const stroke = canvasColour(colour, className);
             const fill = isBars ? stroke : undefined;
             /** @type {(plot: uPlot, value: number, series: number, at: number | null) => string} */
             const value = (_plot, _value, _series, at) => {
+              if (at === null && !showsLatest) return overall === undefined ? "" : format(overall);
               const shown = values[Math.min(at ?? latest, values.length - 1)] ?? null;
               return shown === null ? "–" : format(shown);
             };

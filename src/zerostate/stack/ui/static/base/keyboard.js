@@ -9,6 +9,7 @@ import { h } from "./dom.js";
 /** @type {Record<string, [string, string]>} */
 const DESTINATIONS = {
   h: ["/", "Overview"],
+  c: ["/incidents", "Incidents"],
   s: ["/search", "Traces"],
   e: ["/errors", "Errors"],
   r: ["/running", "Running"],

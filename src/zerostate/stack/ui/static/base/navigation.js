@@ -33,7 +33,7 @@ export function updateLinks(path, params) {
   for (const link of /** @type {NodeListOf<HTMLAnchorElement>} */ (document.querySelectorAll(".top nav a, .top .brand"))) {
     const target = routePath(new URL(link.href));
     link.href = withPrefix(viewUrl(target));
-    link.ariaCurrent = target === path ? "page" : null;
+    link.ariaCurrent = target === path || path.startsWith(`${target}/`) ? "page" : null;
   }
   revealCurrentLink();
 }

@@ -12,6 +12,7 @@ import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
 import { ofEnvironment, tracesWith } from "../base/queries.js";
 import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
+import { checkHealth } from "../base/warnings.js";
 import { drawErrorSummary } from "../errors/groups.js";
 import { rankedFindings } from "../findings/findings.js";
 import { analysisLoader, refinedSection } from "../findings/refine.js";
@@ -106,13 +107,13 @@ function columns(page, services, recent, onEnvironments) {
   /** @type {(result: Incidents, metrics: ServiceMetrics, isOngoing: boolean) => Node[]} */
   const list = ({ incidents }, { environments = [] }, isOngoing) =>
     incidentList(incidents.filter(({ status }) => (status === "ongoing") === isOngoing), findings.all, !range.environment && environments.length > 1);
-  const statusCard = asyncSection(page, Promise.all([found, metrics]), ([result, figures]) => [drawVerdict(page, verdictOf(result, figures.current), !range.lookback), ...list(result, figures, true)], "card home-status");
+  const statusCard = asyncSection(page, Promise.all([found, metrics, checkHealth(signal)]), ([result, figures, warnings]) => [drawVerdict(page, verdictOf(result, figures.current, warnings), !range.lookback), ...list(result, figures, true)], "card home-status");
   const timeline = asyncSection(page, metrics, (result) => {
     onEnvironments?.(result.environments ?? []);
     timeline.hidden = !result.services.length;
     return result.services.length ? drawTimeline(page, result, events) : [];
   }, "card home-timeline");
-  const pastCard = card("Past incidents", null, asyncSection(page, Promise.all([events, metrics]), ([result, figures]) => {
+  const pastCard = card("Past incidents", allLink("/incidents"), asyncSection(page, Promise.all([events, metrics]), ([result, figures]) => {
     pastCard.toggleAttribute("hidden", !result?.incidents.some(({ status }) => status !== "ongoing"));
     return result ? list(result, figures, false) : [];
   }));

@@ -26,6 +26,16 @@ export function totalOf(parts) {
 }
 
 /**
+ * Return the rows behind every figure of the Overview, and their period. Without any current spans,
+ * the whole range says more than dashes.
+ *
+ * @param {{services: ServiceRow[], current: ServiceRow[] | null}} metrics
+ */
+export function figuresOf({ services, current }) {
+  return current?.length ? { rows: current, scope: `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes` } : { rows: services, scope: "the whole range" };
+}
+
+/**
  * Return the services that an incident reports as stopped, and that have not recovered.
  *
  * @param {Incident[]} incidents
@@ -48,9 +58,10 @@ const IMPAIRED = { failed: "Incident detection has failed", lagging: "Incident d
  *
  * @param {Incidents} found
  * @param {ServiceRow[] | null} current Null for a fixed time range.
+ * @param {string[]} [warnings] Those of the stack's health check.
  * @returns {Verdict}
  */
-export function verdictOf({ incidents, state = "", notice }, current) {
+export function verdictOf({ incidents, state = "", notice }, current, warnings = []) {
   const ongoing = incidents.filter(({ status }) => status === "ongoing");
   const total = totalOf((current ?? []).map((service) => service.spans ?? service));
   const figures = total.calls ? `Now: ${rate(total.callsPerSecond)} across ${plural(current?.length ?? 0, "service")}, ${formatRatio(total.errorRatio)} failed.` : "";
@@ -59,6 +70,7 @@ export function verdictOf({ incidents, state = "", notice }, current) {
   if (ongoing.length) return verdict(ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn", plural(ongoing.length, "ongoing incident"));
   if (total.errorRatio >= HIGH_ERROR_RATIO) return verdict("error", `${formatRatio(total.errorRatio)} of requests are failing`);
   if (IMPAIRED[state]) return verdict("warn", IMPAIRED[state]);
+  if (warnings.length) return verdict("warn", `The stack reports ${plural(warnings.length, "problem")} of its own`);
   if (!current && incidents.length) return verdict("quiet", `${plural(incidents.length, "incident")} in the selected range`);
   if (!current) return verdict("quiet", state === "current" ? "No incidents in the selected range" : "The selected range cannot be judged");
   if (!total.calls) return verdict("quiet", `No spans in the last ${CURRENT_MIN} minutes`, notice ? "" : "The current state is unknown.");

@@ -14,7 +14,7 @@ import { conditionsOf } from "../services/queries.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
 import { link } from "./lists.js";
-import { CURRENT_MIN, byUrgency } from "./model.js";
+import { byUrgency, figuresOf } from "./model.js";
 
 /** Maximum rows; the Services view lists the rest. */
 const MAX_SERVICES = 12;
@@ -27,8 +27,8 @@ const MAX_SERVICES = 12;
 export function drawServices({ steps, services, current }, stopped, context) {
   if (!services.length) return [h("p", { class: "nothing" }, "No spans in this time range. Try a wider range.")];
   const head = ["Service", "Rate", "Errors", "p95"].map((name) => h("th", { scope: "col" }, h("span", {}, name)));
-  // Without any current spans, the figures of the whole range say more than a table of dashes.
-  const shown = new Map(byUrgency(current?.length ? current : services).map((service, rank) => [service.service, { service, rank }]));
+  const { rows: figures, scope } = figuresOf({ services, current });
+  const shown = new Map(byUrgency(figures).map((service, rank) => [service.service, { service, rank }]));
   const rankOf = (/** @type {ServiceRow} */ { service }) => (stopped.has(service) ? -1 : (shown.get(service)?.rank ?? shown.size));
   const { timesS } = fillGaps(steps, services.flatMap(({ points = [] }) => points));
   const rows = services
@@ -36,7 +36,6 @@ export function drawServices({ steps, services, current }, stopped, context) {
     .slice(0, MAX_SERVICES)
     .map((service) => row(service, shown.get(service.service)?.service, { timesS, stepMin: steps.stepMin, isStopped: stopped.has(service.service) }, context));
   const rest = services.length - rows.length;
-  const scope = current?.length ? `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes` : "the whole range";
   return [
     h("div", { class: "scroll" }, h("table", { class: "data home-services" }, h("thead", {}, h("tr", {}, ...head)), h("tbody", {}, ...rows))),
     h("p", { class: "hint" }, `Figures cover ${scope}. Trends start at ${clockTime(steps.startMs)}, like the timeline.`),

@@ -15,7 +15,7 @@ import { deploymentCommits } from "../services/deployments.js";
 import { RED_RATIO, formatMicros, formatRatio } from "../services/format.js";
 import { fillGaps } from "../services/steps.js";
 import { withParams } from "../services/urls.js";
-import { totalOf } from "./model.js";
+import { figuresOf, totalOf } from "./model.js";
 
 /**
  * @param {Page} page
@@ -34,7 +34,9 @@ export function drawVerdict(page, { tone, title, detail, notice }, isPast) {
  * @param {ServiceMetrics} metrics
  * @param {Promise<Incidents | null>} found Never rejects.
  */
-export function drawTimeline(page, { steps, services }, found) {
+export function drawTimeline(page, { steps, services, current }, found) {
+  const { rows, scope } = figuresOf({ services, current });
+  const total = totalOf(rows.map((service) => service.spans ?? service));
   const { timesS } = fillGaps(steps, services.flatMap(({ points = [] }) => points));
   const byTime = Map.groupBy(services.flatMap(({ points = [] }) => points), (/** @type {Point} */ { start }) => start / 1e6);
   const totals = timesS.map((atS) => totalOf(byTime.get(atS) ?? []));
@@ -45,16 +47,16 @@ export function drawTimeline(page, { steps, services }, found) {
     page.navigate(withParams(page.url, { lookback: "", ...rangeParams({ startMs, endMs, lookback: "" }) }));
   };
   const lanes = [
-    { title: "Requests", values: totals.map(({ callsPerSecond }) => callsPerSecond), format: rate, unit: rateUnit },
-    { title: "Failed", values: totals.map(({ calls, errorRatio }) => (calls ? errorRatio : null)), format: formatRatio, colour: "--bad", minTop: 10 * RED_RATIO },
-    { title: "Highest p95", values: totals.map(({ calls, p95 }) => (calls ? p95 : null)), format: formatMicros, unit: microsUnit },
+    { title: "Requests", overall: total.callsPerSecond, values: totals.map(({ callsPerSecond }) => callsPerSecond), format: rate, unit: rateUnit },
+    { title: "Failed", overall: total.errorRatio, values: totals.map(({ calls, errorRatio }) => (calls ? errorRatio : null)), format: formatRatio, colour: "--bad", minTop: 10 * RED_RATIO },
+    { title: "Highest p95", overall: total.p95, values: totals.map(({ calls, p95 }) => (calls ? p95 : null)), format: formatMicros, unit: microsUnit },
   ];
-  const periods = found.then((result) => (result?.incidents ?? []).flatMap((each) => bandsOf(each).map((band) => ({ ...band, href: `/incidents/${each.id}`, label: each.summary }))));
+  const periods = found.then((result) => (result?.incidents ?? []).flatMap((each) => bandsOf(each).map((band) => ({ ...band, href: `/incidents/${each.id}`, label: each.title }))));
   const deployments = found.then((result) => deploymentMarks(result?.deployments ?? []));
-  const charts = lanes.map(({ values, colour, ...options }, at) => {
+  const charts = lanes.map(({ values, overall, colour, ...options }, at) => {
     const isLast = at === lanes.length - 1;
-    const series = [{ label: options.title, values, colour }];
+    const series = [{ label: options.title, values, overall, colour }];
     return timeChart({ ...options, timesS, endS: steps.endMs / 1000, series, lane: isLast ? "last" : at ? "middle" : "first", heightPx: isLast ? 94 : at ? 54 : 70, periods, deployments, onSelect });
   });
-  return [...charts, h("p", { class: "hint" }, "All services. Shaded periods are incidents (red for failures, amber for delays), and dashed lines are deployments. Drag to select a range."), deploymentCommits(found)];
+  return [...charts, h("p", { class: "hint" }, `All services. Figures cover ${scope}. Shaded periods are incidents (red if requests failed or stopped), and dashed lines are deployments. Drag to select a range.`), deploymentCommits(found)];
 }

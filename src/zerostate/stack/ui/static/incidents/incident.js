@@ -3,124 +3,114 @@
 
 /** @import { ConcurrentChanges, Incident } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
-import { ApiError, getJson, getServices, postJson } from "../base/api.js";
+/** @import { Conditions } from "./requests.js" */
+import { ApiError, getJson, getServices } from "../base/api.js";
 import { microsUnit } from "../base/axis.js";
 import { sparkline, timeChart } from "../base/chart.js";
 import { serviceColours } from "../base/colours.js";
 import { copyButton, displayName, h, notice, untrustedText } from "../base/dom.js";
-import { duration, escapeName, number } from "../base/format.js";
+import { duration, escapeName, number, plural } from "../base/format.js";
 import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
 import { PREFIX, routePath } from "../base/prefix.js";
-import { ofService, quoted, tracesWith } from "../base/queries.js";
+import { ofService, tracesWith } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
 import { link } from "../home/lists.js";
+import { formatTimestamp } from "../services/format.js";
 import { serviceUrl, viewParams } from "../services/urls.js";
 import { getOutline } from "../trace/api.js";
 import { buildTrace } from "../trace/model.js";
-import { getIncidents } from "./list.js";
+import { actionBar } from "./actions.js";
+import { getIncidents, impactMark } from "./list.js";
 import { STATUSES, attributesText, axisOf, bandsOf, changeText, deploymentMarks, episodesOf, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
 import { reasonList } from "./reasons.js";
+import { comparisonCard, conditionsOf, operationTable } from "./requests.js";
 import { waterfall } from "./waterfall.js";
 
 /** @param {Page} page */
 export async function show(page) {
   setTitle("Incident");
-  const url = `/api/zs/incidents/${routePath(page.url).split("/")[2]}`;
+  const id = routePath(page.url).split("/")[2];
+  const url = `/api/zs/incidents/${id}`;
   /** @type {Incident} */
   let incident;
   try {
     incident = await getJson(url, page.signal);
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error;
-    page.view.replaceChildren(notice("empty", "Incident not found", h("p", {}, "It may have expired, or its spans may have been deleted. ", link("/", "Go to the overview"), ".")));
+    page.view.replaceChildren(missingNotice(id));
     return;
   }
-  setTitle(`Incident: ${displayName(incident.causes[0].name)}`);
+  setTitle(displayName(incident.title ?? ""));
   /** @type {Promise<ConcurrentChanges>} */
   const changes = getJson(`${url}/changes`, page.signal);
   /** @type {ConcurrentChanges | null} */
   let loaded = null;
   changes.then((value) => (loaded = value)).catch(() => {});
-  const parts = () => [headline(incident), reasonCard(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident))];
-  const shown = parts();
+  const actions = actionBar(page, incident);
+  const getConditions = () => Promise.all(incident.operations.map((each) => conditionsOf(incident, each, page.signal)));
+  const parts = (/** @type {Conditions[]} */ conditions) => [headline(incident), reasonCard(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident, conditions))];
+  const shown = parts([]);
   const reload = async () => {
     if (incident.status !== "ongoing") return null;
     incident = await getJson(url, page.signal);
-    return cardUpdate(shown, parts());
+    await actions.update(incident);
+    return cardUpdate(shown, parts(await getConditions()));
+  };
+  /** @param {Conditions[]} conditions */
+  const compare = (conditions) => {
+    shown[2].lastChild?.replaceWith(causeCard(incident, conditions));
+    return [comparisonCard(page, incident, conditions)];
   };
   // Without a clipboard, the button selects this element.
   const source = h("pre", { class: "visually-hidden", "aria-hidden": "true" });
   const markdown = () => (source.textContent = markdownOf(incident, loaded, location.origin + PREFIX));
+  const evidence = [asyncSection(page, getConditions(), compare), traces(page, incident), asyncSection(page, changes, (result) => changeCards(incident, result), "incident")];
   page.view.replaceChildren(
     h(
       "div",
       { class: "view-head incident-actions" },
-      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, link(incident.status === "ongoing" ? "/" : buildUrl("/", viewParams(rangeAround(incident))), "Overview"), " / Incident"),
+      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, link("/incidents", "Incidents"), " / Incident"),
       incident.status === "ongoing" && liveControl(page, reload),
       source,
-      isOpen(incident) && acceptControl(page, incident),
       copyButton(markdown, "as Markdown", "Copy as Markdown"),
     ),
-    ...shown,
-    traces(page, incident),
-    asyncSection(page, changes, (result) => changeCards(incident, result), "cards incident-cards"),
+    h("div", { class: "incident" }, shown[0], actions.element, ...shown.slice(1), ...evidence, actions.notifications),
   );
 }
 
-/** @param {Incident} incident */
-const isOpen = ({ status }) => status === "ongoing" || status === "no_data";
-
-/**
- * Render the button that accepts an incident. It needs a confirmation, because nothing undoes it.
- *
- * @param {Page} page
- * @param {Incident} incident
- */
-function acceptControl(page, { id }) {
-  const message = h("span", { role: "status" });
-  const confirming = (/** @type {boolean} */ isConfirming) => {
-    [start.hidden, confirm.hidden, cancel.hidden] = [isConfirming, !isConfirming, !isConfirming];
-    [message.className, message.textContent] = ["hint", isConfirming ? "This ends the incident, and the same behaviour is no longer reported." : ""];
-    (isConfirming ? cancel : start).focus();
-  };
-  const accept = async () => {
-    try {
-      if (!isOpen(await postJson(`/api/zs/triage/incidents/${id}/accept`, page.signal))) return page.navigate(page.url.href);
-      confirm.hidden = cancel.hidden = true;
-      [message.className, message.textContent] = ["hint", "Accepted. The incident ends once the evaluation has caught up."];
-    } catch (error) {
-      [message.className, message.textContent] = ["field-error", error instanceof Error ? error.message : String(error)];
-    }
-  };
-  const start = h("button", { type: "button", onclick: () => confirming(true) }, "Accept as normal");
-  const confirm = h("button", { type: "button", hidden: true, onclick: () => void accept() }, "Accept");
-  const cancel = h("button", { type: "button", hidden: true, onclick: () => confirming(false) }, "Cancel");
-  return h("span", { class: "incident-accept" }, message, start, confirm, cancel);
+/** @param {string} id An id starts with the time of its incident, in seconds. */
+function missingNotice(id) {
+  const atMs = /^[0-9a-f]{16}$/.test(id) ? parseInt(id.slice(0, 8), 16) * 1000 : Infinity;
+  const all = h("p", {}, link("/incidents", "View the stored incidents"));
+  if (atMs > Date.now()) return notice("empty", "Incident not found", h("p", {}, "This is not the ID of an incident."), all);
+  const text = `The data of this incident from ${formatTimestamp(atMs)} has expired or was deleted. To store incidents for longer, use `;
+  return notice("empty", "This incident has expired", h("p", {}, text, h("code", {}, "zerostate up --keep-incidents"), "."), all);
 }
 
 /** @param {Incident} incident */
 function headline(incident) {
-  const { status, summary, environment } = incident;
+  const { status, title = "", environment } = incident;
   const [label, explanation] = STATUSES[status];
   const episodes = episodesOf(incident);
   const episodeLink = (/** @type {import("./model.js").Period} */ each) => link(buildUrl("/", viewParams(rangeAround({ ...incident, ...each }))), periodText(each));
   return h(
     "header",
     { class: "incident-head" },
-    h("h1", {}, h("bdi", {}, escapeName(summary))),
-    h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : severityOf(incident)}` }, label), ` ${periodText(incident)}`, environment && `, in ${displayName(environment)}`, `. ${explanation}`),
+    h("h1", {}, h("bdi", {}, escapeName(title))),
+    h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : severityOf(incident)}` }, label), impactMark(incident), " ", episodeLink(incident), environment && `, in ${displayName(environment)}`, `. ${explanation}`),
     episodes.length > 1 && h("div", { class: "incident-episodes" }, `${number(episodes.length)} episodes:`, h("ol", {}, ...episodes.map((each) => h("li", {}, episodeLink(each))))),
   );
 }
 
 /**
- * Render the reasons. Without any, the element is hidden, so that a live update can replace it.
+ * Render the reasons, and the part of the summary that does not repeat them.
  *
  * @param {Incident} incident
  */
-function reasonCard({ reasons = [] }) {
-  return h("div", { class: "incident-reasons", hidden: !reasons.length }, card("Reasons", null, reasonList(reasons)));
+function reasonCard({ reasons = [], summary }) {
+  const rest = reasons.reduce((text, reason) => text.replace(`${reason.text} (${reason.evidence}).`, ""), summary).trim();
+  return card(reasons.length ? "Reasons" : "What happened", null, reasons.length > 0 && reasonList(reasons), h("p", { class: "incident-summary" }, h("bdi", {}, escapeName(rest))));
 }
 
 /**
@@ -149,32 +139,23 @@ function signalCard(page, incident) {
   return h("section", { class: "card" }, chart);
 }
 
-/** @param {Incident} incident */
-function causeCard(incident) {
-  const { causes, mechanism, path, operations, environment, estimated } = incident;
-  const [around, during] = [rangeAround(incident), rangeAround(incident, 1000)];
+/**
+ * @param {Incident} incident
+ * @param {Conditions[]} conditions
+ */
+function causeCard(incident, conditions) {
+  const { causes, mechanism, path, operations } = incident;
+  const around = rangeAround(incident);
   const services = new Set([...causes.filter(({ kind }) => kind === "service").map(({ name }) => name), ...operations.map(({ service }) => service)]);
   const name = (/** @type {string} */ text) => (services.has(text) ? link(serviceUrl({ service: text }, around), untrustedText(text)) : untrustedText(text));
-  const count = (/** @type {number} */ value) => `${estimated ? "≈ " : ""}${number(value)}`;
   // A stopped consumer is on no path.
   const nodes = path.some((node) => node.name === causes[0].name) ? path : [{ name: causes[0].name, operation: "" }, ...path];
-  const rows = operations.map(({ service, operation, affected, failed, requests }) => {
-    const conditions = [ofService(service, environment), `name = ${quoted(operation)}`];
-    return h(
-      "tr",
-      {},
-      h("th", { scope: "row" }, untrustedText(operation), " ", untrustedText(service, "hint")),
-      h("td", { class: "n" }, link(tracesWith(during, ...conditions), `${count(affected)} of ${count(requests)}`)),
-      h("td", { class: "n" }, failed ? link(tracesWith(during, ...conditions, "status = error"), h("span", { class: "failed" }, count(failed))) : "0"),
-    );
-  });
-  const head = h("tr", {}, ...["Operation", "Affected", "Failed"].map((title, at) => h("th", { scope: "col", class: at > 0 && "n" }, title)));
   return card(
     "Cause and impact",
     null,
     h("p", { class: "evidence" }, h("strong", {}, name(causes[0].name)), ": ", h("bdi", {}, escapeName(causes[0].evidence).replace(/([^.…])$/, "$1.")), " ", mechanism && h("bdi", {}, escapeName(mechanism.evidence))),
-    h("ol", { class: "incident-path", "aria-label": "Path from the cause to the entry point" }, ...nodes.map((node) => h("li", { class: node.name === causes[0].name && "cause" }, h("span", {}, name(node.name), node.operation && untrustedText(node.operation, "hint"))))),
-    rows.length > 0 && h("div", { class: "scroll incident-operations", tabindex: 0 }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows))),
+    h("ol", { class: `incident-path ${severityOf(incident)}`, "aria-label": "Path from the cause to the entry point" }, ...nodes.map((node) => h("li", { class: node.name === causes[0].name && "cause" }, h("span", {}, name(node.name), node.operation && untrustedText(node.operation, "hint"))))),
+    operationTable(incident, conditions),
   );
 }
 
@@ -213,6 +194,8 @@ function traces(page, { example, healthyExample }) {
 }
 
 /**
+ * Render the changes that a reason cites. The others are probably effects, and are folded away.
+ *
  * @param {Incident} incident
  * @param {ConcurrentChanges} changes
  */
@@ -241,7 +224,7 @@ function changeCards(incident, { services, logs, metrics, complete }) {
   const metricItems = metrics.map((metric) => {
     const { service, name, kind, unit, statistic, attributes, values } = metric;
     const trend = sparkline(values.slice(skipped), `Trend: ${changeText(metric)}`);
-    trend.style.background = `linear-gradient(to right, transparent ${from}%, var(--warn-soft) ${from}% ${to}%, transparent ${to}%)`;
+    trend.style.background = `linear-gradient(to right, transparent ${from}%, var(--${severityOf(incident) === "error" ? "bad" : "warn"}-soft) ${from}% ${to}%, transparent ${to}%)`;
     return h(
       "li",
       { class: "metric-change", "data-testid": "metric-change" },
@@ -250,5 +233,15 @@ function changeCards(incident, { services, logs, metrics, complete }) {
       values.length > 0 && trend,
     );
   });
-  return [section("Logs", logsUrl({ service: services[0] }), logItems), section("Metrics", metricsUrl({ service: services[0] }), metricItems)];
+  const queries = (incident.reasons ?? []).map(({ query }) => query);
+  /** @type {(signal: string, service: string, text: string) => boolean} */
+  const isCited = (signal, service, text) => queries.some((query) => query.signal === signal && query.service === service && query.text === text);
+  const cited = [...logItems.filter((_, at) => isCited("logs", logs[at].service, logs[at].words.join(" "))), ...metricItems.filter((_, at) => isCited("metrics", metrics[at].service, metrics[at].name))];
+  const [otherLogs, otherMetrics] = [logItems, metricItems].map((items) => items.filter((item) => !cited.includes(item)));
+  const others = h("div", { class: "cards" }, section("Logs", logsUrl({ service: services[0] }), otherLogs), section("Metrics", metricsUrl({ service: services[0] }), otherMetrics));
+  const label = `Other changes at the same time: ${plural(otherLogs.length, "log message")}, ${plural(otherMetrics.length, "metric")}`;
+  return [
+    ...(cited.length ? [card("Logs and metrics behind the reasons", null, h("ul", { class: "entries incident-cards" }, ...cited))] : []),
+    h("details", { class: "incident-cards incident-effects" }, h("summary", {}, label), others),
+  ];
 }

@@ -1,10 +1,10 @@
 // @ts-check
-// Incidents, as the Overview and a service list them.
+// Incidents, as the Overview, their history and a service list them.
 
 /** @import { Incident, Incidents, RankedFinding } from "../../responses.js" */
 import { getJson } from "../base/api.js";
 import { h } from "../base/dom.js";
-import { escapeName, plural } from "../base/format.js";
+import { escapeName, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { findingList } from "../findings/findings.js";
 import { STATUSES, clockTime, periodOf, periodText, severityOf } from "./model.js";
@@ -36,36 +36,56 @@ export function incidentNotice(text) {
  * @param {boolean} hasEnvironment Whether to name the environment of each incident.
  */
 export function incidentList(incidents, findings, hasEnvironment) {
-  const list = (/** @type {Incident[]} */ part) => h("ul", { class: "incidents" }, ...part.map((incident) => row(incident, findings, hasEnvironment)));
+  const row = (/** @type {Incident} */ incident) => {
+    const item = incidentRow(incident, hasEnvironment);
+    void findings.then((all) => {
+      const own = all.filter(({ incidentId }) => incidentId === incident.id);
+      if (own.length) item.append(h("details", {}, h("summary", {}, plural(own.length, "finding")), ...findingList(own, own.length)));
+    });
+    return item;
+  };
+  const list = (/** @type {Incident[]} */ part) => h("ul", { class: "incidents" }, ...part.map(row));
   const rest = incidents.slice(MAX_LISTED);
   return [list(incidents.slice(0, MAX_LISTED)), ...(rest.length ? [h("details", { class: "hint" }, h("summary", {}, plural(rest.length, "more incident")), list(rest))] : [])];
 }
 
 /**
  * @param {Incident} incident
- * @param {Promise<RankedFinding[]>} findings
  * @param {boolean} hasEnvironment
+ * @param {Incident[]} [recurrences]
+ * @returns {HTMLElement}
  */
-function row(incident, findings, hasEnvironment) {
-  const { id, status, summary, environment } = incident;
+export function incidentRow(incident, hasEnvironment, recurrences = []) {
+  const { id, status, title = "", environment, acknowledgement, reasons = [], causes, episodes = [] } = incident;
   const { startMs, endMs } = periodOf(incident);
-  const [label, title] = STATUSES[status];
+  const others = recurrences.map((each) => incidentRow(each, false));
+  const [label, explanation] = STATUSES[status];
   const times = status === "ongoing" ? `since ${clockTime(startMs)}` : [clockTime(startMs), ...(clockTime(startMs) === clockTime(endMs) ? [] : [clockTime(endMs, startMs)])].join("–");
-  const item = h(
+  return h(
     "li",
     { class: severityOf(incident), "data-testid": "incident", "data-status": status },
     h("time", { title: status !== "ongoing" && periodText(incident) }, times),
     h(
       "p",
       {},
-      status !== "recovered" && status !== "ongoing" && h("span", { class: "mark warn", title }, label),
+      status !== "recovered" && status !== "ongoing" && h("span", { class: "mark warn", title: explanation }, label),
       hasEnvironment && environment && h("bdi", { class: "mark quiet" }, escapeName(environment)),
-      h("a", { href: `/incidents/${id}`, "data-nav": true }, h("bdi", {}, escapeName(summary))),
+      h("a", { href: `/incidents/${id}`, "data-nav": true }, h("bdi", {}, escapeName(title))),
+      impactMark(incident),
+      episodes.length > 1 && h("span", { class: "mark quiet" }, plural(episodes.length, "episode")),
+      acknowledgement && h("span", { class: "mark quiet" }, "acknowledged"),
+      h("bdi", { class: "hint" }, escapeName(reasons[0]?.text ?? causes[0].evidence)),
     ),
+    others.length > 0 && h("details", { "data-testid": "recurrences" }, h("summary", {}, plural(others.length, "earlier occurrence")), h("ul", { class: "incidents" }, ...others)),
   );
-  void findings.then((all) => {
-    const own = all.filter(({ incidentId }) => incidentId === id);
-    if (own.length) item.append(h("details", {}, h("summary", {}, plural(own.length, "finding")), ...findingList(own, own.length)));
-  });
-  return item;
+}
+
+/** @param {Incident} incident */
+export function impactMark(incident) {
+  const { affectedRequests, failedRequests, estimated, effect, series } = incident;
+  // Like the summary, a failure does not count the requests that it merely slowed down.
+  const others = effect === "failing" && failedRequests ? 0 : affectedRequests - failedRequests;
+  const state = series.signal === "queue_wait" ? "delayed" : ["slow", "more_calls"].includes(effect) ? "slow" : "affected";
+  const parts = [failedRequests && `${number(failedRequests)} failed`, others && `${number(others)} ${state}`].filter(Boolean);
+  return parts.length > 0 && h("span", { class: `mark ${severityOf(incident)}` }, estimated && "≈ ", parts.join(", "));
 }

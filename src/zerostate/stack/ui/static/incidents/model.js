@@ -97,11 +97,11 @@ export function isSymptom({ firstSeenUnixNano, lastSeenUnixNano, firstInRangeUni
 }
 
 /**
- * Return the class of an incident's colour. Red is reserved for failed requests.
+ * Return the class of an incident's colour. It is red if requests failed or stopped, whatever the cause.
  *
  * @param {Incident} incident
  */
-export const severityOf = ({ effect }) => (effect === "failing" ? "error" : "warn");
+export const severityOf = ({ failedRequests, effect, symptom }) => (failedRequests > 0 || (["failing", "silent"].includes(effect) && symptom !== "logging_errors") ? "error" : "warn");
 
 /**
  * @param {Incident["series"]} series
@@ -181,7 +181,8 @@ export function markdownOf(incident, changes, base) {
     return `${text(reason.text)} (${text(reason.evidence)}). [${label}](${base}${url})`;
   });
   return `${[
-    `### ${text(incident.summary)}`,
+    `### ${text(incident.title ?? "Incident")}`,
+    text(incident.summary),
     `${STATUSES[incident.status][0]}. ${periodText(incident)}${environment ? `, in ${text(environment)}` : ""}. [Incident page](${base}/incidents/${incident.id})`,
     ...list("Reasons", reasons),
     ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), `Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`].map(text)),

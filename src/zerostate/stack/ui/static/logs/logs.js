@@ -144,13 +144,14 @@ function volume(page, search, params) {
     holder.append(
       timeChart({
         title: "Log volume",
+        scope: "in the whole range",
         timesS: Array.from({ length: steps }, (_, step) => startS + (step * stepNanos) / 1e9),
         // Later series are drawn on top, so the highest severity stays visible.
         series: [
           { label: "All", values: sum(() => true), colour: "--line-strong" },
           { label: "Warnings and errors", values: sum(isBad), colour: "--warn" },
           { label: "Errors", values: sum((level) => COLOURS[level] === "--bad"), colour: "--bad" },
-        ],
+        ].map((each) => ({ ...each, overall: each.values.reduce((/** @type {number} */ total, count) => total + (count ?? 0), 0) })),
         format: (value) => number(Math.round(value)),
         heightPx: 140,
         isBars: true,

@@ -82,7 +82,7 @@ export function metricChart({ title, name, chart, steps, statistic, heightPx, on
     omittedGroups > 0 && `${plural(omittedGroups, "smaller group")} omitted.`,
   ].filter(Boolean);
   return [
-    timeChart({ title, timesS, series, format, heightPx, markers, onSelect }),
+    timeChart({ title, timesS, series, format, heightPx, markers, onSelect, showsLatest: true }),
     ...(hints.length ? [h("p", { class: "service-hint" }, hints.join(" "))] : []),
     ...chart.warnings.map((text) => h("p", { class: "metric-warning", role: "status" }, `${text[0].toUpperCase()}${text.slice(1)}.`)),
   ];

@@ -38,7 +38,7 @@ export function seriesView(page, search, series, problem) {
   const open = (/** @type {number} */ startMs, /** @type {number} */ endMs) =>
     page.navigate(drillDownUrl(search, [], { startMs, endMs, lookback: "" }));
   const title = series.length > MAX_LINES ? `Top ${MAX_LINES} of ${series.length} series` : `${series.length} series`;
-  const chart = timeChart({ title, timesS: times.map((ms) => ms / 1000), series: named, format, heightPx: 260, onSelect: open });
+  const chart = timeChart({ title, timesS: times.map((ms) => ms / 1000), series: named, format, heightPx: 260, onSelect: open, showsLatest: true });
   return h(
     "div",
     { class: "series" },

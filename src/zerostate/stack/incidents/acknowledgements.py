@@ -1,0 +1,62 @@
+"""Acknowledgements, by which operators declare that they are handling an open incident."""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from zerostate.clock import Clock
+from zerostate.stack.diagnosis.incident_schemas import Acknowledgement
+from zerostate.stack.triage.store import Entry, Section, TriageStore
+from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.records import Status
+from zerostate.units import NS_PER_S
+
+OPEN: Final = (Status.ONGOING, Status.NO_DATA)
+
+_SECTION: Final = "acknowledged_incidents"
+
+
+@final
+class Acknowledgements:
+    """The acknowledgements in the triage store, under the ids that their incidents had then."""
+
+    def __init__(
+        self,
+        store: TriageStore,
+        clock: Clock,
+        resolve: Callable[[str], Incident | None],
+    ) -> None:
+        """`resolve` returns the incident to which a current or an earlier id leads."""
+        self._store, self._clock, self._resolve = store, clock, resolve
+
+    def active(self) -> dict[str, Acknowledgement]:
+        """Return the acknowledgements that still apply, by the current ids of their incidents."""
+        return {
+            # A deletion erases the name.
+            current: {
+                "by": entry.text.get("by", "unknown"),
+                "timeUnixNano": str(entry.at_ns),
+            }
+            for key, entry in self._store.entries(_SECTION).items()
+            if (current := self._current_id(key, entry))
+        }
+
+    async def update(self, incident_id: str, by: str | None) -> None:
+        """Acknowledge an incident, or withdraw that if `by` is None. Raises like `TriageStore.update`."""
+
+        def change(entries: Section) -> None:
+            for key, entry in list(entries.items()):
+                if self._current_id(key, entry) in ("", incident_id):
+                    del entries[key]
+            if by is not None:
+                now_ns = self._clock.wall_ns()
+                entries[incident_id] = Entry("acknowledged", now_ns, text={"by": by})
+
+        await self._store.update(_SECTION, change)
+
+    def _current_id(self, key: str, entry: Entry) -> str:
+        """Return the id of an entry's incident, or '' if that has ended or recurred since."""
+        incident, now_s = self._resolve(key), self._clock.wall_ns() / NS_PER_S
+        if incident is None or incident.status(now_s) not in OPEN:
+            return ""
+        has_recurred = incident.periods_s[-1][0] > entry.at_ns / NS_PER_S
+        return "" if has_recurred else incident.id
