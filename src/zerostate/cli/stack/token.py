@@ -73,7 +73,7 @@ def add(
         bool,
         option(
             "--triage",
-            "Allow resolving errors, accepting incidents and silencing alerts.",
+            "Allow resolving errors, acting on incidents and silencing alerts.",
         ),
     ] = False,
     expires: Annotated[

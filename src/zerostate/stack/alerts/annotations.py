@@ -10,7 +10,7 @@ from zerostate.stack.diagnosis.reason_text import describe_query, describe_reaso
 _MAX_LINE_CHARACTERS: Final = 1_000
 """Twice the length of the TraceQL query for a feature flag, which is among the longest."""
 
-_QUOTING: Final = ("reasons", "queries", "errors")
+_QUOTING: Final = ("title", "reasons", "queries", "errors")
 
 _ERASED: Final = "The details were erased by a deletion."
 

@@ -276,6 +276,7 @@ class IncidentNews:
             "environment": incident["environment"],
         }
         text = self._announcer.annotations(incident["summary"], f"/incidents/{key}")
+        text["title"] = incident["title"]
         text |= reason_annotations(incident.get("reasons", []))
         return pending(labels, text, now_ns, now_ns)
 

@@ -134,7 +134,8 @@ def _slack_text(notification: Notification) -> str:
     if name == INCIDENT:
         where = in_environment(labels.get("environment", ""))
         event = "updated" if notification.event in UPDATES else notification.event
-        text = f"Incident {event}{where}. {text}"
+        title = f": {annotations['title']}" if "title" in annotations else ""
+        text = f"Incident {event}{where}{title}. {text}"
     elif not notification.is_news:
         pairs = ", ".join(f"{key}={value}" for key, value in labels.items())
         title = f"{notification.status.capitalize()}: {name}"

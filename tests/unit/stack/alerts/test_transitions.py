@@ -115,6 +115,33 @@ def test_lasting_change_is_reported_once_unless_acknowledged(
     _run(tmp_path, _INCIDENTS, scenario)
 
 
+@pytest.mark.parametrize("action", ["acknowledge", "silence"])
+def test_decision_of_an_operator_holds_back_updates(tmp_path, action):
+    async def scenario(stack):
+        await stack.play(during(60, 999, query=400), 200)
+        [alert] = stack.alerts()
+        assert alert["annotations"]["title"] == "PostgreSQL of api is slow"
+        key = alert["labels"]["id"]
+        if action == "acknowledge":
+            await stack.listing.acknowledge(key, "anna")
+        else:
+            params = {"labels": json.dumps({"id": key}), "duration": "1h"}
+            await stack.http.post("/api/zs/triage/silences/add", params=params)
+        await stack.play(during(60, 999, query=3_000), 400)
+        assert _annotations(stack, "event") == ["opened"]
+
+    _run(tmp_path, _INCIDENTS, scenario)
+
+
+def test_slack_message_starts_with_the_title(tmp_path):
+    async def scenario(stack):
+        await stack.play(during(60, 999, query=400), 140)
+        [message] = stack.messages
+        assert message["text"].startswith("Incident opened: PostgreSQL of api is slow.")
+
+    _run(tmp_path, "slack: http://127.0.0.1:1/a\nnotify: [incidents]", scenario)
+
+
 def test_silence_under_a_revised_id_holds_back_updates(tmp_path, monkeypatch):
     async def scenario(stack):
         fault = during(60, 999, query=400)
