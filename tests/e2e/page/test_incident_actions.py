@@ -90,6 +90,20 @@ def test_count_opens_the_affected_requests_and_attributes_are_compared(
     expect(page.locator(".results-head")).to_contain_text("40 spans")
 
 
+def test_healthy_requests_are_those_during_the_incident_if_enough_remain(
+    page: Page, url: str
+) -> None:
+    [incident] = incidents_at(url)
+    for each in incident["operations"]:
+        each["requests"] = 70
+    page.route(
+        f"**/api/zs/incidents/{incident['id']}", lambda r: r.fulfill(json=incident)
+    )
+    _open(page, url)
+    hint = page.get_by_text("Only the request spans are compared")
+    expect(hint).not_to_contain_text("before the incident")
+
+
 def test_notifications_are_listed_as_text(page: Page, url: str) -> None:
     sent = {"event": "opened", "destination": "<b>slack", "timeUnixNano": "0"}
     sent |= {"state": "dropped", "deliveredUnixNano": None, "problem": "HTTP 410"}

@@ -18,7 +18,8 @@ import { rangeAround } from "./model.js";
 
 const REJECTED = "(status = error || span.http.response.status_code >= 400 || span.http.status_code >= 400)";
 
-/** If most requests during an incident are affected, those of this preceding time count as healthy too. */
+/** Above this share of affected requests, the rest is a poor baseline, so those of `BASELINE_MS` earlier count as healthy too. */
+const MAX_AFFECTED_RATIO = 0.75;
 const BASELINE_MS = 300_000;
 
 /** A weaker difference between attributes explains nothing. */
@@ -84,7 +85,7 @@ export function comparisonCard(page, incident, conditions) {
   const chosen = candidates.find(({ service, operation }) => service === series.service && operation === series.operation) ?? candidates[0];
   if (!chosen) return "";
   const times = during(incident);
-  const earlierMs = chosen.affected > chosen.requests / 2 ? BASELINE_MS : 0;
+  const earlierMs = chosen.affected > MAX_AFFECTED_RATIO * chosen.requests ? BASELINE_MS : 0;
   const [start, selectionStart, end] = [times.startMs - earlierMs, times.startMs, times.endMs].map((ms) => new Date(ms).toISOString());
   const params = { q: spansWith(chosen.own.all), selection: spansWith(chosen.own.affected), start, end, selectionStart, selectionEnd: end };
   /** @param {Comparison} comparison Its own summary and causes would compete with the incident's. */
