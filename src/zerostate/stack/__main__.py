@@ -24,11 +24,13 @@ from zerostate.stack.config.settings import (
 from zerostate.stack.server.cors import ORIGINS_VARIABLE
 from zerostate.stack.server.process_setup import prepare_process
 from zerostate.stack.server.public_url import (
+    TRIAGE_USERS_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
 )
 
 _IRREGULAR_VARIABLES: Final = {
     "cors_origin": ORIGINS_VARIABLE,
+    "triage_user": TRIAGE_USERS_VARIABLE,
     "trusted_proxy": TRUSTED_PROXIES_VARIABLE,
 }
 """The variables that are not named after their option."""

@@ -38,7 +38,7 @@ test("queryLink passes the conditions and the statistic in the form of each view
 
 test("markdownOf lists the reasons first, with escaped text and an intact link", () => {
   const reason = { text: "tenant = [a](b)", evidence: "*9* of 9", query: QUERY };
-  const [, , title, item] = markdownOf({ ...INCIDENT, reasons: [reason] }, null, "http://ui/prefix").split("\n\n");
+  const [, , , title, item] = markdownOf({ ...INCIDENT, reasons: [reason] }, null, "http://ui/prefix").split("\n\n");
   assert.equal(title, "**Reasons**");
   const [, words, url] = item.match(/^- (.*) \[View traces\]\((http:\/\/ui\/prefix\/search\?[^\s()<>]+)\)$/);
   assert.equal(words, "tenant = \\[a\\](b) (\\*9\\* of 9).");

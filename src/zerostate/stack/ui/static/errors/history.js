@@ -19,7 +19,7 @@ const AFTER_MS = 60_000;
 export function historyList({ environments }) {
   /** @type {(label: string, timeNs: string, version: string) => HTMLElement} */
   const occurrence = (label, timeNs, version) =>
-    h("small", { title: dateTime(BigInt(timeNs)) }, `${label} ${ago(BigInt(timeNs), Date.now())}`, version && " in ", version && untrustedText(version));
+    h("small", { title: dateTime(BigInt(timeNs)) }, `${label} ${ago(BigInt(timeNs), Date.now())}`, version && " in version ", version && untrustedText(version));
   const items = environments.map((each) =>
     h("li", {}, untrustedText(each.environment, "", "No environment"), occurrence("first", each.firstSeenUnixNano, each.firstVersion), occurrence("last", each.lastSeenUnixNano, each.lastVersion)),
   );
