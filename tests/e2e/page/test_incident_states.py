@@ -122,3 +122,5 @@ def test_incident_is_accepted_after_a_confirmation(phone: Page, url: str) -> Non
 
     expect(phone.get_by_role("button", name="Accept")).to_have_count(0)
     expect(phone.locator(".incident-head")).to_contain_text("now counts as normal")
+    # The stack stops first, which would reset the requests that are still in progress.
+    expect(phone.locator("[aria-busy]")).to_have_count(0)
