@@ -1,15 +1,21 @@
 """Durability of the development chain under repeated SIGKILL."""
 
+import json
 import random
 import signal
 import threading
+from contextlib import closing
 from http.client import HTTPException
 
 import pytest
 
-from kit.processes.devchain import devchain, signed, write_genesis
+from kit.processes.devchain import Client, devchain, signed, write_genesis
+from kit.processes.forked import ForkedProcess
 from zerostate.evidence.ethereum import EthAddress, EthKey
+from zerostate.payment.config import KEY_FILE
 from zerostate.payment.contract import channel_contract
+from zerostate.payment.devchain.__main__ import FUNDS_WEI, main
+from zerostate.payment.keys.key_file import load_plain
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -92,3 +98,13 @@ def test_process_rejects_second_instance_and_exits_on_sigterm(tmp_path):
         client.close()
         process.send_signal(signal.SIGTERM)
         assert process.wait(10) == 0
+
+
+def test_fund_creates_the_data_directory_of_a_new_node(tmp_path):
+    data_dir = tmp_path / "alice-data"
+
+    with ForkedProcess(main, "--db", tmp_path / "db", "--fund", data_dir) as process:
+        with closing(Client(json.loads(process.stdout.readline())["url"])) as client:
+            account = load_plain(data_dir / KEY_FILE).address
+            assert client.number("eth_getBalance", account, "latest") == FUNDS_WEI
+    assert (data_dir / ".gitignore").exists()

@@ -13,9 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from zerostate._base.control_characters import EscapingFormatter
+from zerostate._base.files import make_key_directory
 from zerostate._base.launcher import launch, report_ready
 from zerostate.clock import SystemClock
-from zerostate.evidence.ethereum import EthAddress, address_from_bytes
+from zerostate.errors import ConfigError
+from zerostate.evidence.ethereum import EthAddress, EthKey, address_from_bytes
 from zerostate.payment.config import KEY_FILE
 from zerostate.payment.contract import channel_contract
 from zerostate.payment.devchain import run_until_signalled, serve_devchain
@@ -55,14 +57,23 @@ def main() -> int:
 
 def _genesis(arguments: argparse.Namespace) -> Genesis:
     genesis = load_genesis(arguments.genesis) if arguments.genesis else Genesis()
-    # A node that starts concurrently may create the key first; both then load the same
-    # key.
-    keys = [load_or_create_key(data_dir / KEY_FILE) for data_dir in arguments.fund]
+    keys = [_key_in(data_dir) for data_dir in arguments.fund]
     balances = {key.address: FUNDS_WEI for key in keys} | genesis.balances
     code = dict(genesis.code)
     if arguments.contract:
         code[arguments.contract] = channel_contract().runtime_bytecode
     return replace(genesis, balances=balances, code=code)
+
+
+def _key_in(data_dir: Path) -> EthKey:
+    """Return a node's payment key, even if that node has never been started."""
+    try:
+        make_key_directory(data_dir)
+    except OSError as exc:
+        raise ConfigError(f"--fund: {data_dir}: {exc.strerror}") from exc
+    # A node that starts concurrently may create the key first; both then load the same
+    # key.
+    return load_or_create_key(data_dir / KEY_FILE)
 
 
 def address(text: str) -> EthAddress:
