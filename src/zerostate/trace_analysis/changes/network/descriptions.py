@@ -1,6 +1,7 @@
 """The wording of the incidents of the task network."""
 
 from collections.abc import Sequence
+from itertools import groupby
 from typing import Final
 
 import numpy as np
@@ -8,6 +9,7 @@ import numpy as np
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.network import faults, tasks
 from zerostate.trace_analysis.changes.sentences import seconds, shorten
+from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.timeline import Timeline
@@ -15,9 +17,22 @@ from zerostate.trace_analysis.changes.tracks import Effect
 
 _MAX_MESSAGE_CHARS: Final = 200
 
+_MIN_LASTING_CHECKS: Final = 5
+"""So many checks in a row take about 10 s, which the errors of a reconnection do not."""
+
 
 def failure_behind(timeline: Timeline, own: Sequence[Symptom]) -> faults.Failure | None:
-    """Return the error that explains the symptoms of one party. A check's is the clearest."""
+    """Return the error that explains the symptoms of one party. A check's is the clearest.
+
+    If one fault has followed another, this is the later one, which is the one to repair.
+    """
+    rows, checks = _failed_calls(timeline, own)
+    code = _lasting_code(timeline, checks[::-1])
+    return faults.failure_of(timeline, checks if len(checks) else rows, code)
+
+
+def _failed_calls(timeline: Timeline, own: Sequence[Symptom]) -> tuple[Array, Array]:
+    """Return the failed calls of symptoms, and the checks among them in order of time."""
     parts = [
         faults.last_failures(timeline, each)
         if each.effect is Effect.SILENT
@@ -30,7 +45,24 @@ def failure_behind(timeline: Timeline, own: Sequence[Symptom]) -> faults.Failure
     is_check = np.array([e.operation == tasks.CHECK for e in timeline.series])[
         rows["series"]
     ]
-    return faults.failure_of(timeline, rows[is_check] if is_check.any() else rows)
+    checks = rows[is_check]
+    return rows, checks[np.argsort(checks["start_s"], kind="stable")]
+
+
+def _lasting_code(timeline: Timeline, checks: Array) -> str:
+    """Return the first error code that enough consecutive checks share, or else ""."""
+    errors = (timeline.labels[label].error for label in checks["label"].tolist())
+    for code, run in groupby(each.partition(": ")[0] for each in errors):
+        if len(list(run)) >= _MIN_LASTING_CHECKS:
+            return code
+    return ""
+
+
+def _earlier_state(timeline: Timeline, own: Sequence[Symptom], state: str) -> str:
+    """Return a clause on the state in which an incident began, unless that is `state`."""
+    code = _lasting_code(timeline, _failed_calls(timeline, own)[1])
+    first = faults.STATES.get(code, "failing")
+    return f"; at first it was {first}" if code and first != state else ""
 
 
 def describe_fault(
@@ -53,7 +85,8 @@ def describe_fault(
                 f", which cut off {behind}" if behind else "",
             )
         state = faults.STATES.get(failure.code, "failing")
-        return subject, state, f": {shorten(failure.message, _MAX_MESSAGE_CHARS)}"
+        message = shorten(failure.message, _MAX_MESSAGE_CHARS)
+        return subject, state, f": {message}{_earlier_state(timeline, own, state)}"
     times = f"{seconds(median(main.rows['time_s']))} instead of {seconds(main.usual_s)}"
     if series.signal is Signal.OWN:
         program = series.operation.removeprefix(f"{tasks.EXECUTION} ")

@@ -152,13 +152,16 @@ def last_failures(timeline: Timeline, silence: Symptom) -> Array:
     )
 
 
-def failure_of(timeline: Timeline, rows: Array) -> Failure | None:
-    """Return the commonest error of rows, with the names of peers instead of their ids."""
+def failure_of(timeline: Timeline, rows: Array, code: str = "") -> Failure | None:
+    """Return the commonest error of rows, with the names of peers instead of their ids.
+
+    If `code` is given, it must occur in the rows, and only its errors are candidates.
+    """
     errors = [timeline.labels[code].error for code in rows["label"].tolist()]
     if not (errors := sorted(filter(None, errors))):
         return None
     codes = [each.partition(": ")[0] for each in errors]
-    code = max(dict.fromkeys(codes), key=codes.count)
+    code = code or max(dict.fromkeys(codes), key=codes.count)
     own = [each.partition(": ")[2] for each in errors if each.startswith(f"{code}: ")]
     message = max(dict.fromkeys(own), key=own.count)
     for peer_id, name in timeline.peers.items():

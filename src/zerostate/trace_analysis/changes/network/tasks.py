@@ -160,7 +160,8 @@ def _size_class(fuel: float) -> str:
 def _without_upkeep(charges: Charges, keys: Array) -> Charges:
     """Keep the calls that the network makes outside of tasks, but not as requests."""
     rows = charges.rows
-    operations = np.array([each.operation for each in charges.series])[rows["series"]]
+    # Idle peers leave no series, and NumPy takes an empty list for numbers.
+    operations = np.array([e.operation for e in charges.series], str)[rows["series"]]
     is_network = np.isin(rows["request"], keys)
     is_request = (operations == TASK) | np.char.startswith(operations, EXECUTION)
     is_upkeep = is_network & ~is_request

@@ -121,6 +121,36 @@ def test_failed_checks_name_the_executor_and_the_reason(failure, state):
     assert incident["reasons"][0]["evidence"] == "30 of 30 failures"
 
 
+@pytest.mark.parametrize("change_s", [212, 248])
+def test_summary_names_the_fault_that_followed_another(change_s):
+    network = _without_bob()
+    network.check("bob", range(200, change_s, 2), _CRASH)
+    network.check("bob", range(change_s, 260, 2), ("message_refused", "wrong clock"))
+
+    [incident] = network.incidents(_END_S)
+
+    assert incident["summary"] == (
+        "bob was unusable for 58 s: wrong clock; at first it was disconnected."
+    )
+    assert incident["reasons"][0]["evidence"].startswith(f"{(260 - change_s) // 2} of")
+
+
+def test_summary_ignores_the_errors_of_a_reconnection():
+    network = _without_bob()
+    network.check("bob", range(200, 256, 2), _CRASH)
+    network.check("bob", (256, 258), ("request_timeout", "it may be suspended"))
+
+    assert _summaries(network) == ["bob was disconnected for 58 s: it crashed."]
+
+
+def test_idle_peer_has_no_incidents():
+    network = _Network()
+    for at in range(0, _END_S, 10):
+        network.span("guild.heartbeat", at, 0.01)
+
+    assert _summaries(network) == []
+
+
 def test_incident_ends_with_the_failed_checks_although_no_task_follows():
     network = _Network()
     for at in range(_END_S):
