@@ -222,7 +222,7 @@ class Sink(BaseHTTPRequestHandler):
 
 
 class Proxy:
-    """TCP proxy to a peer that counts the bytes sent to it."""
+    """TCP proxy to a peer that counts the bytes sent to it and received from it."""
 
     def __init__(self, address: str) -> None:
         fields = address.split("/")
@@ -230,7 +230,7 @@ class Proxy:
         self._listener = socket.create_server(("127.0.0.1", 0))
         fields[4] = str(self._listener.getsockname()[1])
         self.address = "/".join(fields)
-        self.sent_bytes = 0
+        self.sent_bytes = self.received_bytes = 0
         threading.Thread(target=self._accept, daemon=True).start()
 
     def _accept(self) -> None:
@@ -241,11 +241,13 @@ class Proxy:
                 arguments = (*pair, pair is ends)
                 threading.Thread(target=self._copy, args=arguments, daemon=True).start()
 
-    def _copy(self, source: socket.socket, target: socket.socket, counts: int) -> None:
+    def _copy(self, source: socket.socket, target: socket.socket, is_sent: int) -> None:
         with suppress(OSError), source:
             while data := source.recv(1 << 18):
-                if counts:
+                if is_sent:
                     self.sent_bytes += len(data)
+                else:
+                    self.received_bytes += len(data)
                 target.sendall(data)
 
 
