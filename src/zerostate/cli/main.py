@@ -28,6 +28,7 @@ from zerostate.cli.failures import (
     failure_of,
     one_line,
 )
+from zerostate.cli.help import MainGroup
 from zerostate.cli.home_paths import expand_path_parameters
 from zerostate.cli.node.channel import channel_app
 from zerostate.cli.node.guild import guild_app
@@ -68,14 +69,13 @@ from zerostate.stack.access.variables import env_flag
 # ruff: noqa: PLC0415
 
 app = typer.Typer(
+    cls=MainGroup,
     add_completion=False,
     pretty_exceptions_enable=False,
     # Rich's help tables show <bool> after flags, as if they took a value.
     rich_markup_mode=None,
     context_settings={"help_option_names": ["-h", "--help"]},
-    help="Collect and query traces, and run peers of a task network.\n\n"
-    "Getting started: 'zerostate up' starts the tracing stack, 'zerostate doctor' checks"
-    " that spans reach it, and 'zerostate demo' runs a task and shows its trace.",
+    help="Collect and query traces, and run peers of a task network.",
 )
 app.add_typer(trace_app, name="trace")
 app.add_typer(alerts_app, name="alerts")

@@ -32,7 +32,7 @@ def run(
         Path,
         option(
             "--config FILE",
-            "Settings file (JSON or TOML); see WatchtowerConfig in docs/reference/config.md.",
+            "Settings file (JSON or TOML); see WatchtowerConfig in the manual.",
         ),
     ],
     as_json: JsonLines = False,

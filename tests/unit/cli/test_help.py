@@ -1,5 +1,7 @@
 """The ``--help`` output of every command."""
 
+import re
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -88,3 +90,29 @@ def test_every_option_has_description(help_pages):
 def test_h_is_short_for_help(capsys):
     assert main(["up", "-h"]) == 0
     assert "--otlp-http PORT" in capsys.readouterr().out
+
+
+def test_every_command_is_in_one_section(help_pages):
+    listed = [line.split()[0] for line in help_pages["zerostate"] if line[:2] == "  "]
+    commands = typer.main.get_command(app).commands
+
+    assert sorted(name for name in listed if name in commands) == sorted(commands)
+
+
+def test_help_has_no_python_types_or_paths_of_a_checkout(help_pages):
+    pattern = re.compile(r"<(str|int|path|list)\b|docs/")
+
+    assert [
+        e for lines in help_pages.values() for e in lines if pattern.search(e)
+    ] == []
+
+
+def test_first_steps_need_only_the_installed_extras(capsys, monkeypatch):
+    main(["--help"])
+    assert "  zerostate up " in capsys.readouterr().out
+
+    monkeypatch.setitem(sys.modules, "duckdb", None)
+    main(["--help"])
+    steps = capsys.readouterr().out.partition("First steps:")[2]
+    assert "zerostate run --tree" in steps
+    assert "zerostate up" not in steps

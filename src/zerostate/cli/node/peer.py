@@ -58,7 +58,7 @@ def run(
         Path | None,
         option(
             "--config FILE",
-            "Settings file (JSON or TOML); see NodeConfig in docs/reference/config.md."
+            "Settings file (JSON or TOML); see NodeConfig in the manual."
             " Default: node.toml in the directory of --node.",
         ),
     ] = None,

@@ -231,7 +231,7 @@ def up(
         Path | None,
         option(
             "FILE",
-            "File with a notification destination and alerting rules (docs/investigate/alerts.md). Default: no alerts.",
+            "File with notification destinations and alerting rules; see 'Get alerts' in the manual. Default: no alerts.",
             envvar=ALERTS_VARIABLE,
         ),
     ] = None,
@@ -239,8 +239,8 @@ def up(
         Path | None,
         option(
             "FILE",
-            "Pipeline configuration in OpenTelemetry Collector format"
-            " (docs/operate/pipelines.md). Default: store all spans.",
+            "Pipeline configuration in OpenTelemetry Collector format;"
+            " see 'Filter, sample and forward data' in the manual. Default: store all spans.",
             envvar=CONFIG_VARIABLE,
         ),
     ] = None,
