@@ -35,3 +35,19 @@ def test_keyboard_shortcuts_navigate_and_open_help(page: Page, ui: str) -> None:
     page.keyboard.press("g")
     page.keyboard.press("a")
     expect(page).to_have_url(f"{ui}/alerts")
+
+
+@pytest.mark.parametrize("width", [1_024, 1_210, 1_280, 1_410])
+def test_every_link_of_the_navigation_is_visible(
+    page: Page, ui: str, width: int
+) -> None:
+    page.set_viewport_size({"width": width, "height": 800})
+    page.goto(f"{ui}/about")
+    navigation = page.get_by_role("navigation", name="Main")
+    # The class adds the links of the task network.
+    hidden_px = navigation.evaluate("""each => {
+        document.body.classList.add("has-peers");
+        return each.scrollWidth - each.clientWidth;
+    }""")
+
+    assert hidden_px == 0
