@@ -1,15 +1,21 @@
 """Browser tests of the Alerts and Status views."""
 
+import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import patch
 
+import httpx
 import pytest
 from playwright.sync_api import Page, expect
 
+from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.page.access import accessible
 from kit.page.spans import sample_traces, send
 from kit.processes.stack import StackProcess
 from zerostate.cli.main import main
+from zerostate.stack.alerts.notifications import page_path
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -81,6 +87,40 @@ def test_silences_are_shared_by_the_view_and_the_cli(
         assert "name=GET /cart service=shop" in row
         assert _alerts("silences", "--expire", row.split()[0], *url) == 0
         assert "no active silences" in capsys.readouterr().err
+
+
+def test_link_of_an_alert_leads_to_its_traces_without_the_rule(
+    phone: Page, ui: str
+) -> None:
+    now_ns = time.time_ns()
+    times_ns = now_ns - 7_200 * 10**9, now_ns
+    path = page_path("/alerts", *times_ns, rule="gone", traceql="{ status = error }")
+    phone.goto(ui + path)
+    phone.get_by_role("link", name="View their traces").click()
+    expect(phone.get_by_role("link", name="task.run").first).to_be_visible()
+
+
+def test_failing_destination_is_reported_everywhere(
+    phone: Page, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(f"webhook: http://{UNREACHABLE_ADDRESS}/secret\n{RULES}")
+    with StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack:
+        send(stack, *sample_traces())
+        ui = stack.ready["ui"]
+        phone.goto(f"{ui}/alerts")
+        expect(phone.get_by_test_id("destination")).to_contain_text("Delivery failed")
+        accessible(phone)
+        phone.goto("about:blank")
+
+        health = httpx.get(f"{ui}/healthz", timeout=60)
+        assert (health.status_code, health.json()["status"]) == (200, "degraded")
+        environment = {"OTEL_EXPORTER_OTLP_ENDPOINT": stack.ready["otlp_http"]}
+        with patch.dict(os.environ, environment), ThreadPoolExecutor() as pool:
+            assert pool.submit(main, ["doctor", "--url", ui]).result() == 3
+        output = capsys.readouterr().out
+        assert "notifications cannot be delivered to webhook" in output
+        assert "secret" not in output + health.text
 
 
 def test_alerts_view_shows_example_without_rules(phone: Page, ui: str) -> None:

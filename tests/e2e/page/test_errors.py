@@ -134,3 +134,27 @@ def test_span_details_show_each_frame_on_one_line(phone, failing):
     panel = phone.get_by_test_id("span-detail").bounding_box()
     assert stack.bounding_box()["height"] < panel["height"]
     fits(phone)
+
+
+def test_link_leads_to_the_last_occurrence_of_a_group(phone, tmp_path):
+    with StackProcess(tmp_path) as stack:
+        send(stack, failure(1, "go price"), ago_min=3 * 1_440)
+        send(stack, failure(2, "go price"), ago_min=600)
+        ui = stack.ready["ui"]
+        [group] = httpx.get(f"{ui}/api/zs/errors?since=24h", timeout=60).json()[
+            "groups"
+        ]
+
+        phone.goto(f"{ui}/errors?group={group['id']}")
+        history = phone.get_by_test_id("error-history")
+        expect(history).to_contain_text("first 3 days ago")
+        expect(history).to_contain_text("last 10 h ago")
+        accessible(phone)
+
+        phone.goto(f"{ui}/errors?group={group['id']}&lookback=1h")
+        expect(
+            phone.get_by_role("link", name="Show its last occurrence")
+        ).to_be_visible()
+        phone.goto(f"{ui}/errors?group={'0' * len(group['id'])}")
+        expect(phone.get_by_role("main")).to_contain_text("has expired or was deleted")
+        phone.goto("about:blank")
