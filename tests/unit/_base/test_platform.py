@@ -38,7 +38,6 @@ def test_open_file_is_binary_and_not_inherited(tmp_path, opened):
     os.write(descriptor, b"a\nb\r\n\x1ac")
 
     assert files.read_file(tmp_path / "fïle") == b"a\nb\r\n\x1ac"
-    assert files.read_at(descriptor, 9, 3) == b"\r\n\x1ac"
     assert not os.get_inheritable(descriptor)
 
 

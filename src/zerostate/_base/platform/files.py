@@ -71,12 +71,6 @@ def lock(descriptor: int, *, shared: bool = False, wait: bool = False) -> None:
         fcntl.flock(descriptor, kind if wait else kind | fcntl.LOCK_NB)
 
 
-def read_at(descriptor: int, size_bytes: int, offset: int) -> bytes:
-    """Like `os.pread`, but it may move the position, so threads cannot share a descriptor."""
-    os.lseek(descriptor, offset, os.SEEK_SET)
-    return os.read(descriptor, size_bytes)
-
-
 def sync_file(descriptor: int, *, data_only: bool = False) -> None:
     """Make a file durable; with `data_only`, its timestamps need not be.
 
