@@ -47,7 +47,7 @@ MODES = {
 }
 """The peers' settings. By default, an executor both exports its spans and returns them."""
 
-LOOP = b"let sum = 0; for (let i = 0; i < 1e7; i++) sum += i; print(sum)"
+LOOP = b"let sum = 0; for (let i = 0; i < 3e6; i++) sum += i; print(sum)"
 
 WORKLOADS = {
     "tiny": ("word_count.wasm", [b"one two three\n"] * 50),
