@@ -97,8 +97,10 @@ class TaskTally:
         if verdict in {"no evidence", "unpaid"} and _is_not_charged(task, result):
             verdict = NOT_CHARGED
         self._verdicts[verdict] += 1
-        self._reruns[result.rerun] += result.rerun != "none"
-        self._paid += result.payment.update.amount if result.payment else 0
+        if result.rerun != "none":
+            self._reruns[result.rerun] += 1
+        if result.payment:
+            self._paid += result.payment.update.amount
         # A free task, such as a failed one, cannot stand for a job that was paid.
         is_free = result.payment is None
         order = _BY_SEVERITY.index(verdict), is_free, task.spans[0].start_ns
@@ -118,7 +120,7 @@ class TaskTally:
         return replace(
             _verify(StoredTaskTraces(self._worst[1], settlements), chain_lookup),
             task_verdicts=tuple(self._verdicts.items()),
-            task_reruns=tuple((+self._reruns).items()),
+            task_reruns=tuple(self._reruns.items()),
             tasks_paid=self._paid,
         )
 

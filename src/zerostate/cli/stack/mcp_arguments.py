@@ -65,10 +65,12 @@ def restrict(traceql: str, service: str, environment: str) -> str:
         )
 
     def add_terms(match: re.Match[str]) -> str:
-        if match[1] is None:
+        condition = match[1]
+        if condition is None:  # a string or a comment outside any filter
             return match[0]
-        is_empty = not re.sub(_COMMENT, "", match[1], flags=re.DOTALL).strip()
-        return f"{{{' && '.join(terms if is_empty else [f'({match[1]})', *terms])}}}"
+        is_empty = not re.sub(_COMMENT, "", condition, flags=re.DOTALL).strip()
+        conditions = terms if is_empty else [f"({condition})", *terms]
+        return "{" + " && ".join(conditions) + "}"
 
     return _SPAN_FILTER.sub(add_terms, traceql.strip() or "{}") if terms else traceql
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from logging import Logger
 from random import Random
 from time import monotonic, perf_counter, process_time, thread_time, time_ns
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.telemetry.profiling.activities import Activity, activities, current_owner
@@ -160,7 +160,8 @@ class StackSampler:
             for key, used_ns in self._cpu_ns.items()
         }
         estimates = _estimates(running, cpu_ratios, wait)
-        if wait is GilWait.FORCED and not any(each[2] for each in estimates.values()):
+        is_any_interrupted = any(each.is_interrupted for each in estimates.values())
+        if wait is GilWait.FORCED and not is_any_interrupted:
             # An event loop releases and retakes the GIL, which looks like a request.
             wait = GilWait.RELEASED
         for span, group in _by_slow_span(running, spans, slow_since_ns).items():
@@ -238,10 +239,16 @@ class StackSampler:
         detail.events.append(SpanEvent(PROFILE_EVENT, end_ns, dict(attributes), 0))
 
 
+class _Estimate(NamedTuple):
+    stacks: list[Sites]
+    cpu_ratio: float
+    is_interrupted: bool
+
+
 def _estimates(
     running: Sequence[Activity], cpu_ratios: Mapping[int, float], wait: GilWait
-) -> dict[int, tuple[list[Sites], float, bool]]:
-    """Map each activity's `id` to its stacks, its CPU share and whether it was interrupted."""
+) -> dict[int, _Estimate]:
+    """Return the estimate of each activity by its `id`."""
     threads = {activity.thread_id for activity in running} - {None}
     estimates = {}
     for activity in running:
@@ -251,7 +258,7 @@ def _estimates(
         stacks = corrected(activity.sites, activity.frames, own_wait)
         # An event loop itself has rank 0; its running task is a separate activity.
         is_interrupted = own_wait >= GilWait.FORCED and activity.rank > 0
-        estimates[id(activity)] = stacks, cpu_ratio, is_interrupted
+        estimates[id(activity)] = _Estimate(stacks, cpu_ratio, is_interrupted)
     return estimates
 
 

@@ -24,7 +24,7 @@ def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
         # pytest runs these tests too, and our plugin traces them.
         if "PYTEST_CURRENT_TEST" in os.environ:
             return run(self, result)
-        before = _outcome_counts(result)
+        failed_before, skipped_before = _outcome_counts(result)
         with trace.get_tracer("zerostate.run").start_as_current_span(
             self.id(), Context(), attributes={"test.case.name": self.id()}
         ) as span:
@@ -32,9 +32,11 @@ def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
             if (own := getattr(self, "_asyncioTestContext", None)) is not None:
                 own.run(attach, get_current())
             returned = run(self, result)
-            failed, skipped = map(int.__gt__, _outcome_counts(result), before)
-            span.set_attribute(_STATUS, "skipped" if skipped else "pass")
-            if failed:
+            failed, skipped = _outcome_counts(result)
+            span.set_attribute(
+                _STATUS, "skipped" if skipped > skipped_before else "pass"
+            )
+            if failed > failed_before:
                 span.set_attribute(_STATUS, "fail")
                 span.set_status(trace.StatusCode.ERROR, "the test failed")
             return returned

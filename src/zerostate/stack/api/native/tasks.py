@@ -214,19 +214,19 @@ class TasksApi:
     async def _trace_with(self, trace_id: bytes, task_id: str | None) -> Trace | None:
         """Load a trace or, if it is large, only one task: by default the first."""
         outline = await self._reader.outline_table(trace_id)
-        index = outline["name"].index(spans.TASK_RUN.name).as_py()
-        if len(outline) <= MAX_WHOLE_SPANS or index < 0:
+        first_task = outline["name"].index(spans.TASK_RUN.name).as_py()
+        if len(outline) <= MAX_WHOLE_SPANS or first_task < 0:
             return await self._reader.trace(trace_id)
         if task_id is None:
-            for row in await self._reader.spans(
-                trace_id, outline["stored_id"][index].as_py()
-            ):
+            span_id = outline["stored_id"][first_task].as_py()
+            for row in await self._reader.spans(trace_id, span_id):
                 task_id = str(dict(row.span.attributes).get(attr.TASK_ID))
-        if not (task_id or "").replace("-", "").isalnum():
+        # The id becomes a regular expression in a query.
+        if not task_id or not task_id.replace("-", "").isalnum():
             raise TraceNotFoundError("trace contains no such task")
         entries = self._running.of_trace(trace_id) if self._running else ()
-        running = [e.key[1] for e in entries if str(task_id).encode() in e.payload]
-        return await load_tasks(self._reader, trace_id, outline, str(task_id), running)
+        running = [each.key[1] for each in entries if task_id.encode() in each.payload]
+        return await load_tasks(self._reader, trace_id, outline, task_id, running)
 
     async def _task(self, request: Request) -> Response:
         trace_id = await find_trace_id(

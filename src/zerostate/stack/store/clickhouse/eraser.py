@@ -143,7 +143,9 @@ class ClickHouseEraser:
         mutations = None
         for table in filter(self._columns, tables):
             mutations = self._mutations(table)
-            needed = [f"ALTER DELETE ON {mutations.target}"] * (table != MINUTES)
+            needed = []
+            if table != MINUTES:
+                needed.append(f"ALTER DELETE ON {mutations.target}")
             if table in {*rewritten, MINUTES}:
                 needed.append(f"INSERT ON {self._schema.table(table)}")
             if not self._client.is_granted(privileges := ", ".join(needed)):

@@ -126,10 +126,13 @@ class Stream:
     def writers(self) -> Iterator[Integers]:
         """Yield the rows of each concurrent writer, including the runs that replaced it."""
         firsts, lasts = self.run_extents()
-        began = self.starts[firsts] + SAME_EXPORT_NS
-        began = np.where(self.starts[firsts] > 0, began, self.times[firsts])
-        began = np.minimum(began, self.times[firsts])
+        starts, first_times = self.starts[firsts], self.times[firsts]
+        # A run begins just after its start time, or at its first point if that is earlier
+        # or it has no start time.
+        began = np.where(starts > 0, starts + SAME_EXPORT_NS, first_times)
+        began = np.minimum(began, first_times)
         order = np.argsort(began, kind="stable")
+        # Each run continues the writer that ended first, if that had ended by then.
         lanes = np.zeros(len(firsts), np.int64)
         ends: list[tuple[int, int]] = []
         for run, began_ns, last_ns in zip(
@@ -141,7 +144,8 @@ class Stream:
             is_replacement = ends and ends[0][0] < began_ns
             lanes[run] = lane = heapq.heappop(ends)[1] if is_replacement else len(ends)
             heapq.heappush(ends, (last_ns, lane))
-        return _rows_by(lanes[self.starts[firsts].searchsorted(self.starts)])
+        run_of_row = starts.searchsorted(self.starts)
+        return _rows_by(lanes[run_of_row])
 
     def _amounts(self) -> Floats:
         return self.column("count" if self.series.kind == "histogram" else "value")

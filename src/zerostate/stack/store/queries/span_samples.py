@@ -166,15 +166,8 @@ def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
     return f"coalesce({name}, CAST(TRY_CAST({name}n AS BIGINT) AS TEXT))"
 
 
-@cache
-def _spans_query(
-    buckets: int, factor: str = ""
-) -> tuple[exp.Select, Columns, pa.Schema]:
-    columns = {
-        "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
-        "status_text": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
-        "scope_name": Column(Field(Intrinsic.INSTRUMENTATION_NAME), Type.STRING),
-    }
+def _text_expressions(columns: dict[str, Column]) -> list[str]:
+    """Return the SQL of a span's labels, and add the attributes that it reads to `columns`."""
     is_failed = f"status = {int(StatusCode.ERROR)}"
     # The peer of a server span is its client, which has a new port for each connection.
     is_call = f"kind <> {int(SpanKind.SERVER)}"
@@ -185,18 +178,36 @@ def _spans_query(
         texts.append(
             text if key in RESPONSE_KEYS else f"CASE WHEN {is_read} THEN {text} END"
         )
-    texts += ["service", *(_text(columns, Scope.RESOURCE, k) for k in _RESOURCE_KEYS)]
+    resource = (_text(columns, Scope.RESOURCE, key) for key in _RESOURCE_KEYS)
+    return [*texts, "service", *resource]
+
+
+@cache
+def _spans_query(
+    buckets: int, factor: str = ""
+) -> tuple[exp.Select, Columns, pa.Schema]:
+    columns = {
+        "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
+        "status_text": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
+        "scope_name": Column(Field(Intrinsic.INSTRUMENTATION_NAME), Type.STRING),
+    }
     fields = {
-        **dict.fromkeys(("trace_id", "span_id", "parent_id"), pa.binary()),
-        **dict.fromkeys(("start_ns", "duration_ns", "span_weight"), pa.float64()),
-        **dict.fromkeys(("kind", "status"), pa.int64()),
+        "trace_id": pa.binary(),
+        "span_id": pa.binary(),
+        "parent_id": pa.binary(),
+        "start_ns": pa.uint64(),
+        "duration_ns": pa.int64(),
+        "span_weight": pa.float64(),
+        "kind": pa.int64(),
+        "status": pa.int64(),
         "links": _LINKS,
     }
     if factor:
         fields[factor] = pa.float64()
-    selected = [*fields, *(f"{text} AS t{at}" for at, text in enumerate(texts))]
-    fields |= {f"t{at}": pa.string() for at in range(len(texts))}
-    fields |= {"start_ns": pa.uint64(), "duration_ns": pa.int64()}
+    selected = list(fields)
+    for number, expression in enumerate(_text_expressions(columns)):
+        selected.append(f"{expression} AS t{number}")
+        fields[f"t{number}"] = pa.string()
     where = f"WHERE {_BUCKET} < '{buckets:04X}'" if buckets < BUCKETS else ""
     limit = "" if factor else f"LIMIT {MAX_SAMPLED_SPANS + 1}"
     statement = _parse(f"SELECT {', '.join(selected)} FROM {SPANS} {where} {limit}")  # noqa: S608  # our own names
