@@ -28,7 +28,7 @@ from python_reference import members, public_names, signature, summary
 from response_types import declarations
 
 from zerostate.cli.main import app
-from zerostate.telemetry.known_variables import KNOWN_VARIABLES
+from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 
 DOCS = ROOT / "docs"
 UI = ROOT / "src" / "zerostate" / "stack" / "ui"

@@ -20,8 +20,8 @@ from typer.testing import CliRunner
 from architecture.repository import ROOT
 from zerostate.cli.main import app
 from zerostate.stack.config.settings import StackConfig
-from zerostate.telemetry.known_variables import KNOWN_VARIABLES
 from zerostate.telemetry.program.instrumentations import _INSTRUMENTATIONS
+from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 
 _BIN = Path(sys.executable).parent
 _ENVIRONMENT = KNOWN_VARIABLES | {

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from architecture.repository import ROOT, documents, package_files
-from zerostate.telemetry.known_variables import KNOWN_VARIABLES
+from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 
 
 def test_generated_references_are_up_to_date() -> None:

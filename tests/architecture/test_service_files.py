@@ -14,7 +14,7 @@ from architecture.repository import ROOT, committed_files
 from kit.processes.requirements import require
 from zerostate.stack.app.stack import DRAIN_DEADLINE_S
 from zerostate.stack.config.settings import StackConfig
-from zerostate.telemetry.known_variables import KNOWN_VARIABLES
+from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 
 DEPLOYMENTS = ROOT / "deployments"
 CONFIG = StackConfig(data_dir=ROOT)

@@ -2,6 +2,7 @@
 
 import ast
 import re
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -124,3 +125,9 @@ def test_committed_files_contain_no_forbidden_string(kind: str) -> None:
             violations.append(f"{name(path)}: {match.group()}")
 
     assert violations == []
+
+
+def test_packages_have_at_most_30_modules():
+    counts = Counter(path.parent for path in package_files())
+
+    assert {folder: count for folder, count in counts.items() if count > 30} == {}

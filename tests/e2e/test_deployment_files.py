@@ -17,7 +17,7 @@ from kit.export.certificates import make_certificates
 from kit.processes.requirements import cannot_run, require
 from kit.stack.pipelines import request
 from kit.stack.spans import span
-from zerostate.telemetry.known_variables import KNOWN_VARIABLES
+from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 
 pytestmark = pytest.mark.e2e
 

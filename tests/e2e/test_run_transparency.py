@@ -404,7 +404,7 @@ TelemetryHandle._wait_for_shutdown = lambda *_: print("waits for itself", flush=
 @pytest.mark.slow
 def test_import_hooks_see_a_plugin_that_pytest_rewrites(tmp_path):
     files = {
-        "sitecustomize.py": "from zerostate.telemetry.import_hooks import when_imported\n"
+        "sitecustomize.py": "from zerostate.telemetry.runtime.import_hooks import when_imported\n"
         "when_imported('plugin', lambda module: vars(module).update(seen=True))",
         "first.py": "import colorsys  # reaches our finder\npytest_plugins = ['plugin']",
         "plugin.py": "",

@@ -16,7 +16,7 @@ from zerostate.cli.query import open_query
 from zerostate.cli.trace.importer import open_sender
 from zerostate.stack.access.token_file import add_token
 from zerostate.telemetry import TelemetryConfig, TelemetryHandle
-from zerostate.telemetry.effective import resolve
+from zerostate.telemetry.settings.effective import resolve
 
 pytestmark = pytest.mark.e2e
 

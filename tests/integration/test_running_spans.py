@@ -5,7 +5,8 @@ import time
 import pytest
 
 from kit.processes.stack import StackProcess
-from zerostate.telemetry import TelemetryConfig, init_tracer, running
+from zerostate.telemetry import TelemetryConfig, init_tracer
+from zerostate.telemetry.running_spans import running
 
 
 def wait_for_spans(stack):

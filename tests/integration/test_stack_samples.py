@@ -5,7 +5,8 @@ import time
 
 from kit.processes.stack import StackProcess
 from zerostate.cli.run.launcher import find_receiver
-from zerostate.telemetry import TelemetryConfig, init_tracer, running
+from zerostate.telemetry import TelemetryConfig, init_tracer
+from zerostate.telemetry.running_spans import running
 
 
 def test_stack_shows_the_line_of_a_running_and_of_a_finished_span(

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 import zerostate.telemetry
 from zerostate.telemetry import TelemetryConfig, TelemetryHandle
-from zerostate.telemetry.effective import resolve
+from zerostate.telemetry.settings.effective import resolve
 
 SOURCES = Path(zerostate.telemetry.__file__).parent.rglob("*.py")
 VARIABLES = sorted(

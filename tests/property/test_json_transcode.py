@@ -16,10 +16,10 @@ from zerostate.stack.otlp import (
     Link,
     Status,
     decode_json,
-    json_transcode,
     resource_spans_to_json,
 )
-from zerostate.stack.otlp.json_transcode import transcode_json
+from zerostate.stack.otlp.json_codec import json_transcode
+from zerostate.stack.otlp.json_codec.json_transcode import transcode_json
 
 
 @cache

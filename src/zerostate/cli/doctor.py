@@ -23,7 +23,7 @@ from zerostate.errors import ConfigError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import DroppedSpans, LedgerCounts
 
 if TYPE_CHECKING:
-    from zerostate.telemetry.effective import EffectiveConfig
+    from zerostate.telemetry.settings.effective import EffectiveConfig
     from zerostate.telemetry.variables import VariableProblem
 
 CONNECT_TIMEOUT_S: Final = 3.0
@@ -184,7 +184,7 @@ def _print_section(section: Iterable[str]) -> None:
 
 def _effective_config() -> "EffectiveConfig":
     from zerostate.telemetry import TelemetryConfig  # noqa: PLC0415  # slow
-    from zerostate.telemetry.effective import (  # noqa: PLC0415  # slow
+    from zerostate.telemetry.settings.effective import (  # noqa: PLC0415  # slow
         UNKNOWN_SERVICE,
         resolve,
     )
@@ -231,7 +231,7 @@ def _settings(config: "EffectiveConfig", *, shows_defaults: bool) -> Iterator[st
 
 
 def _format_setting(name: str, config: "EffectiveConfig") -> str:
-    from zerostate.telemetry.resource import resource_attributes  # noqa: PLC0415  # slow
+    from zerostate.telemetry.settings.resource import resource_attributes  # noqa: PLC0415  # slow
 
     if name == "limits":
         return str(config.limits)
@@ -275,8 +275,8 @@ async def _checks(config: "EffectiveConfig", url: str | None) -> AsyncIterator[C
 
 
 def _check_endpoint(config: "EffectiveConfig") -> Check:
-    from zerostate.telemetry.destinations import first_hop  # noqa: PLC0415  # slow
     from zerostate.telemetry.setting_values import mask_credentials  # noqa: PLC0415  # slow
+    from zerostate.telemetry.settings.destinations import first_hop  # noqa: PLC0415  # slow
 
     endpoint = mask_credentials(config.traces_url)
     hop = first_hop(config)

@@ -27,7 +27,7 @@ from zerostate.guild.tracing import GuildTracer, LeaveReason
 from zerostate.ids import GuildId, PeerId, parse_guild_id
 from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.background import start_clean
-from zerostate.telemetry.token_bucket import BucketTable, TokenBucket
+from zerostate.telemetry.sampling.token_bucket import BucketTable, TokenBucket
 
 _Body = TypeVar("_Body", bound=ProtobufMessage)
 

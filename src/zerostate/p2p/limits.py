@@ -12,7 +12,7 @@ from zerostate.clock import Clock
 from zerostate.errors import OverloadedError
 from zerostate.ids import PeerId
 from zerostate.p2p.config import P2PConfig
-from zerostate.telemetry.token_bucket import BucketTable
+from zerostate.telemetry.sampling.token_bucket import BucketTable
 
 MAX_RATED_PEERS: Final = 4096
 """Maximum forwarders, and maximum authors, with a token bucket; evicted in LRU order.

@@ -15,7 +15,7 @@ try:
     # The imports below need this name; if it is missing, OpenTelemetry is too old.
     from opentelemetry.util.types import AnyValue as _AnyValue  # noqa: F401  # see above
 except ImportError:
-    from zerostate.telemetry.versions import check_opentelemetry as _check
+    from zerostate.telemetry.runtime.versions import check_opentelemetry as _check
 
     _check()
     raise

@@ -1,7 +1,7 @@
 """User-facing configuration of the telemetry library.
 
 Arguments take precedence over ``OTEL_*`` variables, which take precedence over defaults.
-None means unset. `zerostate.telemetry.effective` resolves and validates the values: an
+None means unset. `zerostate.telemetry.settings.effective` resolves and validates the values: an
 invalid argument is an error, while an invalid variable is ignored with a warning.
 """
 

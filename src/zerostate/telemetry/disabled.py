@@ -22,7 +22,7 @@ from opentelemetry.util._decorator import _agnosticcontextmanager
 from opentelemetry.util.types import Attributes
 from typing_extensions import override
 
-from zerostate.telemetry.runtime_context import (
+from zerostate.telemetry.runtime.runtime_context import (
     SPAN_KEY,
     get_context,
     reset_context,

@@ -17,9 +17,9 @@ from typing_extensions import override
 
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.bound_ids import bound_ids
-from zerostate.telemetry.json_text import shorten_json
 from zerostate.telemetry.outcome import error_type, first_failure, message_of
-from zerostate.telemetry.truncation import TruncatedStr
+from zerostate.telemetry.sanitising.json_text import shorten_json
+from zerostate.telemetry.sanitising.truncation import TruncatedStr
 
 Sanitise = Callable[[str, AttributeValue], AttributeValue | None]
 """Callback that maps an attribute name and value to the value to write, or None to drop it."""

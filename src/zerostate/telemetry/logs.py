@@ -76,7 +76,7 @@ def configure_logs(
     try:
         import structlog  # noqa: PLC0415  # an optional package, and slow to import
 
-        from zerostate.telemetry.versions import check_version  # noqa: PLC0415  # once
+        from zerostate.telemetry.runtime.versions import check_version  # noqa: PLC0415  # once
     except ImportError as exc:
         raise ConfigError(
             f"logs: structlog is not installed: {install_command('logs')}, or use"

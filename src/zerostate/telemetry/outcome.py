@@ -6,7 +6,7 @@ from opentelemetry.trace import Span, Status, StatusCode
 
 from zerostate.errors import RemoteError, ZeroStateError
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry.truncation import truncate
+from zerostate.telemetry.sanitising.truncation import truncate
 
 MAX_MESSAGE_CHARS: Final = 1024
 """Maximum length of a status or exception message."""

@@ -19,11 +19,15 @@ from typing_extensions import override
 
 from zerostate.telemetry.bound_ids import bound_ids, replace_ids, unbind
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
-from zerostate.telemetry.import_hooks import when_imported
 from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.telemetry.provider import is_off
-from zerostate.telemetry.runtime_context import get_context, reset_context, set_context
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.runtime_context import (
+    get_context,
+    reset_context,
+    set_context,
+)
 from zerostate.telemetry.suppression import SUPPRESSED, is_suppressed
 
 _POOL_METHODS: Final = (

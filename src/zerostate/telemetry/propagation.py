@@ -34,7 +34,7 @@ from typing_extensions import override
 
 from zerostate.telemetry.global_textmap import propagate
 from zerostate.telemetry.headers import HEADER_GETTER, encode_baggage, parse_baggage
-from zerostate.telemetry.locks import ForkSafeLock
+from zerostate.telemetry.runtime.locks import ForkSafeLock
 from zerostate.telemetry.tracestate import (
     EMPTY_TRACESTATE,
     MAX_TRACESTATE_CHARS,

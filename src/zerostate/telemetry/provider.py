@@ -27,7 +27,7 @@ from opentelemetry.util.types import AnyValue, Attributes
 from typing_extensions import override
 
 from zerostate.telemetry.disabled import DISABLED_TRACER
-from zerostate.telemetry.runtime_context import SPAN_KEY, get_context
+from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource

@@ -172,7 +172,7 @@ def forward_log(
     ids: tuple[int, int],
 ) -> None:
     """Emit a log record of another process's span, given by its trace and span id."""
-    from zerostate.telemetry import logger_provider  # noqa: PLC0415  # rarely used
+    from zerostate.telemetry.log_export import logger_provider  # noqa: PLC0415  # rarely used
 
     parent = SpanContext(
         *ids, is_remote=True, trace_flags=TraceFlags(TraceFlags.SAMPLED)

@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Any, final
 
 from zerostate.telemetry.bound_ids import bind_new, bound_ids, unbind
-from zerostate.telemetry.runtime_context import get_context, set_context
+from zerostate.telemetry.runtime.runtime_context import get_context, set_context
 from zerostate.telemetry.span_context_manager import SpanContextManager
 
 

@@ -12,25 +12,33 @@ from typing import TYPE_CHECKING, Final, Self, final
 from opentelemetry.trace import Tracer, TracerProvider
 
 from zerostate.telemetry import provider as process_provider
-from zerostate.telemetry import real_time, run_file
+from zerostate.telemetry import run_file
 from zerostate.telemetry.config import TelemetryConfig
-from zerostate.telemetry.destinations import (
-    destinations,
-    heartbeat_destinations,
-    logs_destination,
-)
-from zerostate.telemetry.effective import EffectiveConfig, log_startup_warnings, resolve
 from zerostate.telemetry.export import ExportPipeline, LedgerSnapshot, SpanLedger
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
-from zerostate.telemetry.fastapi_export import before_auto_configure
+from zerostate.telemetry.log_export.fastapi_export import before_auto_configure
 from zerostate.telemetry.pools import PoolPropagation
 from zerostate.telemetry.propagators import install_configured_propagator
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.redaction import Redactor
-from zerostate.telemetry.resource import refresh_after_fork, resource_attributes
-from zerostate.telemetry.running import RunningSpanReporter
+from zerostate.telemetry.running_spans.running import RunningSpanReporter
+from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.sanitising import Sanitiser, build_sanitiser
+from zerostate.telemetry.settings.destinations import (
+    destinations,
+    heartbeat_destinations,
+    logs_destination,
+)
+from zerostate.telemetry.settings.effective import (
+    EffectiveConfig,
+    log_startup_warnings,
+    resolve,
+)
+from zerostate.telemetry.settings.resource import (
+    refresh_after_fork,
+    resource_attributes,
+)
 from zerostate.telemetry.sharing import ForwardedSpan, encode_batch
 from zerostate.telemetry.variables import reset_warnings
 
@@ -41,7 +49,7 @@ if TYPE_CHECKING:
 
     from zerostate.telemetry.export.batch import Encoded
     from zerostate.telemetry.export.metrics import MetricPoint
-    from zerostate.telemetry.otlp_log_handler import OtlpLogHandler
+    from zerostate.telemetry.log_export.otlp_log_handler import OtlpLogHandler
     from zerostate.telemetry.profiling import StackSampler
 
 MAX_WAIT_S: Final = 86_400.0
@@ -152,12 +160,12 @@ class TelemetryHandle:
         recorder = self._recorder
         if recorder is None or self._is_shut_down or self._logs is not None:
             return
-        from zerostate.telemetry import log_capture  # noqa: PLC0415  # rarely needed
+        from zerostate.telemetry.log_export import log_capture  # noqa: PLC0415  # rarely needed
+        from zerostate.telemetry.log_export.otlp_log_handler import (  # noqa: PLC0415  # likewise
+            OtlpLogHandler,
+        )
         from zerostate.telemetry.log_lines import (  # noqa: PLC0415  # likewise
             JsonLineFormatter,
-        )
-        from zerostate.telemetry.otlp_log_handler import (  # noqa: PLC0415  # likewise
-            OtlpLogHandler,
         )
 
         config = self._config
@@ -175,7 +183,7 @@ class TelemetryHandle:
             self._pools.invalidate()
 
     def _install_logger_provider(self) -> None:
-        from zerostate.telemetry import logger_provider  # noqa: PLC0415  # rarely needed
+        from zerostate.telemetry.log_export import logger_provider  # noqa: PLC0415  # rarely needed
 
         if self._recorder is not None and not self._is_shut_down:
             self._has_logger_provider = True
@@ -205,10 +213,7 @@ class TelemetryHandle:
     def _stop_logs(self, timeout_s: float) -> None:
         if not self._has_logger_provider or self._recorder is None:
             return
-        from zerostate.telemetry import (  # noqa: PLC0415  # already loaded
-            log_capture,
-            logger_provider,
-        )
+        from zerostate.telemetry.log_export import log_capture, logger_provider  # noqa: PLC0415  # already loaded
 
         logger_provider.uninstall(self._recorder)
         if self._logs is not None:
@@ -297,7 +302,7 @@ def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
         ConfigError: `config` is invalid or the installed OpenTelemetry version is
             unsupported. Nothing is installed in that case.
     """
-    from zerostate.telemetry.versions import check_opentelemetry  # noqa: PLC0415  # once
+    from zerostate.telemetry.runtime.versions import check_opentelemetry  # noqa: PLC0415  # once
 
     check_opentelemetry()
     config = config or TelemetryConfig()

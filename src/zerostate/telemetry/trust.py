@@ -21,11 +21,11 @@ from opentelemetry.util.types import AttributeValue
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.propagation import TraceCarrier
+from zerostate.telemetry.runtime.locks import ForkSafeLock
 from zerostate.telemetry.sampling.otel_state import otel_state, with_otel_state
 from zerostate.telemetry.sampling.restart import restart_trace_state
-from zerostate.telemetry.token_bucket import BucketTable, TokenBucket
+from zerostate.telemetry.sampling.token_bucket import BucketTable, TokenBucket
 
 
 class Relation(StrEnum):

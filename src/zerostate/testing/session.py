@@ -17,12 +17,10 @@ from zerostate.telemetry import (
     TelemetryConfig,
     TelemetryHandle,
     init_tracer,
-    real_time,
     record_error,
     run_file,
 )
 from zerostate.telemetry import provider as process_provider
-from zerostate.telemetry.effective import UNKNOWN_SERVICE, resolve
 from zerostate.telemetry.environment import child_environment
 from zerostate.telemetry.program.instrumentations import (
     activate_instrumentations,
@@ -30,6 +28,8 @@ from zerostate.telemetry.program.instrumentations import (
 )
 from zerostate.telemetry.program.own_providers import allow_own_providers
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.runtime import real_time
+from zerostate.telemetry.settings.effective import UNKNOWN_SERVICE, resolve
 from zerostate.telemetry.tracer import DEFAULT_TIMEOUT_S
 from zerostate.testing.captured_spans import CapturedSpans
 from zerostate.trace_analysis.runs.executions import (

@@ -10,7 +10,7 @@ from kit.node.fault_schedules import INPUTS, JOB_STEPS, Fault, FaultWorld, sched
 from kit.node.job_accounts import assert_accounts_agree, stack_with
 from zerostate.cli.query import QueryClient
 from zerostate.cli.trace.verification import prepare_verification
-from zerostate.stack.api.native import task_spans, tasks
+from zerostate.stack.api.native.task_network import task_spans, tasks
 
 SCHEDULES = 200
 

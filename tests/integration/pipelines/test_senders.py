@@ -20,7 +20,7 @@ from kit.stack.pipelines import request
 from zerostate.errors import ConfigError
 from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.otlp import Span
-from zerostate.stack.otlp.json_decode import decode_json
+from zerostate.stack.otlp.json_codec.json_decode import decode_json
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender, OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender, OtlpHttpSettings
 from zerostate.stack.pipelines.exporters.sending import (

@@ -120,7 +120,8 @@ def test_retried_rotation_deletes_only_the_oldest_file(
 
     with monkeypatch.context() as patch:
         patch.setattr(
-            "zerostate.telemetry.export.otlp_file.replace", replace_unless_open
+            "zerostate.telemetry.export.transports.otlp_file.replace",
+            replace_unless_open,
         )
         for _ in range(3):
             assert isinstance(transport.send(line_of("d"), LONG_S), RetryableFailure)

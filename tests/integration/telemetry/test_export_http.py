@@ -33,7 +33,10 @@ from zerostate.telemetry.export.batch import (
     PermanentFailure,
     RetryableFailure,
 )
-from zerostate.telemetry.export.http_connection import MAX_BODY_BYTES, MAX_HEAD_BYTES
+from zerostate.telemetry.export.transports.http_connection import (
+    MAX_BODY_BYTES,
+    MAX_HEAD_BYTES,
+)
 
 IN_CHUNKS = (
     b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"

@@ -8,7 +8,6 @@ import pytest
 from kit.export.receiver import Receiver, Reply
 from zerostate import TelemetryConfig
 from zerostate.telemetry import TelemetryHandle
-from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import HttpTarget
 from zerostate.telemetry.export.batch import (
     ExportSuccess,
@@ -16,6 +15,7 @@ from zerostate.telemetry.export.batch import (
     PermanentFailure,
     RetryableFailure,
 )
+from zerostate.telemetry.settings.effective import resolve
 
 LONG_S = 20
 JSON = {"Content-Type": "application/json; charset=utf-8"}

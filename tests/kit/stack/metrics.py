@@ -7,7 +7,7 @@ from starlette.applications import Starlette
 
 from kit.stack.response_schemas import checked_client
 from zerostate.stack.api.native.metrics import MetricsApi
-from zerostate.stack.otlp.metric_json import metrics_from_json
+from zerostate.stack.otlp.json_codec.metric_json import metrics_from_json
 
 T0_S = 1_700_000_040
 """The time to which the builders' seconds are relative; a full minute in the past."""

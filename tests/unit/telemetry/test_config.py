@@ -6,7 +6,7 @@ from opentelemetry.trace import SpanKind
 
 from zerostate.errors import ConfigError
 from zerostate.telemetry.config import BatchConfig, TelemetryConfig
-from zerostate.telemetry.effective import resolve
+from zerostate.telemetry.settings.effective import resolve
 
 
 def resolved(environ=None, **fields):

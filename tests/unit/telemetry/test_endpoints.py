@@ -4,10 +4,10 @@ import pytest
 
 from zerostate.errors import ConfigError
 from zerostate.telemetry.config import TelemetryConfig
-from zerostate.telemetry.destinations import destinations
-from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import ConsoleTarget, FileTarget, GrpcTarget, HttpTarget
 from zerostate.telemetry.export.destination import DestinationConfig
+from zerostate.telemetry.settings.destinations import destinations
+from zerostate.telemetry.settings.effective import resolve
 
 GRPC = {"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc"}
 

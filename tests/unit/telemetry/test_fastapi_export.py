@@ -4,7 +4,7 @@ from types import ModuleType
 
 import pytest
 
-from zerostate.telemetry import fastapi_export
+from zerostate.telemetry.log_export import fastapi_export
 
 
 @pytest.mark.parametrize(

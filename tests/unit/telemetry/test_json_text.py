@@ -8,12 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zerostate.semconv.attributes import TRUNCATED
-from zerostate.telemetry.json_text import ELLIPSIS, shorten_json
 from zerostate.telemetry.log_lines import MAX_TEXT_CHARS, JsonLineFormatter
 from zerostate.telemetry.outcome import MAX_MESSAGE_CHARS, message_of
 from zerostate.telemetry.recorder.attributes import clean_value
 from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
-from zerostate.telemetry.truncation import TruncatedStr
+from zerostate.telemetry.sanitising.json_text import ELLIPSIS, shorten_json
+from zerostate.telemetry.sanitising.truncation import TruncatedStr
 
 
 def message(content):

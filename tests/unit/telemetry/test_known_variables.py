@@ -6,7 +6,10 @@ from pathlib import Path
 import pytest
 
 import zerostate
-from zerostate.telemetry.known_variables import KNOWN_VARIABLES, ineffective_variables
+from zerostate.telemetry.settings.known_variables import (
+    KNOWN_VARIABLES,
+    ineffective_variables,
+)
 
 
 def warnings_for(*names):

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from zerostate.telemetry.locks import ForkSafeLock
+from zerostate.telemetry.runtime.locks import ForkSafeLock
 
 
 def test_lock_is_mutually_exclusive():

@@ -10,16 +10,17 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 from opentelemetry.trace import NonRecordingSpan, SpanContext, set_span_in_context
 
 from kit.export.fakes import FakeTarget
-from zerostate.telemetry import TelemetryConfig, TelemetryHandle, logger_provider
-from zerostate.telemetry.effective import resolve
+from zerostate.telemetry import TelemetryConfig, TelemetryHandle
 from zerostate.telemetry.export import DestinationConfig
-from zerostate.telemetry.log_capture import start_capture, stop_capture
+from zerostate.telemetry.log_export import logger_provider
+from zerostate.telemetry.log_export.log_capture import start_capture, stop_capture
+from zerostate.telemetry.log_export.logger_provider import RedactingLoggerProvider, api
+from zerostate.telemetry.log_export.otlp_log_handler import OtlpLogHandler
 from zerostate.telemetry.log_lines import JsonLineFormatter
-from zerostate.telemetry.logger_provider import RedactingLoggerProvider, api
-from zerostate.telemetry.otlp_log_handler import OtlpLogHandler
 from zerostate.telemetry.recorder.redaction import Redactor
 from zerostate.telemetry.recorder.warn_once import OnceLogger
 from zerostate.telemetry.sanitising import build_sanitiser
+from zerostate.telemetry.settings.effective import resolve
 
 SECRET = "password=hunter2"
 

@@ -9,16 +9,16 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 from kit.export.fakes import FakeTarget
 from zerostate.errors import ConfigError
 from zerostate.telemetry import TelemetryConfig
-from zerostate.telemetry.destinations import logs_target
-from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import DestinationConfig
 from zerostate.telemetry.export.batch import (
     ExportSuccess,
     PermanentFailure,
     RetryableFailure,
 )
+from zerostate.telemetry.log_export.otlp_log_handler import OtlpLogHandler
 from zerostate.telemetry.log_lines import JsonLineFormatter
-from zerostate.telemetry.otlp_log_handler import OtlpLogHandler
+from zerostate.telemetry.settings.destinations import logs_target
+from zerostate.telemetry.settings.effective import resolve
 from zerostate.testing import SpanRecorder
 
 

@@ -7,8 +7,8 @@ import pytest
 
 from kit.systems import needs_windows
 from zerostate._base.platform.precise_time import precise_time_ns
-from zerostate.telemetry import real_time
 from zerostate.telemetry.recorder import span, tracer
+from zerostate.telemetry.runtime import real_time
 
 
 @needs_windows

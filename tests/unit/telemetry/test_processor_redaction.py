@@ -16,9 +16,9 @@ from opentelemetry.trace import Link, SpanContext, StatusCode
 from kit.export.fakes import FakeTarget
 from zerostate.semconv.attributes import TRUNCATED
 from zerostate.telemetry import TelemetryConfig, TelemetryHandle
-from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import DestinationConfig
 from zerostate.telemetry.sanitising import REDACTED, SanitiseConfig
+from zerostate.telemetry.settings.effective import resolve
 
 MARKER = "letmein"
 TEXT = f"password={MARKER}"

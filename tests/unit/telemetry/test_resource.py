@@ -11,9 +11,12 @@ import pytest
 import zerostate
 from kit.systems import IS_WINE, needs_fork
 from zerostate.telemetry import TelemetryConfig, init_tracer
-from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import DestinationConfig, FileTarget
-from zerostate.telemetry.resource import refresh_after_fork, resource_attributes
+from zerostate.telemetry.settings.effective import resolve
+from zerostate.telemetry.settings.resource import (
+    refresh_after_fork,
+    resource_attributes,
+)
 
 
 def resource_for(environ=None, **fields):

@@ -11,15 +11,15 @@ from opentelemetry.sdk.trace import SpanProcessor
 
 from kit.export.fakes import FakeTarget, destination
 from kit.systems import needs_fork
-from zerostate.telemetry import running
 from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.export.batch import (
     ExportSuccess,
     PermanentFailure,
     RetryableFailure,
 )
-from zerostate.telemetry.heartbeats import PROBE, PROBE_RESPONSE
 from zerostate.telemetry.recorder import RecorderProvider, SpanLimits, open_spans
+from zerostate.telemetry.running_spans import running
+from zerostate.telemetry.running_spans.heartbeats import PROBE, PROBE_RESPONSE
 from zerostate.telemetry.sampling import AlwaysOn
 from zerostate.telemetry.sanitising import build_sanitiser
 from zerostate.testing.clocks import FakeClock

@@ -11,7 +11,7 @@ from zerostate.telemetry.export import DestinationConfig, FileTarget
 from zerostate.telemetry.outcome import MAX_MESSAGE_CHARS
 from zerostate.telemetry.recorder import SpanLimits
 from zerostate.telemetry.sanitising import SanitiseConfig
-from zerostate.telemetry.truncation import truncate_middle
+from zerostate.telemetry.sanitising.truncation import truncate_middle
 
 LONG = "p" * 100_000
 DEFAULT_CHARS = 16_384

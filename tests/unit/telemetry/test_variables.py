@@ -11,7 +11,7 @@ from kit.systems import IS_WINDOWS
 from zerostate.errors import ConfigError
 from zerostate.telemetry import init_tracer
 from zerostate.telemetry.config import TelemetryConfig
-from zerostate.telemetry.effective import resolve
+from zerostate.telemetry.settings.effective import resolve
 
 UNUSABLE = [
     ("OTEL_SDK_DISABLED", "1", "'1' is neither true nor false", "false"),
@@ -314,7 +314,7 @@ import sys
 sys.modules["grpc"] = sys.modules["zstandard"] = None
 from zerostate.telemetry import init_tracer
 from zerostate.telemetry.config import TelemetryConfig
-from zerostate.telemetry.effective import resolve
+from zerostate.telemetry.settings.effective import resolve
 for name, text in (("PROTOCOL", "grpc"), ("COMPRESSION", "zstd")):
     config = resolve(TelemetryConfig(), {f"OTEL_EXPORTER_OTLP_{name}": text})
     print(config.protocol, config.compression, config.ignored[0].reason)

@@ -9,7 +9,7 @@ import pytest
 
 from architecture.repository import ROOT
 from zerostate.errors import ConfigError
-from zerostate.telemetry.versions import SUPPORTED, check_version
+from zerostate.telemetry.runtime.versions import SUPPORTED, check_version
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ from zerostate.telemetry.program.other_signals import start_other_signals
 from zerostate.telemetry.program.revision import revision_attributes
 from zerostate.telemetry.program.root_span import RootSpan
 from zerostate.telemetry.program.web_servers import trace_web_servers
-from zerostate.telemetry.resource import REPOSITORY
+from zerostate.telemetry.settings.resource import REPOSITORY
 
 MAX_SPAN_FILE_BYTES: Final = 32 << 20
 """Size at which the file of spans to print is rotated; one older file is kept."""

@@ -333,7 +333,7 @@ def _warn_of_misspelt_variables(environ: Mapping[str, str]) -> None:
         return
     import logging
 
-    from zerostate.telemetry.known_variables import ineffective_variables
+    from zerostate.telemetry.settings.known_variables import ineffective_variables
 
     log = logging.getLogger(__name__)
     for problem in ineffective_variables(variables):

@@ -56,8 +56,8 @@ from zerostate.stack.trace_files import (
     shifted,
 )
 from zerostate.telemetry import TelemetryConfig
-from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export.tls import TlsConfig
+from zerostate.telemetry.settings.effective import resolve
 
 STANDARD_INPUT: Final = Path("-")
 

@@ -23,7 +23,7 @@ from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.recorder import RecorderProvider
-from zerostate.telemetry.running import forward_heartbeat
+from zerostate.telemetry.running_spans.running import forward_heartbeat
 from zerostate.telemetry.sharing import ForwardedSpan, encode_forwarded, forward_spans
 from zerostate.units import NS_PER_S
 

@@ -12,10 +12,10 @@ import yaml
 
 from zerostate.errors import ConfigError
 from zerostate.stack.config.yaml_reader import YamlDocument
+from zerostate.stack.pipelines.config.references import ReferenceExpander
 from zerostate.stack.pipelines.exporters.http_client import origin_of
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings
 from zerostate.stack.pipelines.headers import validate_headers
-from zerostate.stack.pipelines.references import ReferenceExpander
 from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS
 

@@ -14,7 +14,7 @@ from zerostate.stack.alerts.destinations import Destination, read_destinations
 from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.templates import Template
 from zerostate.stack.config.yaml_reader import YamlDocument
-from zerostate.stack.pipelines.references import ReferenceExpander
+from zerostate.stack.pipelines.config.references import ReferenceExpander
 from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.trace_analysis.span_state import SpanState
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration

@@ -9,7 +9,7 @@ from zerostate._base.files import file_stamp
 from zerostate._base.settings_file import read_text
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.rules import RulesFile, parse_rules
-from zerostate.stack.pipelines.references import ReferenceExpander
+from zerostate.stack.pipelines.config.references import ReferenceExpander
 
 _log: Final = logging.getLogger(__name__)
 

@@ -10,9 +10,9 @@ from starlette.types import ASGIApp
 
 from zerostate.stack.alerts import Alerting
 from zerostate.stack.api.native.alerts import AlertsApi
-from zerostate.stack.api.native.error_origin import ErrorOriginApi
 from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.native.metrics import MetricsApi
+from zerostate.stack.api.native.trace.error_origin import ErrorOriginApi
 from zerostate.stack.api.partial_results import PartialResults, damage_warnings
 from zerostate.stack.api.query_limits import QueryLimits
 from zerostate.stack.api.routes import query_routes

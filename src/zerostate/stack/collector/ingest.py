@@ -24,7 +24,7 @@ from zerostate.stack.otlp import (
     decode_json,
     decode_protobuf,
 )
-from zerostate.stack.otlp.json_transcode import transcode_json
+from zerostate.stack.otlp.json_codec.json_transcode import transcode_json
 from zerostate.stack.store import Accepted, ProtobufWriter, Writer
 from zerostate.stack.store.capabilities.erasure import REJECTION
 from zerostate.stack.store.writing.request_dedup import RequestCache

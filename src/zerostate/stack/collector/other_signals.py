@@ -16,8 +16,8 @@ from typing import Final, final
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.otlp import Signal, SignalName, logs_from_json
+from zerostate.stack.otlp.json_codec.metric_json import metrics_from_json
 from zerostate.stack.otlp.log_decoder import NO_LOGS, with_arrival_time
-from zerostate.stack.otlp.metric_json import metrics_from_json
 from zerostate.stack.running import RunningIntake
 from zerostate.stack.store import Accepted, LogWriter
 

@@ -7,14 +7,14 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.analysis.attribute_comparison import (
+from zerostate.stack.diagnosis.attributes.attribute_comparison import (
     MIN_SPANS,
     Counts,
     Difference,
     Value,
     differences,
 )
-from zerostate.stack.analysis.redundancy import (
+from zerostate.stack.diagnosis.attributes.redundancy import (
     field_names,
     redundancy_test,
     scopes,

@@ -29,10 +29,10 @@ from zerostate.stack.store import LogQuery, LogReader, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis
 from zerostate.stack.store.metrics.curves import Curve
 from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange, SpanDetail
 from zerostate.trace_analysis.changes.reasons.logs import is_new_action
 from zerostate.trace_analysis.changes.reasons.sources import reasons_of
-from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.saturation import Meters, Reading, Source
 from zerostate.trace_analysis.changes.selectors import identity_of
 from zerostate.trace_analysis.changes.spans import Origin, keys_of

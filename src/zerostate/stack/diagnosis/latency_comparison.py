@@ -4,7 +4,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-from zerostate.stack.analysis.attribute_comparison import Counts, Value, differences
+from zerostate.stack.diagnosis.attributes.attribute_comparison import (
+    Counts,
+    Value,
+    differences,
+)
 from zerostate.stack.diagnosis.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import StoredSpan, Trace

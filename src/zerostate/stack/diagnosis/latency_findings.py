@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, final
 
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
-from zerostate.stack.analysis.attribute_comparison import MIN_SPANS
+from zerostate.stack.diagnosis.attributes.attribute_comparison import MIN_SPANS
 from zerostate.stack.diagnosis.latency_comparison import Comparison, Operation, Suspect
 from zerostate.stack.diagnosis.schemas import RankedFinding
 from zerostate.stack.diagnosis.trace_sample import (

@@ -12,8 +12,8 @@ import numpy as np
 from zerostate._base.caches import LruCache
 from zerostate.stack.incidents.database import Database, pack, unpack
 from zerostate.trace_analysis.changes.charges import Series
+from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.messages import CONTEXT_MINUTES, with_queue_cells
-from zerostate.trace_analysis.changes.records import Change
 from zerostate.trace_analysis.changes.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.changes.thresholds import RESOLUTIONS_S, STEP_S
 

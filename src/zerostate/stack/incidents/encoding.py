@@ -4,9 +4,9 @@ from typing import Final
 
 from zerostate.stack.diagnosis import incident_schemas as schemas
 from zerostate.stack.diagnosis.evidence import reason_json
+from zerostate.trace_analysis.changes.detector.records import Status
 from zerostate.trace_analysis.changes.episodes import Chart, Example
 from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.records import Status
 from zerostate.trace_analysis.changes.titles import title_of
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.units import NS_PER_MS, NS_PER_S

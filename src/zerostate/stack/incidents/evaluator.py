@@ -22,11 +22,15 @@ from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.triage.store import Entry, Section
+from zerostate.trace_analysis.changes.detector.progress import with_acceptance
+from zerostate.trace_analysis.changes.detector.records import (
+    DOUBTFUL,
+    Change,
+    digest_of,
+)
+from zerostate.trace_analysis.changes.detector.replay import Replay
 from zerostate.trace_analysis.changes.episodes import Chart
 from zerostate.trace_analysis.changes.incidents import Incident, clusters
-from zerostate.trace_analysis.changes.progress import with_acceptance
-from zerostate.trace_analysis.changes.records import DOUBTFUL, Change, digest_of
-from zerostate.trace_analysis.changes.replay import Replay
 from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, ONSET_S
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.units import NS_PER_S

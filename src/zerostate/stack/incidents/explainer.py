@@ -19,6 +19,7 @@ from zerostate.stack.incidents.summariser import RECENT_S, SLICE_S, Summariser
 from zerostate.stack.incidents.witnesses import Witnesses
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.changes.charges import Charges, Signal
+from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.episodes import Chart, Episode
 from zerostate.trace_analysis.changes.incidents import (
     Incident,
@@ -31,7 +32,6 @@ from zerostate.trace_analysis.changes.outlines import (
     chart_step_s,
     outline,
 )
-from zerostate.trace_analysis.changes.records import Change
 from zerostate.trace_analysis.changes.remainders import unexplained, with_bypass
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, EXPORT_DELAY_S
 from zerostate.trace_analysis.changes.timeline import Timeline

@@ -12,13 +12,13 @@ import numpy as np
 from zerostate.errors import ZeroStateError
 from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.trace_analysis.changes.detector.records import Change, Reason
 from zerostate.trace_analysis.changes.episodes import (
     Episode,
     explain_symptoms,
 )
 from zerostate.trace_analysis.changes.outlines import hanging_episode, unfinished
 from zerostate.trace_analysis.changes.reasons.case import Case
-from zerostate.trace_analysis.changes.records import Change, Reason
 from zerostate.trace_analysis.changes.revisions import merge_releases, with_reasons
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.symptoms import Symptom, symptoms

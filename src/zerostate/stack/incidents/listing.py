@@ -17,9 +17,9 @@ from zerostate.stack.incidents.encoding import incident_json, nanos
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
 from zerostate.stack.triage.store import TriageStore
+from zerostate.trace_analysis.changes.detector.records import Change, Status, Witness
 from zerostate.trace_analysis.changes.episodes import Chart
 from zerostate.trace_analysis.changes.incidents import Incident, digest, format_length
-from zerostate.trace_analysis.changes.records import Change, Status, Witness
 from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
 from zerostate.units import NS_PER_S

@@ -22,7 +22,7 @@ from zerostate.stack.incidents.span_reader import (
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery
 from zerostate.trace_analysis.changes.charges import Charges
-from zerostate.trace_analysis.changes.replay import Position
+from zerostate.trace_analysis.changes.detector.replay import Position
 from zerostate.trace_analysis.changes.summaries import Summary, summarise
 from zerostate.units import NS_PER_S
 

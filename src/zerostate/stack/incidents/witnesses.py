@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, final
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, Summariser
 from zerostate.stack.store import LogQuery
-from zerostate.trace_analysis.changes.records import DOUBTFUL, Change, Witness
+from zerostate.trace_analysis.changes.detector.records import DOUBTFUL, Change, Witness
 from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, QUIET_S
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 from zerostate.units import NS_PER_S

@@ -4,13 +4,18 @@ Decodes protobuf and OTLP/JSON export requests into the model that the store and
 query API share. This package performs no I/O.
 """
 
-from zerostate.stack.otlp.json_decode import decode_json as decode_json
-from zerostate.stack.otlp.json_encode import attributes_to_json as attributes_to_json
-from zerostate.stack.otlp.json_encode import log_record_to_json as log_record_to_json
-from zerostate.stack.otlp.json_encode import (
+from zerostate.stack.otlp.json_codec.json_decode import decode_json as decode_json
+from zerostate.stack.otlp.json_codec.json_encode import (
+    attributes_to_json as attributes_to_json,
+)
+from zerostate.stack.otlp.json_codec.json_encode import (
+    log_record_to_json as log_record_to_json,
+)
+from zerostate.stack.otlp.json_codec.json_encode import (
     resource_spans_to_json as resource_spans_to_json,
 )
-from zerostate.stack.otlp.log_json import logs_from_json as logs_from_json
+from zerostate.stack.otlp.json_codec.log_json import logs_from_json as logs_from_json
+from zerostate.stack.otlp.json_codec.protobuf_json import protobuf_json as protobuf_json
 from zerostate.stack.otlp.log_model import LogRecord as LogRecord
 from zerostate.stack.otlp.log_model import severity_name as severity_name
 from zerostate.stack.otlp.model import AnyValue as AnyValue
@@ -35,7 +40,6 @@ from zerostate.stack.otlp.other_signals import SignalName as SignalName
 from zerostate.stack.otlp.protobuf_decode import count_spans as count_spans
 from zerostate.stack.otlp.protobuf_decode import decode_protobuf as decode_protobuf
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf as encode_protobuf
-from zerostate.stack.otlp.protobuf_json import protobuf_json as protobuf_json
 from zerostate.stack.otlp.replies import export_response_json as export_response_json
 from zerostate.stack.otlp.replies import (
     export_response_protobuf as export_response_protobuf,

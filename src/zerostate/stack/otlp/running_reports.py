@@ -27,8 +27,8 @@ from opentelemetry.proto.trace.v1.trace_pb2 import (
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.attribute_changes import parse_request
-from zerostate.stack.otlp.json_decode import decode_json
-from zerostate.stack.otlp.json_encode import resource_spans_to_json
+from zerostate.stack.otlp.json_codec.json_decode import decode_json
+from zerostate.stack.otlp.json_codec.json_encode import resource_spans_to_json
 from zerostate.stack.otlp.model import id_problem, service_name
 from zerostate.stack.otlp.protobuf_decode import decode_protobuf, resource_of
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration

@@ -8,7 +8,7 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogsData
 from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 from opentelemetry.proto.trace.v1.trace_pb2 import TracesData
 
-from zerostate.stack.otlp.json_fields import UINT64_MAX
+from zerostate.stack.otlp.json_codec.json_fields import UINT64_MAX
 
 _Requests: TypeAlias = tuple[TracesData, LogsData, MetricsData]
 

@@ -5,14 +5,16 @@ defines a settings dataclass whose fields are the configuration keys, and `compo
 is the registry.
 """
 
-from zerostate.stack.pipelines.configuration import DEFAULT as DEFAULT
-from zerostate.stack.pipelines.configuration import Configuration as Configuration
-from zerostate.stack.pipelines.configuration import (
+from zerostate.stack.pipelines.config.configuration import DEFAULT as DEFAULT
+from zerostate.stack.pipelines.config.configuration import (
+    Configuration as Configuration,
+)
+from zerostate.stack.pipelines.config.configuration import (
     parse_configuration as parse_configuration,
 )
-from zerostate.stack.pipelines.configuration import (
+from zerostate.stack.pipelines.config.configuration import (
     read_configuration as read_configuration,
 )
-from zerostate.stack.pipelines.loop_detection import refuse_loops as refuse_loops
+from zerostate.stack.pipelines.config.loop_detection import refuse_loops as refuse_loops
 from zerostate.stack.pipelines.runtime import Pipelines as Pipelines
 from zerostate.stack.pipelines.stats import PipelineAccount as PipelineAccount

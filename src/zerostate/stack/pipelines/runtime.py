@@ -19,6 +19,7 @@ from zerostate.stack.pipelines.components import (
     Component,
     Pipeline,
 )
+from zerostate.stack.pipelines.config.secret_checks import name_redactor
 from zerostate.stack.pipelines.consumer import (
     BackgroundConsumer,
     Consumer,
@@ -33,7 +34,6 @@ from zerostate.stack.pipelines.forwarded_heartbeats import processing_heartbeats
 from zerostate.stack.pipelines.log_batch import Batch, decode_batch
 from zerostate.stack.pipelines.orphaned_files import claim_file, orphan_warnings
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
-from zerostate.stack.pipelines.secret_checks import name_redactor
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.span_totals import SpanMetricsConnector
 from zerostate.stack.pipelines.stats import (

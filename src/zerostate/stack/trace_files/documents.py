@@ -7,9 +7,9 @@ from typing import Final
 
 from zerostate.errors import TraceFileError
 from zerostate.stack.otlp import DecodedRequest, TraceBatch, logs_from_json
-from zerostate.stack.otlp.json_decode import decode_json_objects
-from zerostate.stack.otlp.json_fields import JsonObject, as_list, field
-from zerostate.stack.otlp.metric_json import metrics_from_document
+from zerostate.stack.otlp.json_codec.json_decode import decode_json_objects
+from zerostate.stack.otlp.json_codec.json_fields import JsonObject, as_list, field
+from zerostate.stack.otlp.json_codec.metric_json import metrics_from_document
 from zerostate.stack.trace_files.grafana import upgrade_resource_spans
 from zerostate.stack.trace_files.jaeger import decode_jaeger
 from zerostate.stack.trace_files.zipkin import decode_zipkin

@@ -7,7 +7,7 @@ rebuilds attribute values from JavaScript values.
 import json
 from typing import Any, Final
 
-from zerostate.stack.otlp.json_fields import (
+from zerostate.stack.otlp.json_codec.json_fields import (
     INT64_MAX,
     INT64_MIN,
     as_list,

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from zerostate.stack.otlp.json_fields import JsonObject, as_text
+from zerostate.stack.otlp.json_codec.json_fields import JsonObject, as_text
 from zerostate.stack.otlp.model import SPAN_ID_BYTES, TRACE_ID_BYTES
 
 _HEX: Final = re.compile(r"[0-9a-fA-F]+")

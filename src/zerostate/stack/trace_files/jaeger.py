@@ -26,7 +26,7 @@ from zerostate.stack.otlp import (
     StatusCode,
     encode_protobuf,
 )
-from zerostate.stack.otlp.json_fields import (
+from zerostate.stack.otlp.json_codec.json_fields import (
     INT64_MAX,
     INT64_MIN,
     UINT32_MAX,

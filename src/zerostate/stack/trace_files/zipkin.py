@@ -26,7 +26,7 @@ from zerostate.stack.otlp import (
     StatusCode,
     encode_protobuf,
 )
-from zerostate.stack.otlp.json_fields import (
+from zerostate.stack.otlp.json_codec.json_fields import (
     UINT64_MAX,
     JsonObject,
     as_int,

@@ -12,7 +12,6 @@ from zerostate.telemetry.export.destination import (
 )
 from zerostate.telemetry.export.destination import SpoolConfig as SpoolConfig
 from zerostate.telemetry.export.ledger import SpanLedger as SpanLedger
-from zerostate.telemetry.export.otlp_http import HttpTarget as HttpTarget
 from zerostate.telemetry.export.pipeline import ExportPipeline as ExportPipeline
 from zerostate.telemetry.export.request_headers import parse_headers as parse_headers
 from zerostate.telemetry.export.retry import RetryConfig as RetryConfig
@@ -22,18 +21,21 @@ from zerostate.telemetry.export.snapshot import (
 from zerostate.telemetry.export.snapshot import DropReason as DropReason
 from zerostate.telemetry.export.snapshot import LedgerSnapshot as LedgerSnapshot
 from zerostate.telemetry.export.tls import TlsConfig as TlsConfig
+from zerostate.telemetry.export.transports.otlp_http import HttpTarget as HttpTarget
 
 if TYPE_CHECKING:
-    from zerostate.telemetry.export.console import ConsoleTarget as ConsoleTarget
-    from zerostate.telemetry.export.otlp_file import FileTarget as FileTarget
-    from zerostate.telemetry.export.otlp_grpc import GrpcTarget as GrpcTarget
     from zerostate.telemetry.export.presets import datadog as datadog
     from zerostate.telemetry.export.presets import new_relic as new_relic
+    from zerostate.telemetry.export.transports.console import (
+        ConsoleTarget as ConsoleTarget,
+    )
+    from zerostate.telemetry.export.transports.otlp_file import FileTarget as FileTarget
+    from zerostate.telemetry.export.transports.otlp_grpc import GrpcTarget as GrpcTarget
 
 _LAZY_EXPORTS = {
-    "ConsoleTarget": "console",
-    "FileTarget": "otlp_file",
-    "GrpcTarget": "otlp_grpc",
+    "ConsoleTarget": "transports.console",
+    "FileTarget": "transports.otlp_file",
+    "GrpcTarget": "transports.otlp_grpc",
     "datadog": "presets",
     "new_relic": "presets",
 }

@@ -66,7 +66,7 @@ def load_optional(module: str, *, extra: str, setting: str) -> Any:  # noqa: ANN
             f"{setting} requires the package {module!r}:"
             f" {install_command(extra)}, or choose another setting"
         ) from exc
-    from zerostate.telemetry.versions import SUPPORTED, check_version  # noqa: PLC0415  # once
+    from zerostate.telemetry.runtime.versions import SUPPORTED, check_version  # noqa: PLC0415  # once
 
     if module in SUPPORTED:
         check_version(module, loaded.__version__)

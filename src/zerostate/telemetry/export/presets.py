@@ -9,7 +9,7 @@ from typing import Final
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.compression import Compression
 from zerostate.telemetry.export.destination import DestinationConfig
-from zerostate.telemetry.export.otlp_http import HttpTarget
+from zerostate.telemetry.export.transports.otlp_http import HttpTarget
 
 DATADOG_SITES: Final = (
     "datadoghq.com",

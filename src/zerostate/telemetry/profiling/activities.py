@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from opentelemetry.context import _RUNTIME_CONTEXT
 
 from zerostate.telemetry.profiling.stacks import Sites, capture
-from zerostate.telemetry.runtime_context import SPAN_KEY
+from zerostate.telemetry.runtime.runtime_context import SPAN_KEY
 
 MAX_TASKS: Final = 1000
 """Tasks captured per sample, which bounds the time for which a sample holds the GIL."""

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME, replace_built_in
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, replace_built_in
 
 
 def observe_exit(on_exit: Callable[[int], None]) -> None:

@@ -11,9 +11,9 @@ from importlib import import_module, metadata
 from importlib.machinery import PathFinder
 from typing import Any, Final, final
 
-from zerostate.telemetry import real_time
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
-from zerostate.telemetry.import_hooks import when_imported
+from zerostate.telemetry.runtime import real_time
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _INSTRUMENTATIONS: Final = {
     "aio_pika": "aio-pika",

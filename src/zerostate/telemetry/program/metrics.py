@@ -21,10 +21,10 @@ from typing import Any, Final, final
 from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLedger
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
-from zerostate.telemetry.import_hooks import when_imported
 from zerostate.telemetry.program.process_metrics import SCOPE, process_metrics
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.recorder.wire import delimited, key_values, text_bytes
+from zerostate.telemetry.runtime.import_hooks import when_imported
 
 DEFAULT_INTERVAL_MS: Final = 60_000
 """The default of OTEL_METRIC_EXPORT_INTERVAL in the specification."""

@@ -5,7 +5,6 @@ import os
 from collections.abc import Callable
 
 from zerostate.errors import ConfigError
-from zerostate.telemetry.destinations import metrics_destination
 from zerostate.telemetry.program.metrics import MetricExport
 from zerostate.telemetry.program.own_providers import CONFIG_FILE_VARIABLE
 from zerostate.telemetry.program.process_metrics import (
@@ -14,6 +13,7 @@ from zerostate.telemetry.program.process_metrics import (
     process_metrics,
 )
 from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.settings.destinations import metrics_destination
 from zerostate.telemetry.tracer import TelemetryHandle
 
 

@@ -18,11 +18,11 @@ from opentelemetry.util._once import Once
 from typing_extensions import override
 
 from zerostate.errors import ConfigError
-from zerostate.telemetry.import_hooks import when_imported
 from zerostate.telemetry.program.instrumentations import is_automatic
 from zerostate.telemetry.provider import DelegatingTracerProvider
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.exporter_endpoints import endpoints_of, parse_endpoint
+from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.tracer import TelemetryHandle
 
 CONFIG_FILE_VARIABLE: Final = "OTEL_CONFIG_FILE"
@@ -58,7 +58,7 @@ def allow_own_providers(
     Args:
         is_exported: Whether `telemetry` has a receiver, which must not get spans twice.
     """
-    if logs := sys.modules.get("zerostate.telemetry.logger_provider"):
+    if logs := sys.modules.get("zerostate.telemetry.log_export.logger_provider"):
         logs.api.set_logger_provider.__globals__["_LOGGER_PROVIDER_SET_ONCE"] = Once()
     switch = trace.get_tracer_provider()
     if not isinstance(switch, DelegatingTracerProvider):

@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn
 from opentelemetry import trace
 
 from zerostate.telemetry.environment import CONTEXT_VARIABLES, child_environment
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME, replace_built_in
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, replace_built_in
 
 _POSITION_OF_ENV: Final = 10
 """Index of ``env`` among the positional arguments of `subprocess.Popen`."""

@@ -17,11 +17,15 @@ from zerostate.telemetry.environment import (
     child_environment,
     context_from_environment,
 )
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.program.command_line import SERVER_PACKAGES
 from zerostate.telemetry.program.exit_code import observe_exit
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
-from zerostate.telemetry.runtime_context import SPAN_KEY, get_context, set_context
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.runtime_context import (
+    SPAN_KEY,
+    get_context,
+    set_context,
+)
 
 
 @final

@@ -8,7 +8,7 @@ import threading
 import warnings
 from typing import Any, Final
 
-from zerostate.telemetry.import_hooks import when_imported
+from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _FORK_WARNING: Final = (
     "ignore",

@@ -7,7 +7,7 @@ from typing import Any, Final
 from opentelemetry import trace
 from opentelemetry.context import Context, attach, get_current
 
-from zerostate.telemetry.import_hooks import when_imported
+from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _STATUS: Final = "test.case.result.status"
 

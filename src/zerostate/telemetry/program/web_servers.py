@@ -9,12 +9,12 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, Final
 
-from zerostate.telemetry.hidden_frame import HIDDEN_FRAME
-from zerostate.telemetry.import_hooks import when_imported
 from zerostate.telemetry.program.instrumentations import (
     disabled_instrumentations,
     traces_itself,
 )
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _SERVERS: Final = (
     ("cheroot.wsgi", "Server.__init__", "wsgi_app", "wsgi"),

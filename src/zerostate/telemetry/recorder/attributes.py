@@ -9,7 +9,7 @@ from typing import Final, final
 
 from opentelemetry.util.types import AnyValue
 
-from zerostate.telemetry.truncation import (
+from zerostate.telemetry.sanitising.truncation import (
     STACKTRACE_SUFFIXES,
     TRUNCATED_TYPES,
     mark_truncated,

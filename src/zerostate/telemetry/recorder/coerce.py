@@ -3,7 +3,7 @@
 from time import time_ns
 from typing import Final
 
-from zerostate.telemetry.truncation import TruncatedStr
+from zerostate.telemetry.sanitising.truncation import TruncatedStr
 
 _MAX_NS: Final = 2**64 - 1
 """Maximum OTLP timestamp (fixed64)."""

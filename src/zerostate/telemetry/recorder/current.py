@@ -16,7 +16,7 @@ from opentelemetry.trace import Link, Span, SpanKind, Tracer
 from opentelemetry.util.types import Attributes
 
 from zerostate.telemetry.recorder.span import RecordedSpan
-from zerostate.telemetry.runtime_context import (
+from zerostate.telemetry.runtime.runtime_context import (
     SPAN_KEY,
     get_context,
     reset_context,

@@ -25,7 +25,7 @@ from zerostate.telemetry.recorder.wire import (
     text_bytes,
     varint,
 )
-from zerostate.telemetry.truncation import TruncatedStr
+from zerostate.telemetry.sanitising.truncation import TruncatedStr
 
 if TYPE_CHECKING:
     from opentelemetry.trace import TraceState

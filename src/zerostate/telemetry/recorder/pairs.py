@@ -17,7 +17,7 @@ from zerostate.telemetry.recorder.wire import (
     varint,
 )
 from zerostate.telemetry.sanitising.secret_patterns import find_mark
-from zerostate.telemetry.truncation import TRUNCATED_TYPES
+from zerostate.telemetry.sanitising.truncation import TRUNCATED_TYPES
 
 SPAN_TAG: Final = b"\x4a"
 """Tag of ``Span.attributes``, the most common attribute field."""

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Final, final
 
-from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.recorder.exporter_endpoints import endpoints_of, parse_endpoint
+from zerostate.telemetry.runtime.locks import ForkSafeLock
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import SpanProcessor

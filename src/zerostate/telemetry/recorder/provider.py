@@ -9,7 +9,6 @@ from opentelemetry.trace import TracerProvider
 from opentelemetry.util.types import AnyValue, Attributes
 from typing_extensions import override
 
-from zerostate.telemetry.locks import ForkSafeLock
 from zerostate.telemetry.recorder.attributes import clean_mapping
 from zerostate.telemetry.recorder.coerce import as_text
 from zerostate.telemetry.recorder.core import RecorderCore, SpanCounter
@@ -21,6 +20,7 @@ from zerostate.telemetry.recorder.sampling_decision import SamplingDecider
 from zerostate.telemetry.recorder.scope import Scope
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.tracer import RecorderTracer
+from zerostate.telemetry.runtime.locks import ForkSafeLock
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource

@@ -12,7 +12,7 @@ from zerostate.telemetry.recorder.sanitised_strings import (
     MAX_TEXT_CHARS,
 )
 from zerostate.telemetry.recorder.scope import Scope
-from zerostate.telemetry.truncation import TRUNCATED_TYPES
+from zerostate.telemetry.sanitising.truncation import TRUNCATED_TYPES
 
 if TYPE_CHECKING:
     from zerostate.telemetry.sanitising import Sanitiser

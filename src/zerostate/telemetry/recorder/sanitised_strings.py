@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from zerostate.telemetry.recorder.wire import delimited, text_bytes
-from zerostate.telemetry.truncation import TruncatedStr
+from zerostate.telemetry.sanitising.truncation import TruncatedStr
 
 MAX_CACHED_STRINGS: Final = 1024
 """Entries per cache; it is cleared when full. Names and keys should have low cardinality."""

@@ -28,7 +28,7 @@ from zerostate.telemetry.recorder.sampling_decision import (
 )
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan
-from zerostate.telemetry.runtime_context import SPAN_KEY, get_context
+from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from typing_extensions import override
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.telemetry.export.tls import TlsConfig
-from zerostate.telemetry.locks import ForkSafeLock
+from zerostate.telemetry.runtime.locks import ForkSafeLock
 from zerostate.telemetry.sampling.basic import ConsistentProbability
 from zerostate.telemetry.sampling.contract import (
     ComposableSampler,
@@ -35,7 +35,7 @@ from zerostate.telemetry.sampling.strategy import (
     Strategy,
     parse_strategy,
 )
-from zerostate.telemetry.token_bucket import BucketTable
+from zerostate.telemetry.sampling.token_bucket import BucketTable
 
 DEFAULT_ENDPOINT: Final = "http://localhost:5778"
 DEFAULT_POLL_S: Final = 60.0

@@ -7,10 +7,10 @@ from typing import Final, final
 from typing_extensions import override
 
 from zerostate.clock import Clock, SystemClock
-from zerostate.telemetry.locks import ForkSafeLock
+from zerostate.telemetry.runtime.locks import ForkSafeLock
 from zerostate.telemetry.sampling.contract import ComposableSampler, Intent, Query
 from zerostate.telemetry.sampling.otel_state import probability_of, threshold_of
-from zerostate.telemetry.token_bucket import TokenBucket
+from zerostate.telemetry.sampling.token_bucket import TokenBucket
 from zerostate.units import NS_PER_S
 
 TIME_CONSTANT_S: Final = 5.0

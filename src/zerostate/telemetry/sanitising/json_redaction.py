@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 from typing import Final
 
-from zerostate.telemetry.json_text import DECODER, STRING
+from zerostate.telemetry.sanitising.json_text import DECODER, STRING
 from zerostate.telemetry.sanitising.secret_names import (
     PAIR_NAME_KEYS,
     PAIR_VALUE_KEYS,

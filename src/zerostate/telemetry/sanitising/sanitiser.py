@@ -12,7 +12,6 @@ from opentelemetry.util.types import AttributeValue
 
 from zerostate.semconv.model import Sensitivity
 from zerostate.semconv.sensitivity import SENSITIVITY
-from zerostate.telemetry.json_text import is_json, shorten_json, starts_like_json
 from zerostate.telemetry.sanitising.config import (
     CLASS_ACTIONS,
     DEFAULT_VALUE_CHARS,
@@ -21,6 +20,11 @@ from zerostate.telemetry.sanitising.config import (
     SanitiseConfig,
 )
 from zerostate.telemetry.sanitising.json_redaction import redact_json
+from zerostate.telemetry.sanitising.json_text import (
+    is_json,
+    shorten_json,
+    starts_like_json,
+)
 from zerostate.telemetry.sanitising.secret_names import (
     REDACTED,
     SecretNames,
@@ -36,7 +40,7 @@ from zerostate.telemetry.sanitising.secret_patterns import (
     fold,
     may_hold_secret,
 )
-from zerostate.telemetry.truncation import (
+from zerostate.telemetry.sanitising.truncation import (
     STACKTRACE_SUFFIXES,
     TRUNCATED_TYPES,
     TruncatedBytes,

@@ -9,6 +9,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism, periods_of
 from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
 from zerostate.trace_analysis.changes.mechanisms import (
     Explanation,
@@ -17,7 +18,6 @@ from zerostate.trace_analysis.changes.mechanisms import (
     rows_of,
 )
 from zerostate.trace_analysis.changes.reasons.case import Case
-from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.scales import WAIT
 from zerostate.trace_analysis.changes.sentences import describe, label_of

@@ -12,9 +12,9 @@ import numpy as np
 from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.detector.records import Change, Reason, Status
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
 from zerostate.trace_analysis.changes.network import tasks
-from zerostate.trace_analysis.changes.records import Change, Reason, Status
 from zerostate.trace_analysis.changes.sentences import seconds, summary_of
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,

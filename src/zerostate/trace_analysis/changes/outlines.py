@@ -6,6 +6,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Blame, periods_of
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.detector.records import Change, History
 from zerostate.trace_analysis.changes.episodes import (
     MAX_POINTS,
     Cause,
@@ -16,7 +17,6 @@ from zerostate.trace_analysis.changes.episodes import (
 )
 from zerostate.trace_analysis.changes.mechanisms import STATES
 from zerostate.trace_analysis.changes.reasons.case import Case
-from zerostate.trace_analysis.changes.records import Change, History
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import by_start

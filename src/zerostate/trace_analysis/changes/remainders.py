@@ -10,8 +10,8 @@ import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.detector.records import Change, History, Status
 from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.records import Change, History, Status
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     QUIET_S,

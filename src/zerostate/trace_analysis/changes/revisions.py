@@ -6,9 +6,9 @@ from dataclasses import replace
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism
+from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
 from zerostate.trace_analysis.changes.reasons.exceptions import ROOT_EXCEPTION
-from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.thresholds import (
     ONSET_S,
 )

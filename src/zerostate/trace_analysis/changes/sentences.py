@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from zerostate.trace_analysis.changes.charges import Label, Series, Signal
-from zerostate.trace_analysis.changes.records import Reason
+from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import (

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Series, Signal
-from zerostate.trace_analysis.changes.records import Change
+from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.scales import CALLS, TIME
 from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import evidence, median

@@ -4,9 +4,9 @@ import re
 from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Mechanism
+from zerostate.trace_analysis.changes.detector.records import Status
 from zerostate.trace_analysis.changes.episodes import Episode
 from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.records import Status
 from zerostate.trace_analysis.changes.tracks import FAILURES
 
 MAX_TITLE_CHARS: Final = 80

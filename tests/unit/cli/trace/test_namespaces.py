@@ -9,7 +9,7 @@ from kit.stack.spans import batch, of_service, span, trace_id
 from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.trace.error_origin import fetch_error_origin
 from zerostate.cli.trace.search import Conditions, search
-from zerostate.stack.api.native.outline_columns import outline_columns
+from zerostate.stack.api.native.trace.outline_columns import outline_columns
 
 
 def _in(namespace, name, *spans):

@@ -4,7 +4,7 @@ from zerostate.execution.stderr_marks import MAX_LINES
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import Reporter
-from zerostate.telemetry import logger_provider
+from zerostate.telemetry.log_export import logger_provider
 
 
 def span(line_count):

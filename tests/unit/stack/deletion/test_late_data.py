@@ -16,7 +16,7 @@ from zerostate.stack.deletion import Deleter, Tombstones
 from zerostate.stack.deletion.deleter import PASSES_S
 from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
 from zerostate.stack.otlp import decode_json, decode_protobuf
-from zerostate.stack.otlp.json_encode import resource_spans_to_json
+from zerostate.stack.otlp.json_codec.json_encode import resource_spans_to_json
 from zerostate.stack.pipelines.exporters.queue_file import QueueFile
 from zerostate.stack.pipelines.processors.tail_sampling.spool import Spool, SpoolEntry
 from zerostate.stack.store import Accepted

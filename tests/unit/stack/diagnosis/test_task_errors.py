@@ -5,7 +5,7 @@ import pytest
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from unit.stack.incidents.test_error_triage import exception, with_stack
 from zerostate.semconv import attributes as attr
-from zerostate.stack.api.native.jobs import spanset
+from zerostate.stack.api.native.task_network.jobs import spanset
 from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
 from zerostate.stack.otlp import Event
 from zerostate.stack.store import TraceQuery

@@ -14,7 +14,7 @@ from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.incidents import evaluator, explainer, span_reader, summariser
 from zerostate.stack.incidents.evaluator import INTERVAL_S
 from zerostate.stack.server import periodic
-from zerostate.trace_analysis.changes import replay
+from zerostate.trace_analysis.changes.detector import replay
 
 
 class _Timer:

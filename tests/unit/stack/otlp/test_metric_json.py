@@ -7,7 +7,10 @@ from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 from kit.stack.metrics import metric_json, point
 from kit.stack.shop import shop_metrics
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.metric_json import metrics_from_json, metrics_to_json
+from zerostate.stack.otlp.json_codec.metric_json import (
+    metrics_from_json,
+    metrics_to_json,
+)
 
 
 def test_recorded_requests_survive_a_round_trip():

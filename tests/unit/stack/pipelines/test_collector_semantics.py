@@ -9,6 +9,7 @@ import pytest
 
 from kit.stack.processors import items_in, processed, varied_request
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.pipelines.config.references import ReferenceExpander
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
 from zerostate.stack.pipelines.exporters.file import (
     FileExporter,
@@ -16,7 +17,6 @@ from zerostate.stack.pipelines.exporters.file import (
     RotationSettings,
 )
 from zerostate.stack.pipelines.ottl.globs import compile_glob
-from zerostate.stack.pipelines.references import ReferenceExpander
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.stats import ExporterStats
 

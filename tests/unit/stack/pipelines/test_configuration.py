@@ -5,7 +5,10 @@ import pytest
 
 from zerostate.errors import ConfigError
 from zerostate.stack.pipelines.components import KINDS, STORE
-from zerostate.stack.pipelines.configuration import Configuration, parse_configuration
+from zerostate.stack.pipelines.config.configuration import (
+    Configuration,
+    parse_configuration,
+)
 from zerostate.stack.pipelines.unsupported import USE_A_COLLECTOR
 
 TYPICAL = """

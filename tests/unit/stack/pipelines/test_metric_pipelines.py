@@ -6,7 +6,10 @@ import pytest
 
 from kit.stack.metrics import metric_json, metric_request, point, time_ns
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp.metric_json import metrics_from_json, metrics_to_json
+from zerostate.stack.otlp.json_codec.metric_json import (
+    metrics_from_json,
+    metrics_to_json,
+)
 from zerostate.stack.pipelines import Pipelines, parse_configuration
 from zerostate.stack.store import Accepted, MemoryStore
 

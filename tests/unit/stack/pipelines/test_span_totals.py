@@ -13,7 +13,7 @@ from kit.stack.spans import T0_NS, of_service, span, trace_id
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.otlp import encode_protobuf
 from zerostate.stack.pipelines import span_totals
-from zerostate.stack.pipelines.configuration import parse_configuration
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.runtime import Pipelines
 from zerostate.stack.store.capabilities.erasure import KeySet
 from zerostate.stack.store.memory import MemoryStore

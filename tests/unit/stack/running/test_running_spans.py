@@ -29,7 +29,7 @@ from zerostate.stack.running import (
     table,
 )
 from zerostate.stack.store import MemoryStore
-from zerostate.telemetry import heartbeats
+from zerostate.telemetry.running_spans import heartbeats
 from zerostate.testing import FakeClock
 
 TRACE = trace_id(1).hex()

@@ -19,9 +19,9 @@ from opentelemetry.trace import (
 
 from zerostate import TelemetryConfig
 from zerostate.telemetry import TelemetryHandle
-from zerostate.telemetry.effective import resolve
 from zerostate.telemetry.export import ConsoleTarget
 from zerostate.telemetry.export.batch import PermanentFailure
+from zerostate.telemetry.settings.effective import resolve
 from zerostate.telemetry.tracestate import W3CTraceState
 
 NOON_NS = 1_767_268_800_000_000_000

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from zerostate.trace_analysis.changes import alarms as subject
+from zerostate.trace_analysis.changes.detector import alarms as subject
 from zerostate.trace_analysis.changes.scales import OCCURRENCE, TIME
 from zerostate.trace_analysis.changes.summaries import CELL
 from zerostate.trace_analysis.changes.tracks import HIT

@@ -10,10 +10,15 @@ from kit.stack.incidents import causes, mechanism, seconds
 from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.detector.records import (
+    Change,
+    Progress,
+    Query,
+    Reason,
+)
 from zerostate.trace_analysis.changes.episodes import _onset_s
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.outlines import outline
-from zerostate.trace_analysis.changes.records import Change, Progress, Query, Reason
 from zerostate.trace_analysis.changes.remainders import unexplained
 from zerostate.trace_analysis.changes.summaries import Summary
 from zerostate.trace_analysis.changes.symptoms import Symptom

@@ -4,7 +4,7 @@ import asyncio
 
 from kit.stack.incidents import briefs, watched
 from kit.stack.recording import Recording
-from zerostate.trace_analysis.changes.replay import Position
+from zerostate.trace_analysis.changes.detector.replay import Position
 
 
 def test_stale_periods_are_merged_if_they_are_within_a_step():

@@ -3,8 +3,8 @@
 import pytest
 
 from zerostate.trace_analysis.changes.blame import Mechanism
+from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.episodes import Cause, Episode
-from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.revisions import merge_releases
 from zerostate.trace_analysis.changes.thresholds import ONSET_S
 

@@ -4,9 +4,9 @@ import pytest
 
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.detector.records import Status
 from zerostate.trace_analysis.changes.episodes import Cause, Chart, Episode, Example
 from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.records import Status
 from zerostate.trace_analysis.changes.titles import MAX_TITLE_CHARS, title_of
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 

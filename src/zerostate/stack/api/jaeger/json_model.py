@@ -24,7 +24,7 @@ from zerostate.stack.otlp import (
     SpanKind,
     StatusCode,
 )
-from zerostate.stack.otlp.json_encode import json_double
+from zerostate.stack.otlp.json_codec.json_encode import json_double
 from zerostate.stack.store import SpanOrigin, StoredSpan, Trace
 from zerostate.stack.traceql.tags import value_text
 from zerostate.units import NS_PER_US

@@ -16,7 +16,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.analysis.rolling_windows import Numbers, RollingHistograms
+from zerostate.stack.api.jaeger.rolling_windows import Numbers, RollingHistograms
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
     get_param,

@@ -14,8 +14,8 @@ from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.pipelines import Configuration
 from zerostate.stack.pipelines.adaptive_sampling import AdaptiveSampling
+from zerostate.stack.pipelines.config.secret_checks import name_redactor
 from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings
-from zerostate.stack.pipelines.secret_checks import name_redactor
 from zerostate.stack.server.port_info import Port
 from zerostate.stack.store import Accepted, ProtobufWriter
 from zerostate.stack.store.capabilities.erasure import KeySet

@@ -8,7 +8,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
 from zerostate.semconv import spans
-from zerostate.stack.api.native.jobs import JobsApi
+from zerostate.stack.api.native.task_network.jobs import JobsApi
 from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import json_response, v3_errors

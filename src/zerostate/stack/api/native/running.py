@@ -8,8 +8,8 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.api.native.profiles import profile_of
 from zerostate.stack.api.native.schemas import RunningList, RunningSpan
+from zerostate.stack.api.native.trace.profiles import profile_of
 from zerostate.stack.api.params import (
     get_param,
     parse_duration_ns,

@@ -11,7 +11,7 @@ from zerostate.clock import Clock
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
 from zerostate.stack.api.jaeger.summaries import service_name_of, service_names_around
 from zerostate.stack.api.jaeger.v3 import parse_query
-from zerostate.stack.api.native.trace_schemas import Spans
+from zerostate.stack.api.native.trace.trace_schemas import Spans
 from zerostate.stack.api.paging import page_fields
 from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import build_in_thread, lazy_response, v3_errors

@@ -16,7 +16,7 @@ from starlette.routing import Route
 from zstandard import ZstdError
 
 from zerostate.errors import InvalidQueryError, OtlpDecodeError, TraceFileError
-from zerostate.stack.api.native.trace_schemas import Imported
+from zerostate.stack.api.native.trace.trace_schemas import Imported
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.collector import Ingest
 from zerostate.stack.otlp import TraceBatch, decode_protobuf

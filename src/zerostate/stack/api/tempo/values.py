@@ -3,7 +3,7 @@
 from typing import Final
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.otlp.json_encode import json_double
+from zerostate.stack.otlp.json_codec.json_encode import json_double
 from zerostate.stack.store import SeriesQuery
 from zerostate.stack.traceql.syntax import Attribute, Field, Value
 from zerostate.units import NS_PER_MS

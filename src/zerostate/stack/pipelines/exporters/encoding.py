@@ -11,8 +11,8 @@ import zstandard
 from zerostate.stack.otlp import decode_protobuf
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.editable_logs import logs_to_json
-from zerostate.stack.otlp.json_encode import resource_spans_to_json
-from zerostate.stack.otlp.metric_json import metrics_to_json
+from zerostate.stack.otlp.json_codec.json_encode import resource_spans_to_json
+from zerostate.stack.otlp.json_codec.metric_json import metrics_to_json
 
 Compression = Literal["gzip", "zstd", "zlib", "deflate", "none", ""]
 

@@ -51,7 +51,7 @@ def _failed_calls(timeline: Timeline, own: Sequence[Symptom]) -> tuple[Array, Ar
 
 def _lasting_code(timeline: Timeline, checks: Array) -> str:
     """Return the first error code that enough consecutive checks share, or else ""."""
-    errors = (timeline.labels[label].error for label in checks["label"].tolist())
+    errors: list[str] = [timeline.labels[e].error for e in checks["label"].tolist()]
     for code, run in groupby(each.partition(": ")[0] for each in errors):
         if len(list(run)) >= _MIN_LASTING_CHECKS:
             return code

@@ -15,6 +15,7 @@ from zerostate.trace_analysis.changes.contrast import (
     Requests,
     confinement,
 )
+from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.reasons.case import (
     Case,
     SpanDetail,
@@ -22,7 +23,6 @@ from zerostate.trace_analysis.changes.reasons.case import (
     of_service,
 )
 from zerostate.trace_analysis.changes.reasons.samples import Sample
-from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.selectors import attribute_filter
 from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import (

@@ -7,8 +7,8 @@ import numpy as np
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.blame import PLACES, Mechanism, field_of
 from zerostate.trace_analysis.changes.contrast import Confinement
+from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.reasons.case import Case, literal
-from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS
 

@@ -11,12 +11,12 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import Blame
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
+from zerostate.trace_analysis.changes.detector.records import Query
 from zerostate.trace_analysis.changes.reasons.samples import (
     Sample,
     load_sample,
     sample_of,
 )
-from zerostate.trace_analysis.changes.records import Query
 from zerostate.trace_analysis.changes.saturation import Meters, Periods
 from zerostate.trace_analysis.changes.spans import Array, Origin
 from zerostate.trace_analysis.changes.symptoms import Symptom

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
 from zerostate.trace_analysis.error_fingerprint import normalise_message, root_cause

@@ -10,12 +10,12 @@ import numpy as np
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.detector.records import Change, Query, Reason
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange
 from zerostate.trace_analysis.changes.reasons.exceptions import (
     ROOT_EXCEPTION,
     exception_text,
 )
-from zerostate.trace_analysis.changes.records import Change, Query, Reason
 from zerostate.trace_analysis.changes.selectors import attribute_filter
 from zerostate.trace_analysis.changes.sentences import label_of, shorten
 from zerostate.trace_analysis.changes.thresholds import (

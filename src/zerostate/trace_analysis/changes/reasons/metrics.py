@@ -7,8 +7,8 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism, saturations
+from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.reasons.case import Case
-from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.saturation import STALLING, Saturation, host_of
 from zerostate.trace_analysis.changes.selectors import attribute_filter
 from zerostate.trace_analysis.changes.sentences import seconds, shorten

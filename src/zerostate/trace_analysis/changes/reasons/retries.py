@@ -6,9 +6,9 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.mechanisms import rows_of
 from zerostate.trace_analysis.changes.reasons.case import Case, any_of, of_service
-from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.thresholds import MIN_BASELINE
 from zerostate.trace_analysis.changes.tracks import Effect

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.network.faults import is_of_network
 from zerostate.trace_analysis.changes.reasons.attributes import shared_value
 from zerostate.trace_analysis.changes.reasons.blamed import blamed_value
@@ -17,7 +18,6 @@ from zerostate.trace_analysis.changes.reasons.redeliveries import poison_message
 from zerostate.trace_analysis.changes.reasons.restarts import crash_loop
 from zerostate.trace_analysis.changes.reasons.retries import retry_storm
 from zerostate.trace_analysis.changes.reasons.surges import surge
-from zerostate.trace_analysis.changes.records import Reason
 from zerostate.trace_analysis.changes.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, ONSET_S
 

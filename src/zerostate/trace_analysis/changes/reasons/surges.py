@@ -5,9 +5,9 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.changes.reasons.case import Case
-from zerostate.trace_analysis.changes.records import Query, Reason
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import evidence
 

@@ -7,7 +7,7 @@ import pytest
 from kit.stack.spans import MS_NS, span, trace_id
 from unit.stack.api.native.test_running_tasks import Stack, of_peer
 from zerostate.semconv import attributes as attr
-from zerostate.stack.api.native import jobs
+from zerostate.stack.api.native.task_network import jobs
 
 JOB = f"/api/zs/jobs/{trace_id(1).hex()}"
 

@@ -31,7 +31,9 @@ def test_checks_from_both_peers_merge_into_one_connection():
 
 
 def test_peer_without_checks_is_named_by_its_other_spans(monkeypatch):
-    monkeypatch.setattr("zerostate.stack.api.native.network.SPANS_PER_QUERY", 2)
+    monkeypatch.setattr(
+        "zerostate.stack.api.native.task_network.network.SPANS_PER_QUERY", 2
+    )
     body = get(
         "",
         peer("alice", check(1, "bob"), check(2, "carol"), check(3, "silent")),

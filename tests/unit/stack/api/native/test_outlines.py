@@ -4,7 +4,7 @@ import pytest
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import query_client
-from zerostate.stack.api.native import outlines
+from zerostate.stack.api.native.trace import outlines
 from zerostate.stack.otlp import SpanKind
 
 _HEX1 = trace_id(1).hex()

@@ -30,7 +30,7 @@ def failing_traces(request: bytes) -> Iterator[bytes]:
 def _fails(trace: Trace) -> bool:
     # Import lazily: most stacks never see a task, and signature checks need extra
     # libraries.
-    from zerostate.stack.analysis.tasks.convert import read_trace  # noqa: PLC0415 - above
+    from zerostate.stack.task_network.tasks.convert import read_trace  # noqa: PLC0415 - above
     from zerostate.verification.field_comparison import judgement_of  # noqa: PLC0415 - above
     from zerostate.verification.related_traces import (  # noqa: PLC0415 - above
         StoredTaskTraces,

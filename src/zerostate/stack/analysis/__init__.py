@@ -1,1 +1,0 @@
-"""Analyses of query results, independent of HTTP."""

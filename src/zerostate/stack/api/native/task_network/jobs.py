@@ -1,0 +1,195 @@
+"""Job endpoints. They read only a few spans of each task, never a job's whole trace."""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Final, cast, final
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Route
+
+from zerostate.clock import Clock
+from zerostate.errors import TraceNotFoundError
+from zerostate.semconv import attributes as attr
+from zerostate.semconv import spans
+from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
+from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.trace_ids import find_trace_id
+from zerostate.stack.running import RunningSpans, live_reader
+from zerostate.stack.running.readers import decode_rows
+from zerostate.stack.running.table import Entry
+from zerostate.stack.store import Reader, StoredSpan, TraceQuery
+from zerostate.stack.store.context.result_memory import attempt
+from zerostate.stack.task_network.job_spans import PHASES, JobSpan
+from zerostate.stack.task_network.jobs import job_details, job_summaries
+from zerostate.stack.task_network.schemas import Job, JobList
+from zerostate.stack.traceql.parser import parse
+from zerostate.stack.traceql.syntax import SpansetExpression
+
+MAX_RUNS: Final = 100
+"""Maximum number of finished ``job.run`` spans in the list, newest first."""
+
+MAX_SPANS: Final = 100_000
+"""Maximum number of spans read for one job, newest first; a task has two or more."""
+
+PAGE_SPANS: Final = 20_000
+
+MAX_LISTED_IDS: Final = 20
+"""Number of task ids up to which a query lists them, instead of reading all tasks."""
+
+MIN_PHASE: Final = "50ms"
+"""Duration below which a compilation, transfer or spot check counts as execution."""
+
+MAX_NAMED_EXECUTORS: Final = 100
+"""Maximum number of executors whose service names are looked up; twice a guild's size."""
+
+_NAMES: Final = (spans.JOB_RUN.name, spans.TASK_RUN.name, spans.TASK_RESULT.name)
+
+
+@final
+class JobsApi:
+    def __init__(self, reader: Reader, clock: Clock, running: RunningSpans) -> None:
+        self._reader = reader
+        self._clock = clock
+        self._running = running
+
+    def routes(self) -> list[BaseRoute]:
+        return [
+            Route("/api/zs/jobs", v3_errors(self._list)),
+            Route("/api/zs/jobs/{trace_id}", v3_errors(self._job)),
+        ]
+
+    async def _list(self, request: Request) -> Response:
+        start_ns, end_ns = range_ns(request.query_params, self._clock.wall_ns())
+        runs, is_partial = await job_runs(self._reader, self._running, start_ns, end_ns)
+        return json_response(JobList(jobs=job_summaries(runs), partial=is_partial))
+
+    async def _job(self, request: Request) -> Response:
+        live = live_reader(self._reader, self._running)
+        trace_id = await find_trace_id(live, "traceId", request.path_params["trace_id"])
+        job = await self.details(trace_id, request.query_params.get("job"))
+        if job is None:
+            raise TraceNotFoundError("trace contains no such job")
+        return await build_in_thread(lambda: json_response(job))
+
+    async def details(self, trace_id: bytes, job_id: str | None = None) -> Job | None:
+        """Return `job_details`, and whether spans may be missing as ``partial``."""
+        phases = f"({_named(PHASES)}) && duration >= {MIN_PHASE}"
+        rows, is_partial = await _find(
+            self._reader,
+            _in_trace(trace_id, f"{_named(_NAMES)} || ({phases})"),
+            self._running.of_trace(trace_id),
+            (*_NAMES, *PHASES),
+            self._running.clock.wall_ns(),
+        )
+        services = await self._services(trace_id, rows)
+        programs, is_cut = await self._program_spans(trace_id)
+        is_partial |= is_cut
+        context = job_id, self._clock.wall_ns(), services, programs
+        job = await asyncio.to_thread(job_details, rows, *context)
+        tasks = job["tasks"] if job else []
+        if unpaid := [task["taskId"] for task in tasks if task["state"] == "unpaid"]:
+            payments, is_cut = await self._payments(trace_id, unpaid)
+            rows, is_partial = rows + payments, is_partial or is_cut
+            job = await asyncio.to_thread(job_details, rows, *context)
+        return None if job is None else job | {"partial": is_partial}
+
+    async def _program_spans(self, trace_id: bytes) -> tuple[list[JobSpan], bool]:
+        """Return the programs' phases and, if there are any, the spans that lead to a task."""
+        phases = f"span.{attr.PROGRAM_REPORTED} = true"
+        if not (await self._reader.find_spans(_in_trace(trace_id, phases, 1))).spans:
+            return [], False
+        names = spans.EXECUTION_TASK.name, spans.EXECUTION_EXECUTE.name
+        query = _in_trace(trace_id, f"{phases} || {_named(names)}")
+        return await _find(self._reader, query, (), (), 0)
+
+    async def _payments(
+        self, trace_id: bytes, task_ids: Sequence[str]
+    ) -> tuple[list[JobSpan], bool]:
+        """Return the payment spans of tasks whose own spans do not show them as paid."""
+        condition = _named([spans.PAYMENT_FLOW.name])
+        is_plain = all(task_id.replace("-", "").isalnum() for task_id in task_ids)
+        if is_plain and len(task_ids) <= MAX_LISTED_IDS:
+            condition += f' && span.{attr.TASK_ID} =~ "{"|".join(task_ids)}"'
+        return await _find(self._reader, _in_trace(trace_id, condition), (), (), 0)
+
+    async def _services(
+        self, trace_id: bytes, rows: Sequence[JobSpan]
+    ) -> dict[str, str]:
+        """Return the service name of each executor that has a span in the trace."""
+        services = {
+            row.requester["peerId"]: row.requester["service"] or "" for row in rows
+        }
+        executors = {
+            row.text(attr.PEER_ID) or row.text(attr.TASK_EXECUTOR) for row in rows
+        }
+        for peer_id in sorted(executors - services.keys())[:MAX_NAMED_EXECUTORS]:
+            if peer_id.isalnum():
+                query = _in_trace(trace_id, f'resource.{attr.PEER_ID} = "{peer_id}"', 1)
+                for row in (await self._reader.find_spans(query)).spans:
+                    services[peer_id] = row.origin.service_name
+        return services
+
+
+async def job_runs(
+    reader: Reader, running: RunningSpans, start_ns: int, end_ns: int
+) -> tuple[list[JobSpan], bool]:
+    """Return the ``job.run`` spans that overlap a range, and whether any may be missing."""
+    name = spans.JOB_RUN.name
+    query = TraceQuery(
+        operation=name, end_min_ns=start_ns, start_max_ns=end_ns, limit=MAX_RUNS
+    )
+    now_ns = running.clock.wall_ns()
+    runs, is_partial = await _find(reader, query, list(running), (name,), now_ns)
+    overlapping = [r for r in runs if r.start_ns <= end_ns and r.end_ns >= start_ns]
+    return overlapping, is_partial
+
+
+def spanset(traceql: str) -> SpansetExpression:
+    return cast("SpansetExpression", parse(traceql).root)
+
+
+def _named(names: Iterable[str]) -> str:
+    return " || ".join(f'name = "{name}"' for name in names)
+
+
+def _in_trace(trace_id: bytes, condition: str, limit: int | None = None) -> TraceQuery:
+    traceql = spanset(f'{{ trace:id = "{trace_id.hex()}" && ({condition}) }}')
+    return TraceQuery(traceql=traceql, limit=limit or MAX_SPANS)
+
+
+async def _find(
+    reader: Reader,
+    query: TraceQuery,
+    entries: Sequence[Entry],
+    names: Sequence[str],
+    now_ns: int,
+) -> tuple[list[JobSpan], bool]:
+    """Return the result of `query` and the unfinished `entries` that have one of `names`."""
+
+    def convert(stored: Iterable[StoredSpan]) -> list[JobSpan]:
+        return [JobSpan.of(row) for row in stored]
+
+    rows: list[JobSpan] = []
+    finished: set[tuple[bytes, bytes]] = set()
+    after, is_partial, has_more = None, False, True
+    while has_more and len(rows) < query.limit:
+        limit = min(PAGE_SPANS, query.limit - len(rows))
+        with attempt(keep=False):
+            page = await reader.find_spans(replace(query, limit=limit, after=after))
+            finished.update((row.span.trace_id, row.span.span_id) for row in page.spans)
+            rows += await asyncio.to_thread(convert, page.spans)
+        is_partial |= page.is_partial
+        if has_more := len(page.spans) == limit:
+            after = page.spans[-1].span.start_ns, page.spans[-1].span.span_id
+    # Decode only likely matches: the table holds the spans of all programs.
+    likely = [
+        entry
+        for entry in entries
+        if entry.key not in finished
+        and any(name.encode() in entry.payload for name in names)
+    ]
+    unfinished = await decode_rows(likely, now_ns)
+    rows += convert(row for row in unfinished if row.span.name in names)
+    return rows, is_partial or has_more

@@ -1,0 +1,81 @@
+"""The parts of a trace outline that are derived from span attributes."""
+
+from typing import Final, cast
+
+from zerostate.stack.api.native.trace.trace_schemas import OutlineSummaries, Title
+from zerostate.stack.diagnosis.trace_findings import AnalysedTrace
+from zerostate.stack.otlp import Span, SpanKind
+from zerostate.stack.store import Trace
+from zerostate.stack.store.model.summaries import trace_title
+from zerostate.trace_analysis.conventions import AI_MESSAGES, MODEL
+from zerostate.trace_analysis.profiles import PROFILE_EVENT
+from zerostate.trace_analysis.span_summary import (
+    MAX_SUMMARY_CHARS,
+    summary_of,
+    template_of,
+    token_usage,
+    tokens_text,
+)
+
+MAX_SUMMARISED_SPANS: Final = 5_000
+"""Summaries require decoding every span, which would delay the view of a larger trace."""
+
+MAX_MARKERS: Final = 50
+"""Events per span on the timeline. More would not be distinguishable."""
+
+
+def summary_fields(trace: Trace) -> OutlineSummaries:
+    """Return the optional fields of an outline, without the empty ones."""
+    summaries: dict[str, str] = {}
+    templates: dict[str, int] = {}
+    template_ids: dict[str, int] = {}
+    rows, _, tree = AnalysedTrace.of(trace)
+    spans = [row.span for row in rows]
+    ids: dict[object, str] = {at: span.span_id.hex() for at, span in enumerate(spans)}
+    all_attributes = [span.attributes for span in tree.spans]
+    has_messages = False
+    for span, attributes in zip(spans, all_attributes, strict=True):
+        if summary := summary_of(span.name, attributes):
+            summaries[span.span_id.hex()] = summary
+        is_client = span.kind == SpanKind.CLIENT
+        if template := template_of(span.name, attributes, is_client=is_client):
+            index = template_ids.setdefault(template, len(template_ids))
+            templates[span.span_id.hex()] = index
+        keys = [key for event in span.events for key, _ in event.attributes]
+        # The messages of a model call may be in log records.
+        has_messages |= not {*attributes, *keys}.isdisjoint((*AI_MESSAGES, *MODEL))
+    usage = token_usage(
+        (span.span_id, span.parent_span_id, attributes)
+        for span, attributes in zip(spans, all_attributes, strict=True)
+    )
+    # A caller may propagate its context without exporting its own span.
+    known = {span.span_id for span in spans}
+    tops = [s.parent_span_id for s in spans if s.parent_span_id not in known]
+    title = trace_title(trace, tops[0] if len(tops) == 1 else b"")
+    fields: OutlineSummaries = {
+        "events": {s.span_id.hex(): marks for s in spans if (marks := _markers(s))},
+        "duplicates": {ids[key]: ids[outer] for key, outer in tree.duplicates.items()},
+        "summaries": summaries,
+        "templates": templates,
+        "hasMessages": has_messages,
+    }
+    if title:
+        fields["title"] = cast("Title", title._asdict())
+    if usage:
+        fields["tokens"] = {
+            "calls": usage.calls,
+            "input": usage.input_tokens,
+            "output": usage.output_tokens,
+            "text": tokens_text(usage[1:], ", "),
+        }
+    return cast("OutlineSummaries", {name: v for name, v in fields.items() if v})
+
+
+def _markers(span: Span) -> list[tuple[int, str]]:
+    """Return the offsets and names of a span's events, thinned evenly to `MAX_MARKERS`."""
+    events = [event for event in span.events if event.name != PROFILE_EVENT]
+    return [
+        (event.time_ns - span.start_ns, event.name[:MAX_SUMMARY_CHARS])
+        for event in events[:: -(-len(events) // MAX_MARKERS) or 1]
+        if 0 <= event.time_ns - span.start_ns <= span.duration_ns
+    ]

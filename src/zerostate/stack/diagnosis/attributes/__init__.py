@@ -1,0 +1,1 @@
+"""The attributes that distinguish two sets of spans."""

@@ -1,0 +1,1 @@
+"""Conversion of OTLP to and from JSON."""

@@ -1,0 +1,1 @@
+"""Parsing and checks of files in the format of the OpenTelemetry Collector."""

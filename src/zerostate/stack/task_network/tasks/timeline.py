@@ -1,0 +1,216 @@
+"""Task timeline: stages, guild, messages and resource limits."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from zerostate.semconv import attributes as attr
+from zerostate.semconv import spans
+from zerostate.semconv.task_phases import EXECUTOR_PHASES
+from zerostate.stack.task_network.program_phases import total_phases
+from zerostate.stack.task_network.schemas import (
+    Guild,
+    ProgramPhase,
+    ResourceLimit,
+    Stage,
+    TaskMessage,
+    TaskTimeline,
+    TaskWarning,
+)
+from zerostate.stack.task_network.tasks.summary import (
+    attribute,
+    executor_of,
+    first,
+    peer,
+    services_of,
+)
+from zerostate.trace_analysis.program_errors import message_lines
+from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
+from zerostate.verification.traces import SpanEvent, Trace, TraceSpan
+
+MAX_ITEMS: Final = 200
+"""Maximum messages and members reported; a typical task has a few dozen."""
+
+_MESSAGE: Final = spans.P2P_MESSAGE_CLIENT.name.partition("{")[0]
+_EVENTS: Final = frozenset(
+    (
+        attr.EVENT_STDERR,
+        attr.EVENT_HIGH_MEMORY_USAGE,
+        attr.EVENT_APPROACHING_FUEL_LIMIT,
+        attr.EVENT_APPROACHING_OUTPUT_LIMIT,
+        attr.EVENT_APPROACHING_TIMEOUT,
+    )
+)
+
+
+def timeline_of(trace: Trace) -> TaskTimeline:
+    """Return a task's timeline as its spans report it, without verification."""
+    services = services_of(trace)
+    return {
+        "stages": list(_stages(trace)),
+        "programPhases": _program_phases(trace),
+        "guild": _guild(trace, services),
+        "messages": list(_messages(trace, services))[:MAX_ITEMS],
+        "limits": list(_limits(trace)),
+        "warnings": list(_warnings(trace)),
+    }
+
+
+def _reported(source: TraceSpan | SpanEvent | None, key: str) -> Any:  # noqa: ANN401  # see the docstring
+    """Return an attribute unchanged; the registry of attributes defines its type."""
+    return None if source is None else source.attributes.get(key)
+
+
+def _stages(trace: Trace) -> Iterator[Stage]:
+    """Yield the requester's sequential stages and the execution phases."""
+    root = first(trace, spans.TASK_RUN)
+    root_id = root.span_id if root else _missing_root(trace)
+    phases = EXECUTOR_PHASES.keys() - {spans.EXECUTION_TASK.name}
+    stages = [span for span in trace.spans if span.parent_span_id == root_id]
+    # Execution starts before the requester receives the acceptance.
+    names = [span.name for span in stages]
+    result_positions = [
+        position
+        for position, name in enumerate(names, 1)
+        if name == spans.TASK_RESULT.name
+    ]
+    index = result_positions[-1] if result_positions else len(stages)
+    stages[index:index] = [span for span in trace.spans if span.name in phases]
+    for span in stages:
+        yield {
+            "name": span.name,
+            "spanId": span.span_id,
+            "isPhase": span.name in phases,
+            "state": _reported(span, STATE_ATTRIBUTE),
+            "service": span.service,
+            "startTimeUnixNano": str(span.start_ns),
+            "durationNano": str(span.duration_ns),
+            "error": _reported(span, attr.ERROR_TYPE),
+        }
+
+
+def _program_phases(trace: Trace) -> list[ProgramPhase]:
+    is_charged = attribute(trace, [spans.TASK_RUN], attr.TASK_PRICE) not in (None, "0")
+    executor = executor_of(trace)
+    runs = [span for span in trace.spans if span.name == spans.EXECUTION_EXECUTE.name]
+    own = (span for span in runs if span.resource.get(attr.PEER_ID) == executor)
+    last = max(own, key=lambda span: span.start_ns, default=None)
+    executions: dict[object, bool] = {
+        span.span_id: is_charged and span is last for span in runs
+    }
+    return total_phases(trace.spans, executions)
+
+
+def _missing_root(trace: Trace) -> str | None:
+    """Return the id of the unfinished root span: the most common missing parent."""
+    unshared = trace.unshared_parents()
+    missing = (span_id for span_id, _ in trace.missing_parents().most_common())
+    return next((span_id for span_id in missing if span_id not in unshared), None)
+
+
+def _guild(trace: Trace, services: Mapping[str, str]) -> Guild | None:
+    created = first(trace, spans.GUILD_CREATE)
+    if created is None:
+        return None
+    creator, executor = created.resource.get(attr.PEER_ID), executor_of(trace)
+    roles: dict[str, str] = {}
+    if creator is not None:
+        roles[str(creator)] = "requester"
+    for span in trace.spans:
+        if span.name == spans.GUILD_JOIN.name and span.status != "ERROR":
+            member = span.resource.get(attr.PEER_ID)
+            if member is not None:
+                roles.setdefault(str(member), "member")
+        elif span.name == f"{_MESSAGE}receipt_witness" and span.kind == "SERVER":
+            roles[str(span.resource.get(attr.PEER_ID))] = "witness"
+    if executor is not None:
+        roles[executor] = "executor"
+    capabilities = _reported(created, attr.GUILD_CAPABILITIES)
+    run = first(trace, spans.TASK_RUN)
+    return {
+        "guildId": _reported(created, attr.GUILD_ID),
+        "capabilities": capabilities if isinstance(capabilities, list) else [],
+        "members": [
+            {"peerId": peer_id, "service": services.get(peer_id), "role": role}
+            for peer_id, role in list(roles.items())[:MAX_ITEMS]
+        ],
+        "candidates": _reported(run, attr.TASK_CANDIDATES),
+        "bids": _reported(run, attr.TASK_BIDS),
+        "asked": _reported(run, attr.TASK_ASKED),
+        "declined": [
+            {
+                "peer": peer(event.attributes.get(attr.PEER_ID), services),
+                "error": _reported(event, attr.ERROR_TYPE),
+            }
+            for event in (run.events if run else ())
+            if event.name == attr.EVENT_TASK_DECLINED
+        ],
+    }
+
+
+def _messages(trace: Trace, services: Mapping[str, str]) -> Iterator[TaskMessage]:
+    """Yield each message once, from its sender's span."""
+    arrived = Counter(
+        span.attributes.get(attr.MESSAGING_MESSAGE_ID)
+        for span in trace.spans
+        if span.name == spans.P2P_GOSSIP_DELIVER.name
+    )
+    for span in trace.spans:
+        is_gossip = span.name == spans.P2P_GOSSIP_PUBLISH.name
+        if is_gossip or (span.kind == "CLIENT" and span.name.startswith(_MESSAGE)):
+            relay = span.attributes.get(attr.RELAY_VIA)
+            message_id = _reported(span, attr.MESSAGING_MESSAGE_ID)
+            yield {
+                "type": _reported(span, attr.MESSAGE_TYPE),
+                "spanId": span.span_id,
+                "path": "gossip" if is_gossip else "relayed" if relay else "direct",
+                "from": peer(span.resource.get(attr.PEER_ID), services),
+                "to": peer(span.attributes.get(attr.PEER_ID), services),
+                "relay": peer(relay, services),
+                "messageId": message_id,
+                "receivers": arrived[message_id] if is_gossip else None,
+                "bytes": _reported(span, attr.MESSAGING_BODY_SIZE),
+                "startTimeUnixNano": str(span.start_ns),
+                "durationNano": str(span.duration_ns),
+                "attempts": 1 + _retries(span),
+                "error": _reported(span, attr.ERROR_TYPE),
+            }
+
+
+def _retries(span: TraceSpan) -> int:
+    return sum(event.name == attr.EVENT_MESSAGE_SENT_AGAIN for event in span.events)
+
+
+def _limits(trace: Trace) -> Iterator[ResourceLimit]:
+    """Yield resource usage and limits, where the spans report them."""
+    measured, run = [spans.EXECUTION_MEASURE], [spans.EXECUTION_EXECUTE]
+    for name, used, limit_specs, limit in (
+        ("fuel_used", attr.FUEL_USED, run, attr.FUEL_LIMIT),
+        (
+            "memory_peak_bytes",
+            attr.MEMORY_PEAK,
+            [spans.EXECUTION_INSTANTIATE],
+            attr.MEMORY_LIMIT,
+        ),
+    ):
+        limit_value = attribute(trace, limit_specs, limit)
+        if limit_value is not None:
+            yield {
+                "name": name,
+                "used": attribute(trace, measured, used),
+                "limit": limit_value,
+            }
+
+
+def _warnings(trace: Trace) -> Iterator[TaskWarning]:
+    """Yield near-limit warnings and the module's stderr output."""
+    for span in trace.spans:
+        for event in span.events:
+            text = "\n".join(message_lines(str(event.attributes.get(attr.STDERR, ""))))
+            if event.name in _EVENTS and (text or event.name != attr.EVENT_STDERR):
+                yield {
+                    "name": event.name,
+                    "spanId": span.span_id,
+                    "ratio": _reported(event, attr.LIMIT_USED_RATIO),
+                    "text": text or None,
+                }

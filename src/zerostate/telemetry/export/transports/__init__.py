@@ -1,0 +1,1 @@
+"""The transports of export requests: HTTP, gRPC, files and the console."""

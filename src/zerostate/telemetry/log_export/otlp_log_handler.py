@@ -1,0 +1,193 @@
+"""Logging handler that exports log records over OTLP to the span receiver."""
+
+import logging
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from struct import Struct
+from time import time_ns
+from typing import Final, NamedTuple, final
+
+from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, get_value
+from opentelemetry.trace import SpanContext, get_current_span
+from opentelemetry.util.types import AnyValue
+from typing_extensions import override
+
+from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLedger
+from zerostate.telemetry.export.batch import Encoded
+from zerostate.telemetry.export.snapshot import DropReason
+from zerostate.telemetry.log_lines import JsonLineFormatter, JsonValue
+from zerostate.telemetry.recorder.wire import (
+    any_value,
+    delimited,
+    key_values,
+    text_bytes,
+    varint,
+)
+from zerostate.telemetry.runtime.real_time import has_freezer
+from zerostate.units import NS_PER_S
+
+
+@dataclass(frozen=True, slots=True)
+class _Limits:
+    max_queue_spans: int = 2048
+    max_batch_spans: int = 512
+    delay_s: float = 1.0
+
+
+_SEVERITIES: Final = (
+    (logging.CRITICAL, 21),
+    (logging.ERROR, 17),
+    (logging.WARNING, 13),
+    (logging.INFO, 9),
+    (logging.DEBUG, 5),
+)
+"""Minimum logging level of each ``SeverityNumber`` (OpenTelemetry, "Logs Data Model")."""
+
+_NOT_ATTRIBUTES: Final = frozenset(
+    {"timestamp", "level", "logger", "message", "service", "exception"}
+    | {"trace_id", "span_id", "trace_sampled"}
+)
+"""Log line fields that are not exported as attributes."""
+
+_pack_times: Final = Struct("<BQBQ").pack
+_pack_flags: Final = Struct("<BI").pack
+
+
+_Scope = tuple[str, str]
+
+
+class LogEntry(NamedTuple):
+    """A redacted log record, from `logging` or from OpenTelemetry's Logs API."""
+
+    scope: _Scope
+    """Name and version of the logger."""
+    time_ns: int
+    observed_time_ns: int
+    severity: int
+    severity_text: str
+    body: AnyValue
+    attributes: Mapping[str, AnyValue]
+    span: SpanContext
+    event_name: str = ""
+    dropped_attributes: int = 0
+
+
+@final
+class OtlpLogHandler(logging.Handler):
+    """Handler that encodes log records and queues them in a dedicated export pipeline.
+
+    Never blocks or fails the caller. Retries, forks and the exit of the process are
+    handled as for spans.
+
+    Args:
+        destination: Export destination.
+        resource: Returns the redacted resource, which changes after a fork.
+        lines: Selects and redacts the fields of a record.
+        logger: Receives the pipeline's own messages, which are not exported.
+    """
+
+    def __init__(
+        self,
+        destination: DestinationConfig,
+        resource: Callable[[], Mapping[str, AnyValue]],
+        lines: JsonLineFormatter,
+        logger: logging.Logger,
+    ) -> None:
+        super().__init__()
+        self._resource = resource
+        self._lines = lines
+        self.url: Final[str] = getattr(destination.target, "url", "")
+        self.ledger: Final = SpanLedger("log records")
+        self.pipeline: Final = ExportPipeline(
+            self._encode, [destination], _Limits(), self.ledger, logger
+        )
+
+    @override
+    def emit(self, record: logging.LogRecord) -> None:
+        self.put(lambda: _entry(record, self._lines.entry(record)))
+
+    def put(self, build: Callable[[], LogEntry]) -> None:
+        """Queue the result of `build`; if it raises, count the record as dropped."""
+        if _is_export_thread():
+            return
+        self.ledger.started()
+        self.ledger.ended()
+        try:
+            entry = build()
+            encoded = entry.scope, _encode_record(entry)
+        except Exception:  # noqa: BLE001  # a log call must not fail its caller; counted
+            self.ledger.dropped(DropReason.ENCODING)
+        else:
+            self.pipeline.put(encoded)
+
+    def _encode(self, batch: Sequence[tuple[_Scope, bytes]]) -> Encoded:
+        resource = delimited(b"\x0a", key_values(b"\x0a", self._resource()))
+        return Encoded(_encode_request(resource, batch))
+
+
+def _is_export_thread() -> bool:
+    # Exporting the report of a failed export would cause the next one.
+    if not get_value(_SUPPRESS_INSTRUMENTATION_KEY):
+        return False
+    return threading.current_thread().name.startswith("zerostate-")
+
+
+def _encode_request(resource: bytes, batch: Sequence[tuple[_Scope, bytes]]) -> bytes:
+    """Return an ``ExportLogsServiceRequest``; `resource` is its encoded resource field."""
+    by_scope: dict[_Scope, list[bytes]] = {}
+    for scope, record in batch:
+        by_scope.setdefault(scope, []).append(record)
+    scopes = [
+        delimited(
+            b"\x12",
+            delimited(b"\x0a", _text(b"\x0a", name) + _text(b"\x12", version))
+            + b"".join(records),
+        )
+        for (name, version), records in by_scope.items()
+    ]
+    return delimited(b"\x0a", resource + b"".join(scopes))
+
+
+def _entry(record: logging.LogRecord, line: Mapping[str, JsonValue]) -> LogEntry:
+    attributes: dict[str, AnyValue] = {
+        key: value for key, value in line.items() if key not in _NOT_ATTRIBUTES
+    }
+    if isinstance(exception := line.get("exception"), Mapping):
+        attributes |= {f"exception.{key}": value for key, value in exception.items()}
+    created_ns = time_ns() if has_freezer() else int(record.created * NS_PER_S)
+    return LogEntry(
+        scope=(record.name, ""),
+        time_ns=created_ns,
+        observed_time_ns=created_ns,
+        severity=next((n for level, n in _SEVERITIES if record.levelno >= level), 1),
+        severity_text=record.levelname,
+        body=str(line.get("message", "")),
+        attributes=attributes,
+        span=get_current_span().get_span_context(),
+    )
+
+
+def _encode_record(entry: LogEntry) -> bytes:
+    """Encode `entry` as a ``ScopeLogs.log_records`` field."""
+    parts = [
+        _pack_times(0x09, entry.time_ns, 0x59, entry.observed_time_ns),
+        b"\x10" + varint(entry.severity),
+        _text(b"\x1a", entry.severity_text),
+        delimited(b"\x2a", any_value(entry.body)),
+        key_values(b"\x32", entry.attributes),
+        _text(b"\x62", entry.event_name),
+    ]
+    if entry.dropped_attributes:
+        parts.append(b"\x38" + varint(entry.dropped_attributes))
+    if (span := entry.span).is_valid:
+        parts += [
+            _pack_flags(0x45, span.trace_flags.sampled),
+            delimited(b"\x4a", span.trace_id.to_bytes(16, "big")),
+            delimited(b"\x52", span.span_id.to_bytes(8, "big")),
+        ]
+    return delimited(b"\x12", b"".join(parts))
+
+
+def _text(tag: bytes, text: str) -> bytes:
+    return delimited(tag, text_bytes(text)) if text else b""

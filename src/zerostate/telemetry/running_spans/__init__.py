@@ -1,0 +1,1 @@
+"""Reports of the spans that are still open."""

@@ -1,0 +1,279 @@
+"""Periodic reporting of the spans that stay open for more than a few seconds."""
+
+import os
+import threading
+import weakref
+from collections import deque
+from collections.abc import Mapping, Sequence
+from logging import Logger
+from time import time_ns
+from typing import TYPE_CHECKING, Final, final
+
+from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, attach, set_value
+from opentelemetry.trace import TracerProvider
+
+from zerostate.clock import Clock, SystemClock
+from zerostate.telemetry.export import DestinationConfig
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.recorder.bits import SAMPLED
+from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.open_span_copy import abridge, copy_open_span
+from zerostate.telemetry.recorder.open_spans import OpenSpans
+from zerostate.telemetry.recorder.redaction import Redactor
+from zerostate.telemetry.recorder.warn_once import OnceLogger
+from zerostate.telemetry.recorder.wire import delimited, key_values
+from zerostate.telemetry.running_spans.heartbeats import (
+    HeartbeatSender,
+    encode_heartbeat,
+)
+from zerostate.telemetry.sanitising import Sanitiser
+from zerostate.units import NS_PER_S
+
+if TYPE_CHECKING:
+    from opentelemetry.util.types import AnyValue
+
+    from zerostate.telemetry.profiling import StackSampler
+
+FIRST_HEARTBEAT_S: Final = 2
+"""Age at which a span is first reported."""
+
+INTERVAL_S: Final = 5
+"""Time between the heartbeats of a span."""
+
+SCAN_INTERVAL_S: Final = 1.0
+
+MAX_REPORTED_SPANS: Final = 1000
+"""Spans reported at a time, oldest first. Bounds the cost in a server with many
+long-lived connections."""
+
+MAX_HEARTBEAT_BYTES: Final = 64 * 1024
+"""Encoded size above which a span is reported with only its short attributes."""
+
+MAX_FORWARDED: Final = 256
+"""Heartbeats of other processes that may await the next scan; the oldest are dropped."""
+
+
+@final
+class RunningSpanReporter:
+    """Reporter that scans a provider's open spans on a daemon thread.
+
+    The thread starts with the first span, also in a forked child.
+
+    Args:
+        destinations: Logs destinations.
+        is_forced: Report to receivers that are not ZeroState stacks, too.
+        stack_sampler: Adds its samples to each report.
+    """
+
+    def __init__(
+        self,
+        provider: RecorderProvider,
+        destinations: Sequence[DestinationConfig],
+        sanitiser: Sanitiser | None,
+        logger: Logger,
+        *,
+        is_forced: bool = False,
+        clock: Clock | None = None,
+        stack_sampler: "StackSampler | None" = None,
+    ) -> None:
+        self._stack_sampler = stack_sampler
+        self._provider = provider
+        self._sanitiser = sanitiser
+        self._logger = logger
+        self._once = OnceLogger(logger)
+        self._clock = clock or SystemClock()
+        self._senders = [
+            HeartbeatSender(
+                destination,
+                self._log_resource,
+                self._clock,
+                logger,
+                is_forced=is_forced,
+            )
+            for destination in destinations
+        ]
+        self._is_shut_down = False
+        self._reset()
+        provider.open_spans.on_first_span = self._start
+        _REPORTERS[provider.open_spans] = weakref.ref(self)
+
+    def _reset(self) -> None:
+        self._stop: threading.Event | None = None
+        self._scanning = threading.Lock()
+        self._encoder: SpanEncoder | None = None
+        self._forwarded: deque[bytes] = deque(maxlen=MAX_FORWARDED)
+        self._reported: dict[int, tuple[RecordedSpan, int]] = {}
+        """Each reported span and the monotonic time of its next heartbeat, by `id`."""
+
+    def _start(self) -> None:
+        if self._stop is not None or self._is_shut_down:
+            return
+        # Created here, because gevent may have patched `threading` in the meantime.
+        self._scanning = threading.Lock()
+        stop = self._stop = threading.Event()
+        thread = threading.Thread(
+            target=_run,
+            args=(weakref.ref(self), stop),
+            name="zerostate-running",
+            daemon=True,
+        )
+        try:
+            thread.start()
+        except RuntimeError as error:  # thread limit or interpreter shutdown
+            self._logger.warning("telemetry: cannot report running spans: %s", error)
+
+    def scan(self) -> None:
+        """Send the heartbeats that are due, and a stop event for each ended span."""
+        try:
+            with self._scanning:
+                self._scan()
+        except Exception as exc:  # noqa: BLE001  # thread entry point; logged
+            self._once.failed(exc, "scan", "telemetry: cannot report running spans")
+
+    def _scan(self) -> None:
+        open_spans = self._provider.open_spans
+        open_spans.prune(also_held=self._reported.keys())
+        now_ns, monotonic_ns = self._clock.wall_ns(), self._clock.monotonic_ns()
+        spans = _sampled(open_spans, now_ns - FIRST_HEARTBEAT_S * NS_PER_S)
+        if not (spans or self._reported or self._forwarded):
+            return
+        senders = [sender for sender in self._senders if sender.is_enabled()]
+        records = [self._forwarded.popleft() for _ in range(len(self._forwarded))]
+        if not senders:
+            return
+        previous, self._reported = self._reported, {}
+        for span in spans[:MAX_REPORTED_SPANS]:
+            _, due_ns = previous.pop(id(span), (span, 0))
+            if due_ns <= monotonic_ns:
+                records += self._heartbeat(span, now_ns)
+                due_ns = monotonic_ns + INTERVAL_S * NS_PER_S
+            self._reported[id(span)] = span, due_ns
+        for span, due_ns in previous.values():
+            if span.end_time is not None:
+                records += self._heartbeat(span, now_ns)
+            elif span in open_spans.owners:
+                self._reported[id(span)] = span, due_ns
+        if records:
+            for sender in senders:
+                sender.send(records)
+
+    def _heartbeat(self, span: RecordedSpan, now_ns: int) -> list[bytes]:
+        if self._encoder is None:
+            self._encoder = SpanEncoder(
+                self._provider.resource_attributes,
+                sanitise=self._sanitiser,
+                logger=self._logger,
+                count_truncated=lambda _: None,  # counted when the span ends
+            )
+        is_ended = span.end_time is not None
+        copy = copy_open_span(span, now_ns)
+        if self._stack_sampler is not None:
+            self._stack_sampler.annotate_copy(copy, is_running=not is_ended)
+        traces = self._encoder.encode([copy]).payload
+        if len(traces) > MAX_HEARTBEAT_BYTES:
+            abridge(copy)
+            traces = self._encoder.encode([copy]).payload
+        if not traces:
+            return []
+        return [encode_heartbeat(traces, now_ns, INTERVAL_S, is_ended=is_ended)]
+
+    def _log_resource(self) -> bytes:
+        # The heartbeat's body has the complete resource.
+        name = self._provider.resource_attributes.get("service.name")
+        resource: Mapping[str, AnyValue] = Redactor(self._sanitiser).attributes(
+            {"service.name": name}
+        )
+        return delimited(b"\x0a", key_values(b"\x0a", resource))
+
+    def forward(self, traces: bytes, interval_s: float) -> None:
+        self._forwarded.append(
+            encode_heartbeat(traces, self._clock.wall_ns(), interval_s)
+        )
+        self._start()
+
+    def shutdown(self, timeout_s: float) -> None:
+        """Send the pending stop events and stop. Spans that are still open expire."""
+        self._is_shut_down = True
+        if self._stop is not None:
+            self._stop.set()
+        # Skipped during a scan, which may be blocked in a probe.
+        if self._scanning.acquire(blocking=False):
+            try:
+                now_ns = self._clock.wall_ns()
+                ended = [
+                    s for s, _ in self._reported.values() if s.end_time is not None
+                ]
+                self._reported = {}
+                records = [r for span in ended for r in self._heartbeat(span, now_ns)]
+                for sender in self._senders:
+                    sender.send(records)
+            finally:
+                self._scanning.release()
+        for sender in self._senders:
+            sender.shutdown(timeout_s / len(self._senders))
+
+
+def snapshot_open_spans(
+    provider: TracerProvider, trace_id: int, min_age_s: float = 0.0
+) -> list[RecordedSpan]:
+    """Return unsanitised copies of a trace's open spans, which end at the current time.
+
+    The result is empty if `provider` is not a ZeroState provider.
+    """
+    open_spans = getattr(provider, "open_spans", None)
+    if not isinstance(open_spans, OpenSpans):
+        return []
+    now_ns = time_ns()
+    spans = _sampled(open_spans, now_ns - round(min_age_s * NS_PER_S))
+    return [copy_open_span(span, now_ns) for span in spans if span.trace_id == trace_id]
+
+
+def forward_heartbeat(
+    provider: TracerProvider, payload: bytes, interval_s: float = INTERVAL_S
+) -> None:
+    """Report another process's running spans to the destinations of `provider`.
+
+    Never blocks. Does nothing unless `provider` reports its own running spans.
+
+    Args:
+        payload: A serialised ``TracesData``, which is sent unchanged. Each span ends at
+            the time of its snapshot.
+        interval_s: Time until the next report of the same spans.
+    """
+    open_spans = getattr(provider, "open_spans", None)
+    if isinstance(open_spans, OpenSpans):
+        reference = _REPORTERS.get(open_spans)
+        if reference is not None and (reporter := reference()) is not None:
+            reporter.forward(payload, interval_s)
+
+
+def _sampled(open_spans: OpenSpans, started_by_ns: int) -> list[RecordedSpan]:
+    return [
+        span
+        for span in open_spans.spans()
+        if span.start_time <= started_by_ns
+        and span.bits & SAMPLED
+        and span.end_time is None
+    ]
+
+
+def _run(reference: "weakref.ref[RunningSpanReporter]", stop: threading.Event) -> None:
+    attach(set_value(_SUPPRESS_INSTRUMENTATION_KEY, True))
+    while not stop.wait(SCAN_INTERVAL_S) and (reporter := reference()) is not None:
+        reporter.scan()
+        del reporter  # so that an unused provider can be collected
+
+
+_REPORTERS: Final[
+    "weakref.WeakKeyDictionary[OpenSpans, weakref.ref[RunningSpanReporter]]"
+] = weakref.WeakKeyDictionary()
+
+
+def _after_fork_in_child() -> None:
+    for reference in list(_REPORTERS.values()):
+        if (reporter := reference()) is not None:
+            reporter._reset()  # noqa: SLF001  # the same module
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork_in_child)

@@ -1,0 +1,1 @@
+"""Hooks into the interpreter and OpenTelemetry's runtime: imports, clocks, forks and versions."""

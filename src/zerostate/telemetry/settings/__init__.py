@@ -1,0 +1,1 @@
+"""Resolution and validation of the settings of the library."""

@@ -1,0 +1,1 @@
+"""The detection of changes in summaries, and their progress until they end."""

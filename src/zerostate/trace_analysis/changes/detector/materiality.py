@@ -1,0 +1,234 @@
+"""The conditions under which a statistically certain difference is worth an incident."""
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.detector.records import History
+from zerostate.trace_analysis.changes.scales import LEVELS_PER_OCTAVE
+from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.statistics import quantile, rate_evidence
+from zerostate.trace_analysis.changes.summaries import Flag, has_flag, last_starts_s
+from zerostate.trace_analysis.changes.thresholds import DAY_S, STEP_S
+from zerostate.trace_analysis.changes.tracks import Effect, Observer, Track
+
+_PLATEAU_SHARE: Final = 0.02
+"""If this share of the usual requests lasts as long as the longest, that is their timeout."""
+
+_MIN_LOGGED: Final = 10
+"""The fewest records of a new error, and the factor by which a known one must multiply.
+Anything less is a matter for the error groups."""
+
+_DAILY_SLACK_S: Final = 600
+
+
+class Suspicion(NamedTuple):
+    """An alarm of a track, with the cells of its window, the abnormal ones and its baseline.
+
+    Attributes:
+        is_aftermath: Whether its track has just recovered from a change.
+    """
+
+    track: Track
+    step_s: int
+    evidence: float
+    window: Array
+    abnormal: Array
+    baseline: Array
+    is_aftermath: bool = False
+
+
+def is_material(suspicion: Suspicion, history: History) -> bool:
+    effect = suspicion.track.effect
+    if not _persists(suspicion):
+        return False
+    if effect is Effect.FAILING:
+        return True
+    if effect is Effect.LOGGING:
+        return _is_new_record(suspicion) and not _recurs_daily(suspicion, history)
+    if effect is Effect.REJECTING:
+        return _displaces_successes(suspicion)
+    if effect is Effect.HANGING:
+        # Long requests are unfinished for several steps.
+        longest_s = suspicion.baseline["request_time_s"].max()
+        is_short = thresholds.MIN_GAP_RATIO * longest_s < suspicion.step_s
+        # Spans also lack their parent if a new job is still running, or a filter drops it.
+        codes = np.unique(suspicion.baseline["series"]).tolist()
+        scopes = [None, *codes]
+        return bool(is_short) and any(
+            _displaces_successes(suspicion, e) for e in scopes
+        )
+    is_queue = suspicion.track.series.signal is Signal.QUEUE
+    is_delay = is_queue or (_is_noticeable(suspicion) and not _is_usual_wait(suspicion))
+    return is_delay and not _recurs_daily(suspicion, history)
+
+
+def _median(cells: Array, name: str) -> float:
+    return quantile(cells[name], cells["weight"])
+
+
+def _persists(suspicion: Suspicion) -> bool:
+    cells, step_s = suspicion.abnormal, suspicion.step_s
+    if step_s == STEP_S:
+        starts_s = np.floor(cells["start_s"])
+        ends_s = np.floor(last_starts_s(cells) + cells["time_s"]) + 1
+        reach_s = np.maximum.accumulate(np.append(0, ends_s))[:-1]
+        covered_s = np.maximum(ends_s - np.maximum(starts_s, reach_s), 0)
+        # The observations of a cell need not fill the time between its first and its last.
+        most_s = cells["count"] * (np.floor(cells["time_s"]) + 1)
+        return bool(min(covered_s.sum(), most_s.sum()) >= thresholds.MIN_SECONDS)
+    _, steps = np.unique(cells["start_s"] // step_s, return_inverse=True)
+    weights = np.bincount(steps, cells["weight"])
+    # After a pause in the traffic, finer steps have no baseline and cannot see an outage.
+    pause_s = suspicion.window["start_s"][0] - last_starts_s(suspicion.baseline).max()
+    is_total = (
+        weights.sum() >= thresholds.CERTAIN_SHARE * suspicion.window["weight"].sum()
+    )
+    if suspicion.track.effect is Effect.FAILING and is_total and pause_s > step_s:
+        return bool(
+            last_starts_s(cells).max() - cells["start_s"][0] >= thresholds.QUIET_S
+        )
+    is_spread = weights.max() <= thresholds.CERTAIN_SHARE * weights.sum()
+    return len(weights) >= thresholds.MIN_LASTING_STEPS and bool(is_spread)
+
+
+def _lengths_s(suspicion: Suspicion) -> tuple[float, float]:
+    """Return the durations of the window and of its baseline."""
+    window, baseline = suspicion.window, suspicion.baseline
+    first_s = window["start_s"][0] // suspicion.step_s * suspicion.step_s
+    last_s = last_starts_s(window).max()
+    return max(last_s - first_s, 1), max(first_s - baseline["start_s"].min(), 1)
+
+
+def _is_new_record(suspicion: Suspicion) -> bool:
+    """Compare rates too, because sampling removes requests but not their log records."""
+    baseline, lengths_s = suspicion.baseline, _lengths_s(suspicion)
+    counts = (
+        suspicion.abnormal["count"].sum(),
+        baseline["count"][baseline["level"] > 0].sum(),
+    )
+    rate, usual = np.divide(counts, lengths_s)
+    return bool(
+        counts[0] >= _MIN_LOGGED
+        and rate >= _MIN_LOGGED * usual
+        and rate_evidence(counts, lengths_s) >= thresholds.MIN_PERIOD_EVIDENCE
+    )
+
+
+def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> bool:
+    """Return whether the abnormal requests replace successful ones, unlike a crawler's.
+
+    With `series`, the successes of that operation must account for most of them.
+    """
+    window, baseline = suspicion.window, suspicion.baseline
+    lengths_s = _lengths_s(suspicion)
+
+    def successes(cells: Array) -> Array:
+        flags = Flag.REQUEST_FAILED | Flag.REQUEST_REJECTED
+        is_success = (cells["level"] == 0) & ~has_flag(cells, flags)
+        if series is not None:
+            is_success &= cells["series"] == series
+        return cells.compress(is_success)
+
+    now, before = successes(window), successes(baseline)
+    rate, usual = (
+        now["weight"].sum() / lengths_s[0],
+        before["weight"].sum() / lengths_s[1],
+    )
+    abnormal_rate = suspicion.abnormal["weight"].sum() / lengths_s[0]
+    usual_abnormal = baseline["weight"][baseline["level"] > 0].sum() / lengths_s[1]
+    # Clients that retry add more rejections than there were successes.
+    expected_drop = abnormal_rate - usual_abnormal
+    if series is None:
+        expected_drop = min(expected_drop, usual)
+    unit = max(
+        each["weight"].sum() / each["count"].sum() for each in (window, baseline)
+    )
+    counts = now["weight"].sum() / unit, before["weight"].sum() / unit
+    return bool(
+        abnormal_rate >= thresholds.MIN_RISK_RATIO * usual_abnormal
+        and usual - rate >= expected_drop / 2
+        and rate_evidence(counts, lengths_s) >= thresholds.MIN_EVIDENCE * 2 / 3
+    )
+
+
+def _is_noticeable(suspicion: Suspicion) -> bool:
+    slow, usual = suspicion.abnormal, suspicion.baseline
+    now_s, usual_s = (_median(each, "request_time_s") for each in (slow, usual))
+    if now_s < usual_s * thresholds.MIN_REQUEST_SLOWDOWN:
+        return False
+    if suspicion.track.effect is Effect.MORE_CALLS:
+        return True
+    added_s = _median(slow, "time_s") - _median(usual, "time_s")
+    length_s = max(last_starts_s(slow).max() - slow["start_s"][0], STEP_S)
+    lost_ratio = added_s * slow["weight"].sum() / length_s
+    # Caches and compilers warm up after an incident, and a whole request sums up many
+    # small delays. Both matter only if a user notices them.
+    if suspicion.is_aftermath or suspicion.track.series.signal is Signal.REQUEST:
+        lost_ratio = 0
+    return bool(
+        added_s >= thresholds.MIN_CALL_DELAY_S * _median(usual, "calls")
+        and (
+            added_s >= thresholds.NOTICEABLE_S
+            or lost_ratio >= thresholds.MIN_LOST_RATIO
+        )
+    )
+
+
+def _is_usual_wait(suspicion: Suspicion) -> bool:
+    """Return whether the durations are those of long polls, streams or a model's answers."""
+    slow, usual = suspicion.abnormal, suspicion.baseline
+    if suspicion.track.effect is not Effect.SLOW:
+        return False
+    times_s, weights = usual["time_s"], usual["weight"]
+    median_s, high_s = quantile(times_s, weights), quantile(times_s, weights, 0.9)
+    top = int(usual["level"].max())
+    is_at_top = usual["level"] >= top - 1
+    has_timeout = (
+        times_s.max() >= thresholds.LONG_WAIT_S
+        and weights[is_at_top].sum() >= _PLATEAU_SHARE * weights.sum()
+        and usual["count"][is_at_top].sum() >= thresholds.MIN_AFFECTED
+    )
+    is_poll = has_timeout or high_s >= max(thresholds.LONG_WAIT_S, 2 * median_s)
+    if is_poll and _median(slow, "level") <= top + LEVELS_PER_OCTAVE / 2:
+        return True
+    # A client decides how long a stream lasts, but not how long a job does.
+    is_stream = median_s >= thresholds.LONG_WAIT_S and high_s >= 2 * median_s
+    if is_stream and not has_flag(usual, Flag.IS_JOB).any():
+        return True
+    is_heavy = high_s >= max(1, thresholds.HEAVY_TAIL_RATIO * median_s)
+    if not (is_heavy or has_flag(usual, Flag.IS_MODEL).any()):
+        return False
+    is_certain = (
+        suspicion.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
+    )
+    return not is_certain or _median(slow, "time_s") < 2 * high_s
+
+
+def _recurs_daily(suspicion: Suspicion, history: History) -> bool:
+    """Return whether the track was about as abnormal at this time on the previous days.
+
+    Hours follow the daily load, so one day suffices for them. A short fault needs two.
+    """
+    track, window = suspicion.track, suspicion.window
+    step_s = max(suspicion.step_s, 60)
+    first_s, last_s = window["start_s"][0], last_starts_s(window).max()
+    lowest = _median(suspicion.abnormal, "level") - LEVELS_PER_OCTAVE
+    lowest = max(lowest, _median(suspicion.baseline, "level") + LEVELS_PER_OCTAVE)
+    hits = suspicion.abnormal["weight"].sum()
+    usual = suspicion.baseline
+    usual_share = (
+        usual["weight"][usual["level"] >= lowest].sum() / usual["weight"].sum()
+    )
+    for days in (1,) if suspicion.step_s >= _DAILY_SLACK_S else (1, 2):
+        times_s = first_s - _DAILY_SLACK_S, last_s + _DAILY_SLACK_S
+        if times_s[1] - days * DAY_S > first_s:
+            return False
+        earlier = history.summary(step_s, *(each - days * DAY_S for each in times_s))
+        cells = Observer(earlier, track.effect).of(track)
+        high = cells["weight"][cells["level"] >= lowest].sum()
+        if high - usual_share * cells["weight"].sum() < hits / 2:
+            return False
+    return True
