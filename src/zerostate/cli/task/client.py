@@ -223,14 +223,15 @@ async def wait_for(
     progress = Progress()
     live = LiveProgress(progress)
     first_unix_ns: int | None = None
-    is_queue_reported = False
+    last_reason: str | None = None
 
     def step(stage: str, text: str, data: Mapping[str, object]) -> None:
-        nonlocal is_queue_reported
-        if data.get("tasks_ahead") is not None and not is_queue_reported:
+        nonlocal last_reason
+        reason = str(data.get("waiting") or last_reason or "")
+        if data.get("tasks_ahead") is not None and reason != last_reason:
             # Print this even without a terminal, including the id needed to cancel.
             progress.line(one_line(f"{task_id}  {text}"))
-            is_queue_reported = True
+            last_reason = reason
         if running := parse_optional(TaskProgress, data.get("progress")):
             live.show(running)
             return

@@ -141,11 +141,13 @@ def status_lines(response: Response) -> Iterator[Line]:
 
 
 def state_line(response: Response) -> Line:
-    """Return a task's id and state, with its queue position or transfer progress."""
+    """Return a task's id and state, with why it is queued or its transfer progress."""
     state, ahead = required_string(response, "state"), response.get("tasks_ahead")
     detail = response.get("transfer")
     if ahead is not None:
         detail = f"behind {ahead} of your tasks" if ahead else "next in the queue"
+        if reason := response.get("waiting"):
+            detail = f"{detail}: {reason}"
     text = state if detail is None else f"{state}, {detail}"
     return one_line(
         f"{required_string(response, 'task_id')}  {text}"
@@ -163,6 +165,8 @@ def list_lines(response: Response) -> Iterator[str]:
     )
     if tasks:
         yield from columns([_TITLES, *map(_row, tasks)])
+    for reason in parse_optional(list[str], response.get("waiting")) or ():
+        yield one_line(f"Queued tasks are waiting: {reason}")
     if executing:
         if tasks:
             yield ""

@@ -13,14 +13,10 @@ import trio
 from zerostate.errors import InvalidQueryError, TaskNotFoundError
 from zerostate.execution.manifest import MAX_AMOUNT
 from zerostate.ids import TaskId, parse_task_id
-from zerostate.node.control.record import TaskRecord
+from zerostate.node.control.record import TaskRecord, result_or_raise
 from zerostate.node.control.server import Method, Params, identifier, integer, text
 from zerostate.node.control.task_request import submission_of, trace_headers
-from zerostate.node.control.tasks import (
-    STATUS_INTERVAL_S,
-    TaskCommands,
-    result_or_raise,
-)
+from zerostate.node.control.tasks import STATUS_INTERVAL_S, TaskCommands
 from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
 from zerostate.node.submission import JobPart, TaskSubmission

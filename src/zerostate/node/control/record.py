@@ -11,6 +11,7 @@ import trio
 
 from zerostate.errors import StoreCorruptError, StoreError, TaskNotFoundError
 from zerostate.ids import TaskId
+from zerostate.node.control.server import CommandError
 from zerostate.node.storage.archive import RECORD_NAME, TaskArchive
 from zerostate.node.storage.disk import fields_of, load_json
 
@@ -217,3 +218,11 @@ def _stage(document: object) -> Stage:
 def report_field(result: Mapping[str, object], part: str, name: str) -> object:
     section = result.get(part)
     return section.get(name) if isinstance(section, dict) else None
+
+
+def result_or_raise(task: TaskRecord) -> Mapping[str, object]:
+    """Return the report of a finished task, or raise `CommandError` if it failed."""
+    result = task.result or {}
+    if task.error is not None:
+        raise CommandError(*task.error, result, task.hint)
+    return result

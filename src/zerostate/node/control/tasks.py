@@ -28,6 +28,7 @@ from zerostate.node.control.record import (
     TaskRecord,
     TaskRecords,
     report_field,
+    result_or_raise,
 )
 from zerostate.node.control.server import (
     CommandError,
@@ -161,9 +162,10 @@ class TaskCommands:
         """Return a task's status.
 
         ``state`` is ``queued``, ``running``, ``done``, ``failed`` or ``cancelled``.
-        ``tasks_ahead`` is the task's position in this node's queue, and ``transfer`` is
-        the progress of a large input or output. While an executor has the task,
-        ``progress`` has its ``executor``, ``phase``, ``elapsed_ns`` and ``stderr``.
+        ``tasks_ahead`` is the task's position in this node's queue, ``waiting`` is why
+        that queue has no executor, and ``transfer`` is the progress of a large input or
+        output. While an executor has the task, ``progress`` has its ``executor``,
+        ``phase``, ``elapsed_ns`` and ``stderr``.
         """
         task_id, task = await self._find(params)
         ahead = self._requester.queue.queue_position(task_id)
@@ -174,6 +176,7 @@ class TaskCommands:
             "task_id": task_id,
             "state": task.state if ahead is None else "queued",
             "tasks_ahead": ahead,
+            "waiting": self._requester.queue.wait_reason(task_id),
             "transfer": self._requester.transfer(task_id),
             "progress": self.remote_progress(task_id),
             "stages": [
@@ -193,7 +196,7 @@ class TaskCommands:
         """Return the latest ``limit`` tasks, newest first, including those from earlier runs.
 
         ``executing`` lists the tasks that this node is running for other peers, and
-        ``executed`` the latest that it has finished.
+        ``executed`` the latest that it has finished. ``waiting`` lists why tasks are queued.
         """
         limit = integer(params, "limit", DEFAULT_LISTED, MAX_CACHED_RECORDS)
         records = await self._records.all()
@@ -205,6 +208,7 @@ class TaskCommands:
         executing = self._layers.executing
         return {
             "tasks": [self._summary(*item) for item in newest[:limit]],
+            "waiting": self._requester.queue.wait_reasons(),
             "executing": [] if executing is None else list(executing.summaries()),
             "executed": [] if executing is None else list(executing.finished)[:limit],
         }
@@ -419,10 +423,12 @@ class TaskCommands:
                 return
             ahead = self._requester.queue.queue_position(task_id)
             status = self._requester.transfer(task_id)
+            reason = self._requester.queue.wait_reason(task_id)
             if ahead is not None:
-                status = format_position(ahead)
+                status = format_position(ahead, reason)
             if status not in (None, last):
-                await progress("task.now", status, {"tasks_ahead": ahead})
+                data = {"tasks_ahead": ahead, "waiting": reason}
+                await progress("task.now", status, data)
             elif status is None and (remote := self.remote_progress(task_id)):
                 await progress("task.now", str(remote["phase"]), {"progress": remote})
             last = status
@@ -439,11 +445,3 @@ class TaskCommands:
         if task is None:
             raise TaskNotFoundError(f"task {task_id} not found on this node")
         return task_id, task
-
-
-def result_or_raise(task: TaskRecord) -> Mapping[str, object]:
-    """Return the report of a finished task, or raise `CommandError` if it failed."""
-    result = task.result or {}
-    if task.error is not None:
-        raise CommandError(*task.error, result, task.hint)
-    return result

@@ -114,7 +114,8 @@ class QueueEntry:
         """
         while self not in self.line.active():
             self.woken = trio.Event()
-            await self._report_first_wait("earlier_tasks", "waiting for earlier tasks")
+            reason = self.line.reason or "waiting for earlier tasks"
+            await self._report_first_wait("earlier_tasks", reason)
             await self._wait_woken(self.deadline_s)
         # Reset now, so that a wake-up during a failed attempt is not lost.
         self.woken = trio.Event()
@@ -155,15 +156,15 @@ class QueueEntry:
         if not self.has_waited:
             self.has_waited = True
             self._on_wait(self.ahead, code)
-            text = f"{format_position(self.ahead)}: {reason}"
-            await self._progress("task.queued", text)
+            await self._progress("task.queued", format_position(self.ahead, reason))
 
     async def _wait_woken(self, until_s: float) -> None:
         with trio.move_on_at(min(until_s, self.deadline_s)):
             await self.woken.wait()
         if trio.current_time() >= self.deadline_s:
+            cause = f": {self.line.reason}" if self.line.reason else ""
             raise self._last_error or ExecutorBusyError(
-                "timed out in the queue behind earlier tasks"
+                f"timed out in the queue behind earlier tasks{cause}"
             )
 
 
@@ -256,7 +257,11 @@ class TaskQueue:
     def wait_reason(self, task_id: TaskId) -> str:
         """Return why a task's line has no executor; empty if unknown or not waiting."""
         entry = self._entries.get(task_id)
-        return "" if entry is None else entry.line.reason
+        return entry.line.reason if entry is not None and entry.has_waited else ""
+
+    def wait_reasons(self) -> list[str]:
+        """Return the distinct reasons why lines have no executor."""
+        return sorted({line.reason for line in self._lines.values() if line.reason})
 
     def call_for(self, task_id: TaskId) -> None:
         """Wake the first entry in the line that contains `task_id`, if any."""
@@ -291,5 +296,6 @@ def _code_of(error: ZeroStateError) -> str:
     return error.remote_code if isinstance(error, RemoteError) else error.code
 
 
-def format_position(ahead: int) -> str:
-    return f"queued behind {ahead} of your tasks" if ahead else "next in the queue"
+def format_position(ahead: int, reason: str = "") -> str:
+    position = f"queued behind {ahead} of your tasks" if ahead else "next in the queue"
+    return f"{position}: {reason}" if reason else position

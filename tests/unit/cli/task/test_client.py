@@ -246,6 +246,39 @@ def test_queue_position_is_printed_once_without_terminal(node, tmp_path, capsys)
     assert capsys.readouterr().err.splitlines()[1:] == ["task-1  behind 2"]
 
 
+def test_each_new_reason_for_waiting_is_printed(node, tmp_path, capsys):
+    node.stages = [
+        {
+            "progress": {
+                "stage": "task.now",
+                "text": f"queued: {reason}",
+                "data": {"tasks_ahead": 0, "waiting": reason},
+            }
+        }
+        for reason in ("busy", "", "busy", "no peers")
+    ]
+    node.ending = {"result": {**IDS, "task": DONE}}
+
+    assert submit(tmp_path) == 0
+
+    lines = capsys.readouterr().err.splitlines()[1:]
+    assert lines == ["task-1  queued: busy", "task-1  queued: no peers"]
+
+
+def test_status_and_list_say_why_a_task_waits(node, tmp_path, capsys):
+    task_id = "task-" + "0" * 32
+    task = {"task_id": task_id, "state": "queued", "waiting": "no\x1b peers"}
+    node.ending = {"result": {**task, "tasks_ahead": 0, "stages": [], "error": None}}
+    assert main(["task", "status", task_id, "--node", str(tmp_path)]) == 0
+    assert capsys.readouterr().out.endswith("next in the queue: no\\x1b peers\n")
+
+    task |= {"begun_unix_ns": 0, **dict.fromkeys(("program", "executor", "price"))}
+    node.ending = {"result": {"tasks": [task], "waiting": [task["waiting"]]}}
+    assert main(["task", "list", "--node", str(tmp_path)]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[2:] == ["Queued tasks are waiting: no\\x1b peers"]
+
+
 def test_list_prints_table(node, tmp_path, capsys):
     submitted = {"begun_unix_ns": 0}
     nothing = dict.fromkeys(("program", "executor", "price"))

@@ -204,12 +204,32 @@ async def test_queued_task_reports_position(autojump_clock):
                 assert (status["state"], status["tasks_ahead"]) == ("queued", 1)
                 await trio.sleep(STATUS_INTERVAL_S)
                 nursery.cancel_scope.cancel()
-        assert ("task.now", AHEAD, {"tasks_ahead": 1}) in harness.updates
+        data = {"tasks_ahead": 1, "waiting": "busy"}
+        assert ("task.now", f"{AHEAD}: busy", data) in harness.updates
         status = await harness.call("task_status", task_id=task_id)
         assert (status["state"], status["tasks_ahead"]) == ("running", None)
 
 
 AHEAD = "queued behind 1 of your tasks"
+
+
+async def test_queued_task_reports_the_latest_reason_of_its_line(autojump_clock):
+    async with open_commands() as harness:
+        harness.requester.takes_s = 1000
+        task_id = await harness.submit()
+        with enqueued(harness, new_task_id()) as head:
+            await head.report_queued("executor_busy", "busy")
+            head.line.width = 1
+            with enqueued(harness, task_id) as entry:
+                with pytest.raises(ExecutorBusyError, match="earlier tasks: busy"):
+                    await entry.turn()
+                assert harness.updates[-1][1] == f"{AHEAD}: busy"
+                await head.report_queued("guild_not_formed", "no peers")
+
+                status = await harness.call("task_status", task_id=task_id)
+                listed = await harness.call("task_list")
+
+        assert (status["waiting"], listed["waiting"]) == ("no peers", ["no peers"])
 
 
 def enqueued(harness, task_id):
