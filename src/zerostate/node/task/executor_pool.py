@@ -75,6 +75,13 @@ class _Executor:
 
 
 @final
+@dataclass(slots=True)
+class _Waiter:
+    position: Callable[[], int]
+    candidates: Collection[PeerId] = ()
+
+
+@final
 class ExecutorPool:
     """A guild of the executors with one set of capabilities, and the leases on their workers.
 
@@ -101,7 +108,7 @@ class ExecutorPool:
         self._forming: Final = trio.Lock()
         self._executors: Final[dict[PeerId, _Executor]] = {}
         self._changed = trio.Event()
-        self._waiting = 0
+        self._waiting: Final[dict[TaskId, _Waiter]] = {}
         self._used_s = 0.0
         self._recruit_at_s = math.inf
 
@@ -114,6 +121,7 @@ class ExecutorPool:
         failed_on: Collection[str] = (),
         timeout_s: float,
         deadline_s: float,
+        position: Callable[[], int],
         on_wait: Callable[[str], Awaitable[None]],
     ) -> tuple[Membership, PeerId]:
         """Lease a worker of the best free executor. The caller must call `release`.
@@ -125,13 +133,14 @@ class ExecutorPool:
             failed_on: Executors that have failed its input; see `_for_retry`.
             timeout_s: How long to wait while there is no suitable executor at all.
             deadline_s: Time on the trio clock until which to wait for a busy one.
+            position: Returns the number of tasks ahead, which have the first choice.
             on_wait: Called with the reason before each wait for a busy executor.
 
         Raises:
             GuildNotFormedError: No suitable executor is connected.
             ExecutorBusyError: No worker became free in time.
         """
-        self._waiting += 1
+        waiter = self._waiting[task_id] = _Waiter(position)
         absent_until_s = trio.current_time() + timeout_s
         try:
             while True:
@@ -140,9 +149,10 @@ class ExecutorPool:
                 candidates = self._candidates(guild, manifest, passed_over)
                 if failed_on:
                     candidates = self._for_retry(candidates, failed_on)
+                waiter.candidates = candidates
                 for peer_id in candidates:
                     executor = self._executors.setdefault(peer_id, _Executor())
-                    if executor.is_free(now_s):
+                    if executor.is_free(now_s) and self._has_turn(waiter, peer_id):
                         executor.tasks.add(task_id)
                         return guild, peer_id
                 if candidates:
@@ -158,8 +168,17 @@ class ExecutorPool:
                 with trio.move_on_after(POLL_INTERVAL_S):
                     await changed.wait()
         finally:
-            self._waiting -= 1
+            del self._waiting[task_id]
             self._used_s = trio.current_time()
+            self._wake()  # the next task may have left a free worker to this one
+
+    def _has_turn(self, waiter: _Waiter, peer_id: PeerId) -> bool:
+        """Return whether no task ahead of `waiter` is waiting for the executor."""
+        position = waiter.position()
+        return not any(
+            peer_id in other.candidates and other.position() < position
+            for other in self._waiting.values()
+        )
 
     def _explain(self, candidates: list[PeerId], timeout_s: float) -> str:
         """Describe why no worker is available, naming at most one full disk."""

@@ -294,6 +294,7 @@ class ExecutorSelector:
                     failed_on=task.submission.failed_on,
                     timeout_s=timeout_s,
                     deadline_s=entry.deadline_s,
+                    position=lambda: entry.ahead,
                     on_wait=partial(entry.report_queued, ExecutorBusyError.code),
                 )
                 return guild

@@ -17,6 +17,7 @@ from zerostate.node.submission import JobPart, TaskSubmission
 from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.executor_pool import IDLE_S
 from zerostate.node.task.executor_selection import ExecutorSelector, Task
+from zerostate.node.task.queue import MAX_SEARCHING
 from zerostate.node.task.report import TaskReport
 from zerostate.node.tracing import NodeTracer, TaskSpanRecorder
 from zerostate.p2p.background import open_background
@@ -64,14 +65,14 @@ class Pool:
 
         return on_request
 
-    async def find(self, **fields):
+    async def find(self, *, is_first=False, **fields):
         report = TaskReport(new_task_id())
         submission = TaskSubmission(
             Path(), None, {}, 1, 60, **{"queue_s": 30, "job": JobPart("j"), **fields}
         )
         with self.tracer.trace_task(report.task_id) as span:
             task = Task(submission, FILES, ignore, report, TaskSpanRecorder(span))
-            return await self.selector.find(task), task
+            return await self.selector.find(task, is_first=is_first), task
 
 
 @asynccontextmanager
@@ -182,3 +183,22 @@ async def test_failing_executor_is_paused_until_it_recovers(autojump_clock):
             waits_s.append(trio.current_time() - started_s)
             finish(pool, *found, has_failed=has_failed)
     assert waits_s[1:] == pytest.approx([1, 2, 4, 0], abs=0.6)
+
+
+async def test_free_workers_go_to_waiting_tasks_in_queue_order(autojump_clock):
+    sender, receiver = trio.open_memory_channel(MAX_SEARCHING)
+
+    async def wait(number):
+        is_requeued = number == 0
+        await sender.send((number, await pool.find(is_first=is_requeued)))
+
+    async with open_pool(only=WASM) as pool, trio.open_nursery() as nursery:
+        running = await pool.find()
+        for _ in range(5):
+            for number in (*range(1, MAX_SEARCHING), 0):
+                nursery.start_soon(wait, number)
+                await trio.testing.wait_all_tasks_blocked()
+            for expected in range(MAX_SEARCHING):
+                finish(pool, *running, has_failed=False)
+                number, running = await receiver.receive()
+                assert number == expected
