@@ -157,15 +157,22 @@ class JobTask:
             return "completed" if is_paid else "unpaid"
         if self.is_superseded and run.state == "failed":
             return "retried"
-        is_queued = run.state == "running" and not self.executions
+        is_queued = run.state == "running" and (
+            not self.executions or self.executions[-1].state == "failed"
+        )
         return "queued" if is_queued else run.state
 
     @property
     def wait_ns(self) -> int:
+        """The time before the first execution, and between a failed one and the next."""
         until_ns = (
             self.executions[0].span.start_ns if self.executions else self.run.end_ns
         )
-        return max(0, until_ns - self.first.start_ns)
+        return max(0, until_ns - self.first.start_ns) + sum(
+            max(0, later.span.start_ns - earlier.span.end_ns)
+            for earlier, later in pairwise(self.executions)
+            if earlier.state == "failed"
+        )
 
     @property
     def executor(self) -> str:

@@ -220,3 +220,17 @@ def test_task_list_can_exclude_jobs(stack):
 
     assert fields(listed, "traceId") == [(trace_id(2).hex(),)]
     assert len(stack.tasks()["tasks"]) == 3
+
+
+def test_task_that_lost_its_executor_is_queued_and_waits_again(stack):
+    run, result = task(10, "a", "carl", run_ms=6000)
+    lost = task(10, "a", "bob", error=True)[1]
+    stack.export(of_peer("alice", lost))
+    stack.beat(of_peer("alice", job_run(inputs=1), run))
+    assert fields([stack.client.get(JOB).json()], "running", "queued") == [(0, 1)]
+
+    again = span(
+        1, 111, "task.result", parent=10, attributes=result.attributes, start_ms=5110
+    )
+    stack.export(of_peer("alice", run, again))
+    assert stack.client.get(JOB).json()["tasks"][0]["waitNano"] == 5000 * MS_NS
