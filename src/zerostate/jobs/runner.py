@@ -302,6 +302,9 @@ class JobRunner:
                 is_running = True
                 self._accepted += 1
                 self.running += 1
+            elif stage == "task.queued" and is_running:
+                is_running = False
+                self.running -= 1
 
         work = asyncio.create_task(
             _retry_while_restarting(lambda: self._follow(part, on_stage))
@@ -362,7 +365,7 @@ class JobRunner:
                 self.waiting[task_id] = str(reason)
             if is_new is None:
                 is_new = data.get("is_new") is True
-            on_stage(stage if is_new or stage == "task.accepted" else "attached")
+            on_stage(stage if is_new or stage != "task.submitted" else "attached")
 
         with _as_file(part.input) as path:
             params["input_path"] = str(path)

@@ -282,3 +282,27 @@ def test_progress_says_why_tasks_wait(node, monkeypatch):
 
     assert run("in") == 0
     assert "0 running, 0 failed, cost 0; waiting: a full\\x1b disk" in lines
+
+
+def test_requeued_task_does_not_count_as_running(node, monkeypatch):
+    lines, shown, call = [], asyncio.Event(), node.call
+
+    def show(_done, text):
+        lines.append(text)
+        if "waiting" in text:
+            shown.set()
+
+    async def call_after_loss(method, params, *, on_progress=None, **options):
+        if method == "job_submit":
+            on_progress("task.submitted", "", {"is_new": False})
+            on_progress("task.accepted", "", {})
+            on_progress("task.queued", "", {"waiting": "busy"})
+            await shown.wait()
+        return await call(method, params, on_progress=on_progress, **options)
+
+    node.call = call_after_loss
+    monkeypatch.setattr(map_run, "_progress_display", lambda _: nullcontext((show, 0)))
+    write("in/a", "text")
+
+    assert run("in") == 0
+    assert "0 running, 0 failed, cost 0; waiting: busy" in lines

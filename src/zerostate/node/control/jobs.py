@@ -94,9 +94,11 @@ class JobCommands:
         """Start a job's task under the client's ``task_id`` unless it exists, and wait for it.
 
         The parameters are ``job_id``, ``label``, ``attempt`` and those of
-        `submission_of`. The only stages are ``task.submitted``, whose ``is_new`` is false
+        `submission_of`. The stages are ``task.submitted``, whose ``is_new`` is false
         for an existing task, ``task.accepted``, and ``task.now`` with the phase of a long
         task. ``task.submitted`` is repeated with ``waiting`` when the reason for waiting changes.
+        A task that loses its executor reports ``task.queued`` with ``waiting``, until the
+        next ``task.accepted``.
         The response is that of ``task_result``. The task continues if the client disconnects.
 
         Raises:
@@ -118,22 +120,26 @@ class JobCommands:
         finally:
             self._starting.remove(task_id)
         await progress("task.submitted", task_id, {"is_new": existing is None})
-        waiting = ""
+        queue, waiting = self._layers.requester.queue, ""
         while task.result is None and not _is_accepted(task):
             with trio.move_on_after(STATUS_INTERVAL_S):
                 await task.changed.wait()
-            if (reason := self._layers.requester.queue.wait_reason(task_id)) != waiting:
+            if (reason := queue.wait_reason(task_id)) != waiting:
                 # Released clients take any other stage to mean that the wait is over.
                 await progress("task.submitted", task_id, {"waiting": reason})
                 waiting = reason
         if _is_accepted(task):
             await progress("task.accepted", task_id)
-        reported = None
+        reported: tuple[object, str | None] = None, None
         while not await self._tasks.has_ended(task_id, STATUS_INTERVAL_S):
             phase = (self._tasks.remote_progress(task_id) or {}).get("phase")
-            if phase != reported:
-                await progress("task.now", str(phase or "waiting"))
-                reported = phase
+            why = queue.wait_reason(task_id) if _is_requeued(task) else None
+            if why is None and reported[1] is not None:
+                await progress("task.accepted", task_id)
+            if (phase, why) != reported:
+                stage = "task.now" if why is None else "task.queued"
+                await progress(stage, str(phase or "waiting"), {"waiting": why})
+                reported = phase, why
         await task.wait_ended()
         return result_or_raise(task)
 
@@ -161,6 +167,16 @@ class JobCommands:
 
 def _is_accepted(task: TaskRecord) -> bool:
     return any(stage.stage == "task.accepted" for stage in task.stages)
+
+
+def _is_requeued(task: TaskRecord) -> bool:
+    """Return whether the task has lost its executor, and has no other yet."""
+    for stage in reversed(task.stages):
+        if stage.stage in {"task.accepted", "task.returned"}:
+            return False
+        if stage.stage in {"task.lost", "task.rejected"}:
+            return True
+    return False
 
 
 def _name(params: Params, name: str) -> str:
