@@ -99,7 +99,8 @@ class JobCommands:
         task. ``task.submitted`` is repeated with ``waiting`` when the reason for waiting changes.
         A task that loses its executor reports ``task.queued`` with ``waiting``, until the
         next ``task.accepted``.
-        The response is that of ``task_result``. The task continues if the client disconnects.
+        The response is that of ``task_result``. If the client disconnects, the task is
+        cancelled unless an executor has accepted it.
 
         Raises:
             TaskNotFoundError: The id was used by a paid task whose record has expired.
@@ -119,15 +120,20 @@ class JobCommands:
             task = existing or await self._start(submission, task_id)
         finally:
             self._starting.remove(task_id)
-        await progress("task.submitted", task_id, {"is_new": existing is None})
         queue, waiting = self._layers.requester.queue, ""
-        while task.result is None and not _is_accepted(task):
-            with trio.move_on_after(STATUS_INTERVAL_S):
-                await task.changed.wait()
-            if (reason := queue.wait_reason(task_id)) != waiting:
-                # Released clients take any other stage to mean that the wait is over.
-                await progress("task.submitted", task_id, {"waiting": reason})
-                waiting = reason
+        try:
+            await progress("task.submitted", task_id, {"is_new": existing is None})
+            while task.result is None and not _is_accepted(task):
+                with trio.move_on_after(STATUS_INTERVAL_S):
+                    await task.changed.wait()
+                if (reason := queue.wait_reason(task_id)) != waiting:
+                    # Released clients take any other stage to mean that the wait is over.
+                    await progress("task.submitted", task_id, {"waiting": reason})
+                    waiting = reason
+        finally:
+            # A node that stops cancels the task itself, which then stays pending.
+            if task.result is None and not _is_accepted(task):
+                self._tasks.cancel_soon(task_id)
         if _is_accepted(task):
             await progress("task.accepted", task_id)
         reported: tuple[object, str | None] = None, None

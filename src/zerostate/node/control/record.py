@@ -27,6 +27,15 @@ MAX_CACHED_RECORDS: Final = 1_000
 The oldest finished task is evicted first, and is then read from the archive.
 """
 
+ROUTINE_STAGES: Final = {
+    "task.started",
+    "task.queued",
+    "task.checking",
+    "task.checked",
+    "receipt.verified",
+}
+"""Stages that a job, which may have thousands of tasks, logs only at debug level."""
+
 _VERSION: Final = 1
 
 

@@ -24,6 +24,7 @@ from zerostate.ids import TaskId, new_task_id, parse_task_id
 from zerostate.node.control.record import (
     CANCELLED,
     MAX_CACHED_RECORDS,
+    ROUTINE_STAGES,
     Stage,
     TaskRecord,
     TaskRecords,
@@ -57,15 +58,6 @@ DEFAULT_LISTED: Final = 20
 
 STATUS_INTERVAL_S: Final = 1.0
 """Interval for reporting a task's queue position or progress to the client."""
-
-_ROUTINE_STAGES: Final = {
-    "task.started",
-    "task.queued",
-    "task.checking",
-    "task.checked",
-    "receipt.verified",
-}
-"""Stages that a job, which may have thousands of tasks, logs only at debug level."""
 
 Run = Callable[[Progress, TaskReport, SaveReport], Awaitable[object]]
 """Runs a task to completion."""
@@ -291,14 +283,20 @@ class TaskCommands:
             TaskEndedError: The task has already finished.
         """
         task_id, task = await self._find(params)
-        running = self._running.get(task_id)
-        if running is not None and running.report.outcome is None:
-            running.scope.cancel()
+        if self.cancel_soon(task_id):
             await task.wait_ended()
         if task.state != CANCELLED:
             outcome = "failed" if task.error else "completed"
             raise TaskEndedError(f"cannot cancel {task_id}: it has already {outcome}")
         return {"task_id": task_id, "state": task.state}
+
+    def cancel_soon(self, task_id: TaskId) -> bool:
+        """Begin to cancel a task; return False if it already has an outcome."""
+        running = self._running.get(task_id)
+        if running is None or running.report.outcome is not None:
+            return False
+        running.scope.cancel()
+        return True
 
     async def on_deferred_payment(
         self, task_id: TaskId, payment: PaymentReport
@@ -348,7 +346,7 @@ class TaskCommands:
         async def progress(
             stage: str, text: str, data: Mapping[str, object] | None = None, /
         ) -> None:
-            is_routine = report.is_in_job and stage in _ROUTINE_STAGES
+            is_routine = report.is_in_job and stage in ROUTINE_STAGES
             level = logging.DEBUG if is_routine else logging.INFO
             _logger.log(level, "%s", text, extra={attr.TASK_ID: report.task_id})
             if stage in {"task.accepted", "task.returned"}:

@@ -1,10 +1,11 @@
-"""The stages that ``job_submit`` reports while a task waits for an executor."""
+"""The behaviour of ``job_submit`` while a task waits for an executor."""
 
 from types import SimpleNamespace
 
 import pytest
 import trio
 
+from kit.node.task_commands import TASK, open_commands
 from zerostate.ids import new_task_id
 from zerostate.node.control.jobs import JobCommands
 from zerostate.node.control.record import Stage, TaskRecord
@@ -23,7 +24,9 @@ async def test_submit_reports_each_new_reason_for_waiting(autojump_clock, tmp_pa
 
     queue = SimpleNamespace(wait_reason=lambda _task_id: next(reasons, "disk"))
     layers = SimpleNamespace(requester=SimpleNamespace(queue=queue))
-    commands = JobCommands(layers, SimpleNamespace(find=find), None, None)
+    commands = JobCommands(
+        layers, SimpleNamespace(find=find, cancel_soon=[].append), None, None
+    )
     params = {"task_id": new_task_id(), "job_id": "j", "module_path": str(tmp_path)}
     with trio.fail_after(10), trio.CancelScope() as scope:
         await commands.submit(params, progress)
@@ -58,3 +61,42 @@ async def test_submit_reports_a_requeued_task_until_it_is_accepted(tmp_path, los
     await JobCommands(layers, tasks, None, None).submit(params, progress)
 
     assert reported[2:4] == [("task.queued", "busy"), ("task.accepted", None)]
+
+
+@pytest.mark.parametrize(
+    ("is_accepted", "state"), [(False, "cancelled"), (True, "done")]
+)
+async def test_disconnect_cancels_only_a_task_without_executor(
+    autojump_clock, is_accepted, state
+):
+    async with open_commands() as harness:
+        task_id = await harness.submit()
+        task = await harness.commands.find(task_id)
+        if is_accepted:
+            task.add_stage(Stage("task.accepted", "", None, 0))
+        await submit_and_disconnect(harness, task_id)
+        await task.wait_ended()
+
+        assert task.state == state
+
+
+async def test_shutdown_does_not_record_a_queued_task_as_cancelled(autojump_clock):
+    with trio.CancelScope() as node:
+        async with open_commands() as harness:
+            await submit_and_disconnect(harness, await harness.submit(), node)
+
+    assert not harness.archive.records
+
+
+async def submit_and_disconnect(harness, task_id, node=None):
+    """Follow an existing task, and cancel the request and `node`, if any, at its first stage."""
+
+    async def progress(*_stage):
+        if node is not None:
+            node.cancel()
+        request.cancel()
+        await trio.lowlevel.checkpoint()
+
+    commands = JobCommands(harness, harness.commands, None, None)
+    with trio.CancelScope() as request:
+        await commands.submit({**TASK, "task_id": task_id, "job_id": "j"}, progress)
