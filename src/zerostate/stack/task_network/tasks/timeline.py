@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from zerostate.errors import OutOfFuelError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.task_phases import EXECUTOR_PHASES
@@ -182,9 +183,15 @@ def _retries(span: TraceSpan) -> int:
 
 
 def _limits(trace: Trace) -> Iterator[ResourceLimit]:
-    """Yield resource usage and limits, where the spans report them."""
+    """Yield resource limits, and the usage if it was measured."""
     measured, run = [spans.EXECUTION_MEASURE], [spans.EXECUTION_EXECUTE]
-    for name, used, limit_specs, limit in (
+    outcome = attribute(trace, [spans.EXECUTION_RECEIPT], attr.OUTCOME)
+    # An executor reports the limits if it could not measure an interrupted program.
+    has_upper_bounds = outcome not in {None, "ok", OutOfFuelError.code} and (
+        attribute(trace, measured, attr.FUEL_USED)
+        == attribute(trace, run, attr.FUEL_LIMIT)
+    )
+    for name, used_key, limit_specs, limit_key in (
         ("fuel_used", attr.FUEL_USED, run, attr.FUEL_LIMIT),
         (
             "memory_peak_bytes",
@@ -193,13 +200,10 @@ def _limits(trace: Trace) -> Iterator[ResourceLimit]:
             attr.MEMORY_LIMIT,
         ),
     ):
-        limit_value = attribute(trace, limit_specs, limit)
-        if limit_value is not None:
-            yield {
-                "name": name,
-                "used": attribute(trace, measured, used),
-                "limit": limit_value,
-            }
+        used = attribute(trace, measured, used_key)
+        if (limit := attribute(trace, limit_specs, limit_key)) is not None:
+            is_unknown = has_upper_bounds and used == limit
+            yield {"name": name, "used": None if is_unknown else used, "limit": limit}
 
 
 def _warnings(trace: Trace) -> Iterator[TaskWarning]:
