@@ -1,6 +1,7 @@
 """The webhook client against a real socket."""
 
 import asyncio
+import logging
 
 import pytest
 
@@ -105,3 +106,11 @@ def test_proxy_variables_do_not_apply_to_loopback(monkeypatch):
     monkeypatch.setenv("no_proxy", "")
 
     assert _post(_DONE).startswith(b"POST /secret ")
+
+
+def test_request_is_not_logged_with_its_url(caplog):
+    with caplog.at_level(logging.INFO):
+        _post(_DONE, user="ann:secret@")
+        logging.getLogger("httpx").info("a request of the embedding program")
+
+    assert caplog.messages == ["a request of the embedding program"]

@@ -1,8 +1,10 @@
 """The HTTP client of the exporters and of notifications."""
 
 import asyncio
+import logging
 import ssl
 from collections.abc import Mapping
+from contextvars import ContextVar
 from importlib.metadata import version
 from typing import TYPE_CHECKING, Final, NamedTuple, final
 from urllib.parse import urlsplit
@@ -19,6 +21,11 @@ _MAX_RESPONSE_BYTES: Final = 65_536
 
 _MAX_HOPS: Final = 5
 """Maximum number of requests in a chain of redirects, which ends a loop."""
+
+_IS_POSTING: Final = ContextVar("is_posting", default=False)
+
+# httpx logs the URL of each request, which can contain secrets.
+logging.getLogger("httpx").addFilter(lambda _: not _IS_POSTING.get())
 
 
 class Reply(NamedTuple):
@@ -71,6 +78,7 @@ class HttpClient:
         Raises:
             RetryableError: There was no response, or it is another redirect.
         """
+        token = _IS_POSTING.set(True)
         try:
             async with asyncio.timeout(self._timeout_s or None):
                 response, body = await self._follow(content, headers)
@@ -81,6 +89,8 @@ class HttpClient:
             if "CERTIFICATE_VERIFY_FAILED" in cause:
                 cause += "; set tls.ca_file to the CA certificate that signed it"
             raise RetryableError(f"cannot reach {self.origin}: {cause}") from error
+        finally:
+            _IS_POSTING.reset(token)
         if redirect := response.next_request:
             # The data stays queued, so that it is sent once the endpoint is corrected.
             raise RetryableError(
