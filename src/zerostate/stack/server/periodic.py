@@ -5,7 +5,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final, NoReturn, final
+from typing import Final, final
 
 from zerostate.errors import ZeroStateError
 
@@ -45,17 +45,19 @@ class PeriodicRunner:
         *,
         delay_s: float = 0,
         wakeup: asyncio.Event | None = None,
-    ) -> NoReturn:
+        is_finished: Callable[[], bool] = lambda: False,
+    ) -> None:
         """Run `work` after `delay_s`, and again `interval_s` after each run, until cancelled.
 
         `work` may return the time until its next run, and `wakeup` ends the wait early.
+        It returns instead of starting a run if `is_finished` is true.
         """
         task = PeriodicTask(name, success_s=time.time())
         self.tasks.append(task)
         try:
             if delay_s:
                 await _wait(delay_s, wakeup)
-            while True:
+            while not is_finished():
                 next_s = await _attempt(task, work)
                 await _wait(interval_s if next_s is None else next_s, wakeup)
         finally:

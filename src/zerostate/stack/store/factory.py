@@ -43,7 +43,7 @@ class Store(ProtobufWriter, Protocol):
         """The interface for deleting traces and log records."""
 
     async def tend(self) -> None:
-        """Run periodic maintenance until cancelled."""
+        """Run periodic maintenance until cancelled or closed."""
 
     async def aclose(self) -> None:
         """Finish in-flight writes and close the store."""

@@ -153,8 +153,9 @@ class DurableStore:
         return await self._spans.write(body)
 
     async def tend(self) -> None:
-        """Run scrubbing, retention and compaction until cancelled."""
+        """Run scrubbing, retention and compaction until the store is closed."""
         interval_s = self._interval_s
+        repeat = partial(PERIODIC.repeat, is_finished=self._spans.closing.is_set)
         # Independently: on a full disk, one store may wait for the other to free space.
         async with asyncio.TaskGroup() as tasks:
             for name, work, delay_s in (
@@ -163,9 +164,7 @@ class DurableStore:
                 ("metric_segments", self.metric_segments.tidy, interval_s),
                 ("scrubbing", self._scrub, 0),
             ):
-                tasks.create_task(
-                    PERIODIC.repeat(name, work, interval_s, delay_s=delay_s)
-                )
+                tasks.create_task(repeat(name, work, interval_s, delay_s=delay_s))
 
     async def tidy(self) -> None:
         await self._spans.tidy()

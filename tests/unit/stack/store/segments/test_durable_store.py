@@ -291,3 +291,12 @@ def test_directory_name_may_contain_sql_and_glob_characters(tmp_path):
     name = "a=b [1]'" if sys.platform == "win32" else "a=b [1]*'?"
     stored = with_store(tmp_path / name, work, FOUR_SPAN_SEGMENTS)
     assert stored == [1, 2, 3, 4, 5]
+
+
+def test_tend_returns_once_the_store_is_closed(tmp_path):
+    async def scenario(store):
+        store._interval_s = 0
+        await store.aclose()
+        await asyncio.wait_for(store.tend(), 10)
+
+    with_store(tmp_path, scenario)
