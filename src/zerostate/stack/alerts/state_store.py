@@ -145,12 +145,12 @@ class AlertStateStore:
                 "alerts: notification queue is full (%d); dropping the oldest",
                 MAX_QUEUED_NOTIFICATIONS,
             )
-        for number in surplus:
-            del self.notifications[number]
-            self._dirty_notifications[number] = None
         self.overflow += len(surplus)
         try:
-            self._write()
+            if surplus:
+                self.acknowledge(*surplus)
+            else:
+                self._write()
         finally:
             # The sender must not see them before the write has been attempted.
             self.notifications.update(new)

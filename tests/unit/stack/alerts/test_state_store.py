@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.alerts.notifications import Notification
+from zerostate.stack.alerts.notifications import Delivery, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
 
 NOTIFICATION = Notification("firing", {"alertname": "Failures"}, {}, starts_ns=1)
@@ -69,3 +69,26 @@ def test_newer_format_is_rejected_unchanged(tmp_path):
     with pytest.raises(StoreCorruptError, match=r"newer version.*upgrade zerostate"):
         AlertStateStore(tmp_path)
     assert path.read_bytes() == before
+
+
+def test_overflow_removes_the_deliveries_of_dropped_notifications(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(f"{AlertStateStore.__module__}.MAX_QUEUED_NOTIFICATIONS", 2)
+    with closing(AlertStateStore(tmp_path)) as state:
+        for number in range(1, 10):
+            state.record("rule", {}, [NOTIFICATION])
+            state.settle([Delivery(number, "a", "a", "", "opened", 1, 1, "")])
+    with closing(AlertStateStore(tmp_path)) as state:
+        assert [number for number, _ in state.deliveries] == [7, 8, 9]
+        assert list(state.notifications) == [7, 8, 9]
+
+
+def test_numbers_of_listed_deliveries_are_not_reused_after_a_restart(tmp_path):
+    with closing(AlertStateStore(tmp_path)) as state:
+        state.record("rule", {}, [NOTIFICATION])
+        state.settle([Delivery(1, "a", "a", "incident", "opened", 1, 1, "")])
+        state.acknowledge(1)
+    with closing(AlertStateStore(tmp_path)) as state:
+        state.record("rule", {}, [NOTIFICATION])
+        assert list(state.notifications) == [2]
