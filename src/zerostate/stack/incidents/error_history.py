@@ -135,7 +135,7 @@ class ErrorHistory:
         if arrivals is not None and self._examined == (counts, arrivals):
             return
         stored = await asyncio.to_thread(self.table.periods)
-        current = await self._current_periods(counts, stored)
+        current = await self._current_periods(counts, stored, is_deleting=is_deleting)
         is_deleting |= self._evaluator.is_deleting()
         deleted_from = -math.inf if is_deleting else math.inf
         if arrivals is None and not is_deleting:
@@ -153,7 +153,11 @@ class ErrorHistory:
             self._examined, self._has_counted_logs = (counts, arrivals), True
 
     async def _current_periods(
-        self, counts: Mapping[int, int], stored: Mapping[int, Period]
+        self,
+        counts: Mapping[int, int],
+        stored: Mapping[int, Period],
+        *,
+        is_deleting: bool,
     ) -> dict[int, Period]:
         now_s, spans = self._now_s(), Counter[int]()
         for minute, count in counts.items():
@@ -175,6 +179,8 @@ class ErrorHistory:
                 for steps in (await reader.volume(query, PERIOD_NS)).values():
                     logs.update({first + step: count for step, count in steps.items()})
             except QueryDeadlineError:
+                if is_deleting:  # The stored counts would hide the deleted records.
+                    raise
                 logs = Counter({n: each.logs for n, each in stored.items()})
         return {
             number: Period(spans[number], logs[number], searched_s=now_s)

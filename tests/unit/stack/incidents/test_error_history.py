@@ -8,6 +8,7 @@ import pytest
 from kit.stack.logs import exception_record, log_request
 from kit.stack.spans import T0_NS, batch, of_service, span
 from unit.stack.incidents.test_error_triage import exception, with_stack
+from zerostate.errors import QueryDeadlineError
 from zerostate.stack.incidents import error_history
 from zerostate.stack.incidents.evaluator import Retention
 from zerostate.stack.otlp import SpanKind
@@ -210,5 +211,21 @@ def test_version_with_the_fix_regresses_beside_a_canary(with_stack):
         await stack.fail("", version="3.0")
         await stack.fail("KeyError", version="2.0")
         assert await stack.statuses() == {"KeyError": "regressed"}
+
+    with_stack(scenario)
+
+
+def test_deletion_fails_if_the_logged_exceptions_cannot_be_counted(
+    with_stack, monkeypatch
+):
+    async def time_out(*_arguments):
+        raise QueryDeadlineError("the query timed out")
+
+    async def scenario(stack):
+        await _old_and_new(stack)
+        monkeypatch.setattr(stack.listing.evaluator.sources.logs, "volume", time_out)
+        with pytest.raises(QueryDeadlineError):
+            await stack.triage.history.erase_deleted()
+        assert await stack.triage.history.catch_up()
 
     with_stack(scenario)
