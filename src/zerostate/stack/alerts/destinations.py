@@ -95,6 +95,9 @@ def read_destinations(
     found: dict[str, Destination] = {}
     warnings, counts = [], Counter[str]()
     for kind, node in _nodes(source, reader):
+        if _has_scalar_headers(node):
+            # The reader's message would quote the value.
+            raise source.error(node, f"{kind}.headers: expected {{NAME: VALUE}}")
         settings = _read_settings(reader, kind, node)
         if not settings.url:
             unset = sorted(expander.unset) if expander else []
@@ -130,6 +133,15 @@ def _nodes(
 
 def _empty(node: yaml.Node) -> yaml.Node:
     return yaml.ScalarNode("tag:yaml.org,2002:str", "", node.start_mark, node.end_mark)
+
+
+def _has_scalar_headers(node: yaml.Node) -> bool:
+    return isinstance(node, yaml.MappingNode) and any(
+        key.value == "headers"
+        and value.tag == "tag:yaml.org,2002:str"
+        and not str(value.value).startswith("${")
+        for key, value in node.value
+    )
 
 
 def _read_settings(reader: SettingsReader, kind: Kind, node: yaml.Node) -> _Settings:

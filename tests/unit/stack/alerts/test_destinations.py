@@ -11,7 +11,7 @@ import pytest
 
 from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.notifier import PAGE, notifier
-from zerostate.errors import ConfigError
+from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.alerts import WatchedRules
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
@@ -274,3 +274,10 @@ def test_queue_of_format_1_is_delivered(tmp_path):
     with closing(AlertStateStore(tmp_path)) as state:
         assert state.notifications == {7: Notification(**body)}
         state.acknowledge(7)
+
+
+def test_headers_that_are_not_a_mapping_are_not_quoted():
+    with pytest.raises(ConfigError, match="headers") as caught:
+        rules(f"slack: {{url: '{PAGE}', headers: 'Authorization: Bearer secret'}}")
+
+    assert "secret" not in str(caught.value)
