@@ -43,16 +43,21 @@ class _Settings:
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """A receiver. Its `name` is its kind, with a number from the second of that kind on."""
+    """A receiver. Its `name` is its kind, with a number from the second of that kind on.
+
+    `variant` numbers those that differ only in their headers, such as a tenant's name.
+    """
 
     kind: Kind
     name: str
     settings: _Settings
+    variant: int = 0
 
     @property
     def id(self) -> str:
         """A key that is the same when the destinations are reordered."""
         identity = repr((self.kind, self.settings.url, self.settings.environment))
+        identity += str(self.variant or "")
         return hashlib.sha256(identity.encode()).hexdigest()[:16]
 
     @property
@@ -114,6 +119,10 @@ def read_destinations(
                     settings.tls.context()
             except (ValueError, ConfigError) as error:
                 raise source.error(node, f"{kind}: {error}") from error
+            while (twin := found.get(destination.id)) and (
+                twin.settings.headers != destination.settings.headers
+            ):
+                destination = replace(destination, variant=twin.variant + 1)
             found.setdefault(destination.id, destination)
         if len(found) > MAX_DESTINATIONS:
             raise source.error(node, f"more than {MAX_DESTINATIONS} destinations")

@@ -281,3 +281,15 @@ def test_headers_that_are_not_a_mapping_are_not_quoted():
         rules(f"slack: {{url: '{PAGE}', headers: 'Authorization: Bearer secret'}}")
 
     assert "secret" not in str(caught.value)
+
+
+def test_destinations_that_differ_only_in_their_headers_are_both_served(tmp_path):
+    tenants = (f"{{url: '{PAGE}/a', headers: {{Tenant: {e}}}}}" for e in "xyyx")
+
+    async def scenario(stack, receivers):
+        _queue(stack, "x")
+        await stack.tick()
+        assert receivers.parts("a") == [("firing", "x")] * 2
+        assert len({e.destination.id for e in stack.alerting.sender.channels}) == 2
+
+    _run(tmp_path, f"notify: []\nwebhook: [{', '.join(tenants)}]", scenario)
