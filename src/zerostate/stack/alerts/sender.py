@@ -65,6 +65,8 @@ class Sender:
 
     async def run(self) -> None:
         try:
+            # A crash, or a destination that is gone, may have left some behind.
+            await self._remove_settled()
             await PERIODIC.repeat("notifications", self._start_due, POLL_INTERVAL_S)
         finally:
             self.channels = []

@@ -293,3 +293,25 @@ def test_destinations_that_differ_only_in_their_headers_are_both_served(tmp_path
         assert len({e.destination.id for e in stack.alerting.sender.channels}) == 2
 
     _run(tmp_path, f"notify: []\nwebhook: [{', '.join(tenants)}]", scenario)
+
+
+def test_restart_without_a_failing_destination_empties_the_queue(tmp_path):
+    async def scenario(stack, receivers):
+        receivers.fails = lambda name, _: name == "a" and UnreachableError("is down")
+        _queue(stack, "x")
+        await stack.tick()
+        (tmp_path / "alerts.yaml").write_text(f"notify: []\nwebhook: {PAGE}/b")
+        stack.restart()
+        sender, is_sending = stack.alerting.sender, asyncio.Event()
+
+        async def send():
+            is_sending.set()
+
+        sender.channels[0].send = send
+        running = asyncio.create_task(sender.run())
+        await is_sending.wait()
+        running.cancel()
+        await asyncio.wait([running])
+        assert stack.alerting.state_store.notifications == {}
+
+    _run(tmp_path, _TWO, scenario)
