@@ -1,7 +1,6 @@
 """The alerting loop, which evaluates rules periodically and persists alert state."""
 
 import asyncio
-import json
 import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -22,7 +21,7 @@ from zerostate.stack.alerts.evaluation import (
 )
 from zerostate.stack.alerts.measurement import Measurement
 from zerostate.stack.alerts.news import RECENT_NS, Check, without_text
-from zerostate.stack.alerts.notifications import INCIDENT, Notification
+from zerostate.stack.alerts.notifications import INCIDENT, Notification, log_line
 from zerostate.stack.alerts.orphans import orphaned_alerts, unaffected_notifications
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.search_link import alert_path
@@ -258,25 +257,28 @@ class Alerting:
             await self._erase_queued()
 
     async def _erase_queued(self) -> None:
-        state = self.state_store
+        state, destinations = self.state_store, self.watched.rules.destinations
         queued = await self._orphaned_notifications()
-        if queued and self.watched.rules.destinations:
-            if not self.sender.problem:
+        if queued and destinations:
+            if self.sender.is_delivering(queued):
                 raise StoreUnavailableError(
                     "waiting for the webhook to accept the notifications about "
                     "erased alerts"
                 )
             _log.warning(
-                "alerts: discarded or emptied %d notifications about deleted data, because the "
-                "webhook is failing; its receiver may still show their alerts",
+                "alerts: discarded or emptied %d notifications about deleted data, because a "
+                "destination is failing or missing; its receiver may still show their alerts",
                 len(queued),
             )
         async with self._write_lock:
             orphaned = set(queued)
+            routed = {each.settings.environment for each in destinations}
             for number, each in list(state.notifications.items()):
                 if each.is_news:
                     is_current = number not in orphaned
-                    state.rewrite(number, without_text(each, keep_labels=is_current))
+                    state.rewrite(
+                        number, without_text(each, routed, keep_labels=is_current)
+                    )
                 elif number in orphaned:
                     await self._in_thread(partial(state.acknowledge, number))
             await self._in_thread(state.vacuum)
@@ -382,7 +384,7 @@ class Alerting:
         notifications: tuple[Notification, ...] | list[Notification],
     ) -> None:
         for notification in notifications:
-            _log.warning("%s", _log_line(notification))
+            _log.warning("%s", log_line(notification))
         destinations, now_ns = self.watched.rules.destinations, self._clock.wall_ns()
         queued = [
             replace(each, queued_ns=now_ns)
@@ -414,14 +416,3 @@ class Alerting:
 
 def _states(alerts: Alerts) -> dict[str, State]:
     return {key: alert.state for key, alert in alerts.items()}
-
-
-def _log_line(notification: Notification) -> str:
-    # JSON encoding prevents log injection through span data.
-    summary = notification.annotations.get("summary") or notification.annotations.get(
-        "description"
-    )
-    labels = json.dumps(dict(notification.labels))
-    return f"alert {notification.status}: {labels}" + (
-        f" {json.dumps(summary)}" if summary else ""
-    )

@@ -5,7 +5,7 @@ notification are committed together.
 """
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol, final
 
@@ -114,9 +114,16 @@ def pending(
     )
 
 
-def without_text(notification: Notification, *, keep_labels: bool) -> Notification:
-    """Return a notification with its link, but without text from telemetry."""
-    labels = notification.labels if keep_labels else identity(notification.labels)
+def without_text(
+    notification: Notification, routed: Container[str], *, keep_labels: bool
+) -> Notification:
+    """Return a notification with its link, but without text from telemetry.
+
+    An environment in `routed` remains, because it selects the destinations.
+    """
+    labels = dict(notification.labels) if keep_labels else identity(notification.labels)
+    if (name := notification.labels.get("environment")) and name in routed:
+        labels["environment"] = name
     return replace(
         notification, labels=labels, annotations=erased(notification.annotations)
     )

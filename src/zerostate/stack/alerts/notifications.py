@@ -92,3 +92,14 @@ def page_path(path: str, first_ns: int, last_ns: int, **parameters: str) -> str:
     times = {"start": format_time(first_ns), "end": format_time(last_ns + NS_PER_S)}
     query = {name: text for name, text in (parameters | times).items() if text}
     return f"{path}?{urlencode(query, errors='replace')}"
+
+
+def log_line(notification: Notification) -> str:
+    # JSON encoding prevents log injection through span data.
+    summary = notification.annotations.get("summary") or notification.annotations.get(
+        "description"
+    )
+    labels = json.dumps(dict(notification.labels))
+    return f"alert {notification.status}: {labels}" + (
+        f" {json.dumps(summary)}" if summary else ""
+    )

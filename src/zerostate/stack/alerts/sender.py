@@ -86,6 +86,11 @@ class Sender:
             and destination in self._recipients(each)
         }
 
+    def is_delivering(self, numbers: Sequence[int]) -> bool:
+        """Return whether a destination that works has yet to get one of the notifications."""
+        working = (each.destination for each in self.channels if not each.problem)
+        return any(self.waiting(each).keys() & numbers for each in working)
+
     def firing(self, destination: Destination) -> list[Notification]:
         queued = {each.key for each in self.waiting(destination).values()}
         return [

@@ -315,3 +315,45 @@ def test_restart_without_a_failing_destination_empties_the_queue(tmp_path):
         assert stack.alerting.state_store.notifications == {}
 
     _run(tmp_path, _TWO, scenario)
+
+
+def test_deletion_waits_for_a_working_destination_while_another_fails(tmp_path):
+    async def scenario(stack, receivers):
+        receivers.fails = lambda name, _: name == "a" and UnreachableError("is down")
+        _queue(stack, "x")
+        await stack.tick()
+        _queue(stack, "x", status="resolved")
+        with pytest.raises(StoreUnavailableError, match="waiting for the webhook"):
+            await stack.alerting.erase_orphaned()
+        await stack.tick()
+        await stack.alerting.erase_orphaned()
+        assert receivers.parts("b") == [("firing", "x"), ("resolved", "x")]
+        assert stack.alerting.state_store.notifications == {}
+
+    _run(tmp_path, _TWO, scenario)
+
+
+def test_deletion_does_not_wait_for_a_notification_without_a_destination(tmp_path):
+    async def scenario(stack, _receivers):
+        _queue(stack, "x", environment="staging")
+        await stack.tick()
+        await stack.alerting.erase_orphaned()
+        assert stack.alerting.state_store.notifications == {}
+
+    _run(tmp_path, f"webhook: {{url: '{PAGE}/a', environment: prod}}", scenario)
+
+
+def test_deletion_does_not_change_the_destinations_of_a_notification(tmp_path):
+    async def scenario(stack, receivers):
+        receivers.fails = lambda *_: UnreachableError("is down")
+        for environment in ("prod", "private"):
+            _queue(stack, "x", alertname=INCIDENT, environment=environment)
+        await stack.tick()
+        await stack.alerting.erase_orphaned()
+        receivers.fails = lambda *_: None
+        await stack.tick()
+        assert sorted(name for name, _ in receivers.accepted) == ["all", "all", "prod"]
+        assert "private" not in json.dumps(receivers.accepted)
+
+    limited = f"{{url: '{PAGE}/prod', environment: prod}}"
+    _run(tmp_path, f"notify: []\nwebhook: [{limited}, {PAGE}/all]", scenario)
