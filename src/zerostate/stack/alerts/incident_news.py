@@ -180,15 +180,20 @@ class IncidentNews:
         # Results that have not caught up cannot show that anything has ended.
         self._is_lagging = body.get("state") == "lagging"
         found = {each["id"]: each for each in reversed(body["incidents"])}
-        for key in sorted(before.keys() - found.keys()):
+        missing, claimed = sorted(before.keys() - found.keys()), set[str]()
+        # Of the ids that lead to one incident, an open one continues.
+        for key in sorted(missing, key=lambda e: before[e].state is not State.FIRING):
             alert = before[key]
             if alert.state is State.FIRING or alert.since_ns > check.since_ns:
                 # An id changes when later spans revise the cause or the start.
                 same = await self._finder.incident(key)
+                if same and same["id"] in claimed:
+                    continue
                 if same and (same["id"] == key or same["id"] not in before):
+                    claimed.add(same["id"])
                     found.pop(same["id"], None)
                     found[key] = same
-                elif not same and not body["complete"] and not key.startswith(_NO_DATA):
+                elif not same and self._is_lagging and not key.startswith(_NO_DATA):
                     raise StoreUnavailableError(body["notice"])
         return found
 

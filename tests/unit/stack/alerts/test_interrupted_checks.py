@@ -1,0 +1,70 @@
+"""Notifications without rules when checks fail, ids change or the file is reloaded."""
+
+import asyncio
+
+import pytest
+
+from kit.stack.notifier import WEBHOOK
+from kit.stack.traffic import during, traffic
+from unit.stack.alerts.test_transitions import (
+    _ERRORS,
+    _INCIDENTS,
+    _annotations,
+    _fail,
+    _run,
+)
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.alerts.notifications import INCIDENT
+
+_SLOW = during(60, 999, query=400)
+
+
+async def _open_incident(stack):
+    await stack.store.write(traffic(_SLOW, length_s=120, rate=1))
+    await stack.tick(120)
+    await stack.tick(1)
+    [alert] = stack.alerts()
+    return await stack.listing.incident(alert["labels"]["id"])
+
+
+def _list(monkeypatch, stack, found, *, complete=True):
+    """List the values of `found`, which maps each id to the incident that it leads to."""
+
+    async def incidents(_times):
+        listed = {each["id"]: each for each in found.values()}
+        body = {"state": "current", "complete": complete, "notice": ""}
+        return body | {"incidents": list(listed.values())}
+
+    async def incident(key):
+        return found.get(key)
+
+    monkeypatch.setattr(stack.listing, "incidents", incidents)
+    monkeypatch.setattr(stack.listing, "incident", incident)
+
+
+@pytest.mark.parametrize("merged", ["0" * 16, "f" * 16])
+def test_merged_incident_stays_closed_when_the_id_changes_again(
+    tmp_path, monkeypatch, merged
+):
+    async def scenario(stack):
+        main = await _open_incident(stack)
+        other, revised = main | {"id": merged}, main | {"id": "e" * 16}
+        for leads_to in ((main, other), (main, main), (revised, revised)):
+            found = dict(zip((main["id"], merged), leads_to, strict=True))
+            _list(monkeypatch, stack, found)
+            await stack.tick(40)
+            await stack.tick(40)
+        assert _annotations(stack, "event") == ["opened", "opened", "closed"]
+
+    _run(tmp_path, _INCIDENTS, scenario)
+
+
+def test_truncated_list_of_incidents_does_not_stop_notifications(tmp_path, monkeypatch):
+    async def scenario(stack):
+        other = await _open_incident(stack) | {"id": "f" * 16}
+        _list(monkeypatch, stack, {other["id"]: other}, complete=False)
+        await stack.tick()
+        await stack.tick()
+        assert _annotations(stack, "event") == ["opened", "opened"]
+
+    _run(tmp_path, _INCIDENTS, scenario)
