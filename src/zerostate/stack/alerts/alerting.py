@@ -182,6 +182,8 @@ class Alerting:
                 problem = str(error) or repr(error)
                 self.evaluations[name] = Evaluation(now_ns, error=problem)
                 raise
+            if TOPICS[name] not in self.watched.rules.notify:
+                return  # A reload has ended the topic in the meantime.
             self.evaluations[name] = Evaluation(now_ns)
             if check.queue or after != before:
                 await self._record(name, after, check.queue)
@@ -367,6 +369,9 @@ class Alerting:
         """Resolve the alerts of deleted rules, so that receivers do not show them forever."""
         known = {rule.id for _, rule in self.watched.rules.rules()}
         known |= {name for name in TOPICS if TOPICS[name] in self.watched.rules.notify}
+        if self.watched.rules.warnings and not self.watched.rules.destinations:
+            # Once the missing secret is back, its receiver must learn of their end.
+            known |= TOPICS.keys()
         now_ns = self._clock.wall_ns()
         for rule_id in self.state_store.alerts.keys() - known:
             notifications = [

@@ -68,3 +68,38 @@ def test_truncated_list_of_incidents_does_not_stop_notifications(tmp_path, monke
         assert _annotations(stack, "event") == ["opened", "opened"]
 
     _run(tmp_path, _INCIDENTS, scenario)
+
+
+def test_incident_stays_open_while_its_destination_is_empty(tmp_path):
+    async def scenario(stack):
+        await _open_incident(stack)
+        for text in ("webhook: ''", WEBHOOK):
+            (tmp_path / "alerts.yaml").write_text(f"{text}\nnotify: [incidents]")
+            stack.restart()
+            await stack.tick(1)
+        await stack.tick(1)
+        await stack.tick(400)
+        assert _annotations(stack, "event") == ["opened", "closed"]
+
+    _run(tmp_path, _INCIDENTS, scenario)
+
+
+def test_check_does_not_restore_the_incidents_that_a_reload_has_resolved(
+    tmp_path, monkeypatch
+):
+    async def scenario(stack):
+        await _open_incident(stack)
+        original = stack.listing.incidents
+
+        async def reload_first(times):
+            (tmp_path / "alerts.yaml").write_text(f"{WEBHOOK}notify: []")
+            for _ in range(2):
+                await stack.alerting._evaluate_rules()
+            return await original(times)
+
+        monkeypatch.setattr(stack.listing, "incidents", reload_first)
+        await stack.tick()
+        assert [each["status"] for each in stack.alerts()] == ["firing", "resolved"]
+        assert INCIDENT not in stack.alerting.state_store.alerts
+
+    _run(tmp_path, _INCIDENTS, scenario)
