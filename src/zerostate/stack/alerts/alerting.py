@@ -181,6 +181,10 @@ class Alerting:
             except Exception as error:
                 problem = str(error) or repr(error)
                 self.evaluations[name] = Evaluation(now_ns, error=problem)
+                # A time of failing checks is made up for like a downtime.
+                if since_ns == now_ns - RECENT_NS:
+                    self._resumed_ns[name] = now_ns
+                self._first_checks_ns.pop(name, None)
                 raise
             if TOPICS[name] not in self.watched.rules.notify:
                 return  # A reload has ended the topic in the meantime.

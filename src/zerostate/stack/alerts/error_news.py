@@ -63,12 +63,20 @@ class ErrorNews:
             labels = {NAME_LABEL: ERROR_GROUP, "id": each.group_id}
             text = {"kind": "regressed" if each.regressed_ns else "new"}
             after.setdefault(key, pending(labels, text, each.at_ns, now_ns))
+        await self._report_due(after, check)
+        return after
+
+    async def _report_due(self, after: dict[str, Alert], check: Check) -> None:
         windows: dict[tuple[str, int], dict[str, ErrorGroup]] = {}
+        now_ns, draft = check.now_ns, replace(check, queue=[])
         for key, alert in after.items():
             is_due = now_ns - alert.since_ns >= HOLD_NS
             if alert.state is State.PENDING and is_due and len(windows) < _MAX_WINDOWS:
-                after[key] = await self._report(key, alert, check, windows)
-        return after
+                after[key] = await self._report(key, alert, draft, windows)
+        # Admit them last, so that a check that fails does not use up the limit.
+        for notification in draft.queue:
+            if self._announcer.admit(notification.labels, check):
+                check.queue.append(notification)
 
     async def erase(self, before: Alerts, check: Check) -> Alerts:  # noqa: ARG002  # a `Topic`
         return {
@@ -126,13 +134,12 @@ class ErrorNews:
                 return explained
         labels = {**alert.labels, "service": group["service"]}
         labels |= {"environment": environment} if environment else {}
-        if self._announcer.admit(labels, check):
-            lead = "New error" if kind == "new" else "Returning error"
-            summary = f"{lead}{in_environment(environment)}: {describe(group)}"
-            text = self._announcer.annotations(summary, f"/errors?group={group['id']}")
-            check.queue.append(
-                Notification("firing", labels, text | {"kind": kind}, now_ns)
-            )
+        lead = "New error" if kind == "new" else "Returning error"
+        summary = f"{lead}{in_environment(environment)}: {describe(group)}"
+        text = self._announcer.annotations(summary, f"/errors?group={group['id']}")
+        check.queue.append(
+            Notification("firing", labels, text | {"kind": kind}, now_ns)
+        )
         return finished
 
 

@@ -103,3 +103,45 @@ def test_check_does_not_restore_the_incidents_that_a_reload_has_resolved(
         assert INCIDENT not in stack.alerting.state_store.alerts
 
     _run(tmp_path, _INCIDENTS, scenario)
+
+
+def test_failed_checks_do_not_use_up_the_limit(tmp_path, monkeypatch):
+    async def scenario(stack):
+        original = stack.errors.groups
+
+        async def fail_in_staging(window):
+            if window.environment == "staging":
+                raise StoreUnavailableError("the query failed")
+            return await original(window)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(stack.errors, "groups", fail_in_staging)
+            tick, stack.tick = stack.tick, lambda _: asyncio.sleep(0)
+            for environment in ("production", "staging"):
+                await _fail(stack, environment, "KeyError")
+                stack.clock.now_s += 1
+            for _ in range(15):
+                await tick()
+        await tick()
+        assert _annotations(stack, "kind") == ["new", "new"]
+
+    _run(tmp_path, _ERRORS, scenario)
+
+
+def test_error_is_reported_after_checks_have_failed_for_long(tmp_path, monkeypatch):
+    async def never_catches_up(*_arguments):
+        return False
+
+    async def scenario(stack):
+        await stack.tick()
+        await stack.tick(3_600)
+        with monkeypatch.context() as patch:
+            patch.setattr(stack.errors.history, "catch_up", never_catches_up)
+            await _fail(stack, "production", "KeyError")
+            for _ in range(3):
+                await stack.tick(900)
+        await stack.tick()
+        await stack.tick(60)
+        assert _annotations(stack, "kind") == ["new"]
+
+    _run(tmp_path, _ERRORS, scenario)
