@@ -85,6 +85,6 @@ def test_reason_annotations_have_one_limited_line_per_reason():
 
 
 def test_erased_notification_has_neither_reasons_nor_queries():
-    erased = without_text(_notification("Slow.", "Secret"), keep_labels=True)
+    erased = without_text(_notification("Slow.", "Secret"), (), keep_labels=True)
 
     assert erased.annotations.keys() == {"summary", "link"}
