@@ -5,6 +5,7 @@ import json
 import logging
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -13,8 +14,10 @@ from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.alerts import WatchedRules
+from zerostate.stack.alerts.news import pending
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
+from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.webhook import DeliveryError, UnreachableError
 from zerostate.stack.app.background_health import background_lines, background_warnings
 
@@ -357,3 +360,31 @@ def test_deletion_does_not_change_the_destinations_of_a_notification(tmp_path):
 
     limited = f"{{url: '{PAGE}/prod', environment: prod}}"
     _run(tmp_path, f"notify: []\nwebhook: [{limited}, {PAGE}/all]", scenario)
+
+
+def test_alertmanager_is_renewed_only_with_the_alerts_of_its_environment(tmp_path):
+    async def scenario(stack, receivers):
+        alerts = {
+            name: replace(pending({"environment": name}, {}, 1, 1), state=State.FIRING)
+            for name in ("prod", "staging")
+        }
+        stack.alerting.state_store.record("rule", alerts, [])
+        await stack.alerting.sender.send_all()
+        [(_, [renewed])] = receivers.accepted
+        assert renewed["labels"] == {"environment": "prod"}
+
+    _run(tmp_path, f"alertmanager: {{url: '{PAGE}', environment: prod}}", scenario)
+
+
+def test_message_without_a_response_is_never_dropped(tmp_path):
+    async def scenario(stack, receivers):
+        receivers.fails = lambda _, body: "slow" in body and UnreachableError("timeout")
+        _queue(stack, "slow")
+        for number in range(8):
+            _queue(stack, str(number))
+            await stack.tick(1_000)
+        receivers.fails = lambda *_: None
+        await stack.tick()
+        assert receivers.parts("a")[-1] == ("firing", "slow")
+
+    _run(tmp_path, f"notify: []\nwebhook: {PAGE}/a", scenario)

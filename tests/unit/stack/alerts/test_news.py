@@ -171,7 +171,8 @@ def test_deletion_erases_the_text_of_queued_and_tracked_items(tmp_path):
             stack.alerting.close()
             stored = b"".join(f.read_bytes() for f in tmp_path.glob("alerts.db*"))
             assert INCIDENT.encode() in stored
-            assert [w for w in (b"postgres", b"Secret", b"shop") if w in stored] == []
+            words = b"postgres", b"PostgreSQL", b"Secret", b"shop"
+            assert [word for word in words if word in stored] == []
             stack.start()
             stack.is_up = True
             await stack.tick()

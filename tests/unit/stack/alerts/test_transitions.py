@@ -8,6 +8,7 @@ import pytest
 from kit.stack.notifier import WEBHOOK, notifier
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.traffic import during, traffic
+from zerostate.stack.alerts.explained_errors import covers
 from zerostate.stack.alerts.news import MAX_PER_PERIOD
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.otlp import Event, SpanKind
@@ -245,3 +246,17 @@ def test_old_error_is_not_new_when_it_recurs(tmp_path):
         assert stack.messages == []
 
     _run(tmp_path, _ERRORS, scenario)
+
+
+def test_incident_explains_only_errors_of_its_services_and_environment(tmp_path):
+    async def scenario(stack):
+        fault = during(60, 999, query_fails=True)
+        await stack.store.write(traffic(fault, length_s=120, rate=1))
+        stack.clock.now_s = 120
+        now_ns = stack.clock.wall_ns()
+        [incident] = (await stack.listing.incidents((T0_NS, now_ns)))["incidents"]
+        assert covers(incident, "", "api", now_ns)
+        assert not covers(incident, "", "billing", now_ns)
+        assert not covers(incident, "staging", "api", now_ns)
+
+    _run(tmp_path, WEBHOOK, scenario)

@@ -229,3 +229,44 @@ def test_deletion_fails_if_the_logged_exceptions_cannot_be_counted(
         assert await stack.triage.history.catch_up()
 
     with_stack(scenario)
+
+
+def test_deletion_erases_the_environments_that_only_expired_spans_had(with_stack):
+    async def scenario(stack):
+        await stack.fail("KeyError", environment="private")
+        stack.clock.advance(DAY_S)
+        await stack.fail("KeyError", environment="production")
+        [group] = await stack.groups()
+        await _erase(stack, 1)
+        await stack.triage.history._upkeep()
+        await stack.triage.history.erase_deleted()
+        remaining = await stack.triage.environments(group["id"])
+        assert [each["environment"] for each in remaining] == ["production"]
+
+    with_stack(scenario)
+
+
+def test_deletion_is_noticed_in_a_period_that_gained_as_many_spans(with_stack):
+    async def scenario(stack):
+        await stack.fail("KeyError")
+        [group] = await stack.groups()
+        await _erase(stack, 1)
+        await stack.fail("")
+        await stack.triage.history.erase_deleted()
+        assert await stack.triage.environments(group["id"]) == []
+
+    with_stack(scenario)
+
+
+def test_old_error_is_new_in_another_environment(with_stack):
+    async def scenario(stack):
+        await stack.fail("KeyError", environment="staging")
+        stack.clock.advance(DAY_S)
+        since_ns = stack.clock.wall_ns()
+        for environment in ("staging", "production"):
+            await stack.fail("KeyError", environment=environment)
+        await stack.triage.history.catch_up()
+        [appearance] = await stack.triage.appearances(since_ns)
+        assert appearance.environment == "production"
+
+    with_stack(scenario)
