@@ -26,10 +26,10 @@ from tempfile import TemporaryDirectory
 ROOT = Path(__file__).parents[1]
 sys.path.insert(0, str(ROOT / "examples" / "shop"))
 
-from cluster import Cluster  # noqa: E402
-from faults import plan  # noqa: E402
-from install import check_prerequisites, install  # noqa: E402
-from laboratory import play  # noqa: E402
+from cluster import Cluster  # noqa: E402  # needs the path above
+from faults import plan  # noqa: E402  # needs the path above
+from install import check_prerequisites, install  # noqa: E402  # needs the path above
+from laboratory import play  # noqa: E402  # needs the path above
 
 FAULTS = 12
 REST_S = 170

@@ -195,6 +195,8 @@ def test_native_responses_match_their_schemas(tmp_path):
             params = {
                 name: VALUES[name] for name in names & {"service", "step", "selection"}
             }
+            if "incident" in names:
+                params["incident"] = ids["incident_id"]
             response = client.get(path.format(**ids, **VALUES), params=params)
             responses = item["get"]["responses"]
             check(response, responses["200" if response.is_success else "default"])
@@ -206,6 +208,7 @@ def test_native_responses_match_their_schemas(tmp_path):
                     "attributes",
                     "clocks",
                     "logs",
+                    "notifications",
                     "spans",
                     "unsearched",
                 }, path
