@@ -8,10 +8,10 @@ import os
 from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from ipaddress import ip_address, ip_network
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
+from zerostate._base.no_proxy import is_exempt
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export.endpoint import is_local
 
@@ -77,8 +77,7 @@ def proxy_variable(
     if variable is None or not environ[variable].strip():
         return None
     exceptions = _first_set(_NO_PROXY_VARIABLES[scheme], environ)
-    listed = environ[exceptions].split(",") if exceptions else ()
-    is_direct = any(_matches(entry.strip().lower(), host, port) for entry in listed)
+    is_direct = exceptions is not None and is_exempt(environ[exceptions], host, port)
     return None if is_direct else variable
 
 
@@ -90,22 +89,6 @@ def _first_set(names: tuple[str, ...], environ: Mapping[str, str]) -> str | None
             if spelling in environ:
                 return spelling
     return None
-
-
-def _matches(entry: str, host: str, port: int) -> bool:
-    """Return whether a NO_PROXY entry matches `host` by name, suffix, address or network."""
-    if entry == "*":
-        return True
-    host = host.lower()
-    name = entry.lstrip("*").lstrip(".")
-    if not name:
-        return False
-    if f".{host}".endswith(f".{name}") or f".{host}:{port}".endswith(f".{name}"):
-        return True
-    try:
-        return ip_address(host) in ip_network(name, strict=False)
-    except ValueError:
-        return False
 
 
 def parse_proxy(text: str) -> Proxy:

@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from importlib.metadata import version
 from typing import TYPE_CHECKING, Final, NamedTuple, final
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from zerostate._base.loopback import is_loopback
+from zerostate._base.no_proxy import is_exempt
 from zerostate._base.retry_after import parse_retry_after
 from zerostate.stack.pipelines.exporters.sending import RetryableError
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings
@@ -66,9 +67,9 @@ class HttpClient:
             headers={"User-Agent": f"zerostate/{version('zerostate')}", **headers},
             timeout=None,  # noqa: S113  # `post` applies an overall timeout
             verify=_trust(tls) if parts.scheme == "https" else False,
-            proxy=proxy_url or None,
-            # As in Go, the proxy variables do not apply to this machine.
-            trust_env=not is_loopback(parts.hostname or ""),
+            proxy=proxy_url or _default_proxy(parts),
+            # httpx ignores the IPv4 networks in NO_PROXY, and fails on IPv6 networks.
+            trust_env=False,
         )
         self._errors = httpx.HTTPError, httpx.InvalidURL
 
@@ -136,6 +137,19 @@ def origin_of(address: "httpx.URL | str") -> str:
     """Return `address` without the user, path and query, which can contain secrets."""
     url = urlsplit(str(address))
     return f"{url.scheme}://{url.netloc.rpartition('@')[2]}"
+
+
+def _default_proxy(url: SplitResult) -> str | None:
+    """Return the proxy that the environment or the system's settings select for `url`."""
+    from urllib.request import getproxies  # noqa: PLC0415  # lazy, like httpx
+
+    host, proxies = url.hostname or "", getproxies()
+    port = url.port or (443 if url.scheme == "https" else 80)
+    proxy = proxies.get(url.scheme) or proxies.get("all")
+    # As in Go, the proxy variables do not apply to this machine.
+    if not proxy or is_loopback(host) or is_exempt(proxies.get("no", ""), host, port):
+        return None
+    return proxy if "://" in proxy else f"http://{proxy}"
 
 
 def _trust(tls: ClientTlsSettings) -> ssl.SSLContext | bool:
