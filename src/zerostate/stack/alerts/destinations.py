@@ -61,6 +61,11 @@ class Destination:
         return hashlib.sha256(identity.encode()).hexdigest()[:16]
 
     @property
+    def role(self) -> str:
+        """A key that is the same when only the URL changes."""
+        return f"{self.kind} {self.settings.environment}"
+
+    @property
     def title(self) -> str:
         return f"{self.name} ({origin_of(self.settings.url)})"
 

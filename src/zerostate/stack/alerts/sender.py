@@ -23,7 +23,7 @@ Post: TypeAlias = Callable[[str, object], Awaitable[None]]
 class Sender:
     """Keeps each notification queued until all of its destinations have settled it.
 
-    A destination that replaces another, such as a revoked webhook, gets what is still queued.
+    A destination that replaces another, such as a revoked webhook, gets what that one lacks.
     """
 
     def __init__(
@@ -74,7 +74,7 @@ class Sender:
 
     async def send_all(self) -> None:
         """Make one attempt at each destination, regardless of its backoff."""
-        await asyncio.gather(*(each.send() for each in self.channels))
+        await asyncio.gather(*(each.send() for each in await self._hand_over()))
         await self._remove_settled()
 
     def waiting(self, destination: Destination) -> dict[int, Notification]:
@@ -138,10 +138,20 @@ class Sender:
     async def _start_due(self) -> None:
         """Start the attempts that are due. A slow destination must not delay the others."""
         await self._close_removed()
-        for channel in self.channels:
+        for channel in await self._hand_over():
             previous = self._sending.get(channel)
             if channel.is_due and (previous is None or previous.done()):
                 self._sending[channel] = asyncio.create_task(channel.send())
+
+    async def _hand_over(self) -> list[Channel]:
+        """Return the channels, once the new ones know what their predecessors settled."""
+        channels = self.channels
+        roles = {each.destination.id: each.destination.role for each in channels}
+        # A file of secrets may be empty for a moment while it is replaced.
+        if roles and roles != self._state_store.roles:
+            await self._write(partial(self._state_store.hand_over, roles))
+            await self._remove_settled()
+        return channels
 
     async def _close_removed(self) -> None:
         removed = self._webhooks.keys() - self.channels

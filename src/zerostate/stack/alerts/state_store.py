@@ -8,7 +8,7 @@ at least once, and an acknowledged notification is not repeated after a crash.
 import json
 import logging
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import asdict
 from pathlib import Path
@@ -61,6 +61,7 @@ class AlertStateStore:
         notifications: Unacknowledged notifications by sequence number, oldest first.
         deliveries: The outcomes of queued notifications, and of those about incidents, by
             sequence number and destination id.
+        roles: The role of each destination at the last `hand_over`, by id.
         checked_ns: About when each topic was last checked.
         overflow: The notifications that the full queue has dropped since it was opened.
     """
@@ -98,6 +99,7 @@ class AlertStateStore:
                 self.checked_ns: Final[dict[str, int]] = dict(
                     self._db.execute("select * from checked")
                 )
+                self.roles = self._read_roles()
                 undo.pop_all()
         except (OSError, sqlite3.OperationalError) as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
@@ -110,6 +112,7 @@ class AlertStateStore:
         self.overflow = 0
         self._dirty_deliveries: dict[tuple[int, str], Delivery | None] = {}
         self._dirty_rules: set[str] = set()
+        self._has_dirty_roles = False
         self._dirty_notifications: dict[int, Notification | None] = {}
 
     def _read_alerts(self) -> dict[str, Alerts]:
@@ -120,6 +123,11 @@ class AlertStateStore:
             alert = Alert(**{**fields, "state": State(fields["state"])})
             alerts.setdefault(rule, {})[series] = alert
         return dict(alerts)
+
+    def _read_roles(self) -> dict[str, str]:
+        if not self._db.execute("pragma table_info(destination)").fetchall():
+            return {}
+        return dict(self._db.execute("select id, role from destination"))
 
     def record(
         self, rule: str, alerts: Alerts, notifications: Iterable[Notification]
@@ -163,6 +171,33 @@ class AlertStateStore:
             self._write()
         finally:
             self.deliveries.update(new)
+
+    def hand_over(self, roles: Mapping[str, str]) -> None:
+        """Replace `roles`. Raises like `acknowledge`.
+
+        A new destination succeeds the removed ones of its role. What all of them have
+        settled counts as settled by it, even if it is still queued for others.
+        """
+        inherited = []
+        for key in roles.keys() - self.roles:
+            removed = [
+                old
+                for old in self.roles.keys() - roles
+                if self.roles[old] == roles[key]
+            ]
+            # Without an incident, so that its page lists the delivery only once.
+            inherited += [
+                self.deliveries[number, removed[0]]._replace(
+                    destination_id=key, incident=""
+                )
+                for number in self.notifications
+                if removed
+                and (number, key) not in self.deliveries
+                and all((number, old) in self.deliveries for old in removed)
+            ]
+        self._has_dirty_roles = True
+        self.roles = dict(roles)
+        self.settle(inherited)
 
     def acknowledge(self, *numbers: int) -> None:
         """Remove notifications from the queue.
@@ -236,14 +271,25 @@ class AlertStateStore:
                             (number, json.dumps(asdict(notification))),
                         )
                 self._write_deliveries()
+                self._write_roles()
                 self._db.executemany(
                     "replace into checked values(?,?)", self.checked_ns.items()
                 )
         except sqlite3.Error as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
         self._dirty_rules.clear()
+        self._has_dirty_roles = False
         self._dirty_deliveries.clear()
         self._dirty_notifications.clear()
+
+    def _write_roles(self) -> None:
+        if self._has_dirty_roles:
+            self._db.execute(
+                "create table if not exists destination(id text, role text)"
+            )
+            self._db.execute("delete from destination")
+            rows = self.roles.items()
+            self._db.executemany("insert into destination values(?,?)", rows)
 
     def _write_deliveries(self) -> None:
         for key, delivery in self._dirty_deliveries.items():

@@ -217,11 +217,14 @@ def test_retries_back_off_exponentially_while_webhook_is_down(stack):
         attempts_s.append(asyncio.get_running_loop().time())
         raise UnreachableError("is down")
 
+    async def write(change):
+        change()
+
     async def run_for_minutes():
         sender = Sender(
             stack.alerting.state_store,
             "",
-            write=stack.loop.run,
+            write=write,
             firing=list,
             is_silenced=lambda _: False,
             post=fail,
