@@ -61,7 +61,7 @@ def test_time_breakdown_includes_uninstrumented_peer_and_self_time(browser, shop
         ("x-customer = globex", "/authorize"),
         ("NullPointerException in payments", "url.query = sku=giftcard"),
         ("SELECT pg_sleep", "Waited 150 s for postgresql"),
-        ("payments may have crashed", "Remote end closed connection"),
+        ("payments was unreachable", "Connection refused"),
         ("orders 1.5.0", "after its deployment: GET /products/{pid}"),
     ],
 )
