@@ -120,8 +120,12 @@ class _Hooks:
     # `hookwrapper`, because `wrapper` needs pluggy 1.2 and would break older pytest.
     @pytest.hookimpl(hookwrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Iterator[None]:
-        with self._session.trace_test(item.nodeid):
+        with self._session.trace_test(item.nodeid, getattr(item, "function", None)):
             yield
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self) -> None:
+        self._session.start_attempt()
 
     @pytest.hookimpl(hookwrapper=True, trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Iterator[None]:

@@ -55,6 +55,8 @@ def test_output_has_every_span_of_every_process_and_the_lines_of_calls(tmp_path)
             "code.file.path": {"stringValue": "job.py"},
             "code.line.number": {"intValue": "5"},
             "code.function.name": {"stringValue": "<module>"},
+            "code.stacktrace": {"stringValue": "job.py:5 in <module>"},
+            "code.invocations": {"arrayValue": {"values": [{"intValue": "1"}]}},
         }
     }
 

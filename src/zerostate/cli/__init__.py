@@ -46,6 +46,10 @@ def entry_point() -> None:
         missing = missing_package(exc, arguments)
         if missing is None:
             raise
+        if arguments[:1] == ["diff"]:
+            from zerostate.cli.diff import execution  # noqa: PLC0415  # likewise
+
+            sys.exit(execution.main(arguments[1:]))
         if arguments in ([], ["--help"], ["-h"], ["--version"]):
             _describe_library(is_version=arguments == ["--version"])
             return

@@ -387,6 +387,7 @@ def _recorder(
     if output:
         from zerostate.telemetry.profiling import call_sites  # noqa: PLC0415  # opt-in
 
+        call_sites.follow_executors()
         recorder._set_start_hook(call_sites.add_call_site)  # noqa: SLF001  # not for users
     _RECORDERS[recorder] = encoder
     return recorder

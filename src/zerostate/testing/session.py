@@ -1,6 +1,7 @@
 """Tracing state of a pytest session: span capture, and export of one trace per test."""
 
 import os
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from copy import copy
@@ -22,6 +23,7 @@ from zerostate.telemetry import (
 )
 from zerostate.telemetry import provider as process_provider
 from zerostate.telemetry.environment import child_environment
+from zerostate.telemetry.profiling import code_hash
 from zerostate.telemetry.program.instrumentations import (
     activate_instrumentations,
     is_automatic,
@@ -33,6 +35,7 @@ from zerostate.telemetry.settings.effective import UNKNOWN_SERVICE, resolve
 from zerostate.telemetry.tracer import DEFAULT_TIMEOUT_S
 from zerostate.testing.captured_spans import CapturedSpans
 from zerostate.trace_analysis.runs.executions import (
+    BACKGROUND,
     BODY_END,
     BODY_START,
     TEST_NAME,
@@ -41,6 +44,9 @@ from zerostate.trace_analysis.runs.executions import (
 
 _RUN_VARIABLE: Final = "_ZEROSTATE_RUN"
 """Set in every process of ``zerostate run``."""
+
+_TEST_KEY: Final = context.create_key("zerostate-test")
+"""Holds the test's span in its context, which its tasks and the jobs of pools inherit."""
 
 
 @final
@@ -54,7 +60,9 @@ class TracingSession(SpanProcessor):
         """Records for the current capture if the application has no provider."""
         self._captured: CapturedSpans | None = None
         self._test_span: Span = INVALID_SPAN
-        self._has_failed = False
+        self._test_thread = 0
+        self._status = ""
+        self._errors: list[BaseException] = []
         self._exit_timeout_s = DEFAULT_TIMEOUT_S
         process_provider.install_listeners.append(self._observe)
 
@@ -105,7 +113,7 @@ class TracingSession(SpanProcessor):
             self._stop_fallback()
 
     @contextmanager
-    def trace_test(self, name: str) -> Iterator[None]:
+    def trace_test(self, name: str, function: object = None) -> Iterator[None]:
         """Record the root span of a test, if export is enabled.
 
         The span is not made current, because server instrumentations would then start
@@ -114,17 +122,40 @@ class TracingSession(SpanProcessor):
         if self._exporter is None:
             yield
             return
-        self._has_failed = False
+        self.start_attempt()
+        attributes = {
+            TEST_NAME: name,
+            code_hash.ATTRIBUTE: code_hash.code_hash(function),
+        }
+        self._test_thread = threading.get_ident()
         self._test_span = span = self._exporter.get_tracer("pytest").start_span(
-            name, Context(), attributes={TEST_NAME: name}
+            name, Context(), attributes=attributes
         )
         try:
             self._observe()
             with _outside_the_run_span(span):
-                yield
+                token = context.attach(context.set_value(_TEST_KEY, span))
+                try:
+                    yield
+                finally:
+                    context.detach(token)
         finally:
-            span.end()
-            self._test_span = INVALID_SPAN
+            self._end_test()
+
+    def start_attempt(self) -> None:
+        """Forget the outcome so far, because only the last attempt of a test counts."""
+        self._status = ""
+        self._errors.clear()
+
+    def _end_test(self) -> None:
+        span, self._test_span = self._test_span, INVALID_SPAN
+        if self._status:
+            span.set_attribute(TEST_STATUS, self._status)
+        if self._status == "fail":
+            span.set_status(StatusCode.ERROR)
+        while self._errors:
+            record_error(span, self._errors.pop(0))
+        span.end()
 
     @contextmanager
     def trace_body(self, *, is_random: bool) -> Iterator[None]:
@@ -139,17 +170,14 @@ class TracingSession(SpanProcessor):
             self._test_span.add_event(BODY_END)
 
     def record_status(self, status: str) -> None:
-        if not self._has_failed:
-            self._test_span.set_attribute(TEST_STATUS, status)
+        if self._status != "fail":
+            self._status = status
 
     def record_failure(self, error: BaseException | None) -> list[tuple[str, str]]:
         """Mark the test's span as failed; return titled sections for the test report."""
-        self._has_failed = True
-        span = self._test_span
-        span.set_attribute(TEST_STATUS, "fail")
-        span.set_status(StatusCode.ERROR)
-        if error is not None:
-            record_error(span, error)
+        span, self._status = self._test_span, "fail"
+        if error is not None and span is not INVALID_SPAN:
+            self._errors.append(error)
         sections = []
         if self._captured is not None and self._captured.spans:
             sections.append(("Captured spans", self._captured.summary()))
@@ -162,6 +190,9 @@ class TracingSession(SpanProcessor):
         test = self._test_span.get_span_context()
         if not test.is_valid or getattr(span, "parent", None) is not None:
             return
+        is_own_thread = threading.get_ident() == self._test_thread
+        if not is_own_thread and context.get_value(_TEST_KEY) is not self._test_span:
+            span.set_attribute(BACKGROUND, value=True)
         if isinstance(span, RecordedSpan):
             span.trace_id, span.parent_id = test.trace_id, test.span_id
             span.built_context = None

@@ -10,8 +10,8 @@ from zerostate.trace_analysis.profiles import (
     Times,
     encode_profile,
 )
-from zerostate.trace_analysis.runs.differences import matched_summaries
 from zerostate.trace_analysis.runs.executions import RunSpan, read_run
+from zerostate.trace_analysis.runs.summaries import matched_summaries
 from zerostate.trace_analysis.runs.timing import time_changes
 from zerostate.trace_analysis.span_tree import AnalysedSpan
 

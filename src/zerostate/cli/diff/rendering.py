@@ -1,4 +1,4 @@
-"""The difference between two runs as text, Markdown and JSON."""
+"""The difference between two runs as text, Markdown, JSON and GitHub annotations."""
 
 import dataclasses
 import re
@@ -7,6 +7,7 @@ from typing import Final
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import format_count
+from zerostate.trace_analysis.runs.causes import NOISE, TIMES, Cause, causes_of
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation
 from zerostate.units import format_duration
@@ -14,12 +15,17 @@ from zerostate.units import format_duration
 MAX_NAMES: Final = 10
 """Added and removed operations that are listed; JSON has all."""
 
-MAX_MARKDOWN_CHARS: Final = 60_000
-"""GitHub rejects comments of more than 65,536 characters."""
+MAX_REGRESSIONS: Final = 25
+"""Causes that are listed. They fit in a comment on GitHub, which may have 65,536 characters."""
+
+MAX_OTHER_CAUSES: Final = 10
+"""Further causes are listed until there are this many."""
 
 _MAX_TEXT_CHARS: Final = 240
 
 _COLUMNS: Final = re.compile(r"\ASELECT (?:DISTINCT )?([^()]{60,}?) FROM ")
+
+_PLACE: Final = re.compile(r"(.+?):(\d+)(?: in \S+)?")
 
 _ORDER: Final = {kind: rank for rank, kind in enumerate(ChangeKind)}
 
@@ -28,6 +34,13 @@ def as_json(result: Difference) -> dict[str, object]:
     return {
         "compared": result.compared,
         "regressions": result.regressions,
+        "causes": [
+            {
+                **dataclasses.asdict(change),
+                "operations": [each._asdict() for each in operations],
+            }
+            for change, operations in causes_of(result)
+        ],
         "operations": [
             {**operation._asdict(), "changes": list(map(dataclasses.asdict, changes))}
             for operation, changes in _sorted(result)
@@ -40,42 +53,73 @@ def as_json(result: Difference) -> dict[str, object]:
 
 def text_lines(result: Difference) -> Iterator[tuple[str, bool]]:
     """Yield each line, and whether it is a regression, which also has a ``!``."""
-    yield _headline(result), False
-    for operation, changes in _sorted(result):
-        yield from (("", False), (one_line(_name(operation)), False))
-        for change in changes:
-            mark = "!" if change.is_regression else " "
-            line = f"{mark} {_label(change, one_line)}: {_short(change.subject)}"
-            yield line, change.is_regression
-            if change.detail:
-                yield f"      {_short(change.detail)}", False
-            if change.location:
-                yield f"      at {one_line(change.location)}", False
-    for line in _footer(result, one_line):
+    causes = causes_of(result)
+    yield _headline(result, causes), False
+    for cause in _listed(causes):
+        change = cause.change
+        mark = "!" if change.is_regression else " "
+        line = f"{mark} {_label(change, _short)}: {_short(change.subject)}"
+        yield from (("", False), (line, change.is_regression))
+        yield from ((f"      {each}", False) for each in _details(cause, _short))
+    for line in _footer(result, causes, one_line):
         yield from (("", False), (line, False))
 
 
 def markdown_lines(result: Difference) -> Iterator[str]:
-    yield f"### {_headline(result)}"
-    operations, size = _sorted(result), 0
-    for number, (operation, changes) in enumerate(operations):
-        lines = ["", f"**{_code(_name(operation))}**", ""]
-        for change in changes:
-            label = _label(change, _code)
-            parts = [f"- **{label}**:" if change.is_regression else f"- {label}:"]
-            parts.append(_code(change.subject))
-            parts += [f"at {_code(change.location)}"] if change.location else []
-            parts += [f"({_code(change.detail)})"] if change.detail else []
-            lines.append(" ".join(parts))
-        for line in lines:
-            if (size := size + len(line) + 1) <= MAX_MARKDOWN_CHARS:
-                yield line
-        if size > MAX_MARKDOWN_CHARS:
-            omitted = format_count(len(operations) - number - 1, "more operation")
-            yield from ("", f"Truncated; {omitted} changed.")
-            break
-    for line in _footer(result, _code):
+    causes = causes_of(result)
+    yield from (f"### {_headline(result, causes)}", "")
+    for cause in _listed(causes):
+        label, subject = _label(cause.change, _code), _code(cause.change.subject)
+        is_regression = cause.change.is_regression
+        yield f"- **{label}**: {subject}" if is_regression else f"- {label}: {subject}"
+        yield from (f"  - {each}" for each in _details(cause, _code))
+    for line in _footer(result, causes, _code):
         yield from ("", line)
+
+
+def annotation_lines(result: Difference) -> Iterator[str]:
+    """Yield the workflow commands that put each regression on its line of a pull request."""
+    for cause in _listed(causes_of(result)):
+        change = cause.change
+        if not change.is_regression:
+            break
+        properties = {"title": _label(change, _short)}
+        if place := _PLACE.fullmatch(change.location):
+            properties |= {"file": place[1], "line": place[2]}
+        text = "\n".join([_short(change.subject), *_details(cause, _short)])
+        pairs = ",".join(
+            f"{name}={_percent_encode(value, ':,')}"
+            for name, value in properties.items()
+        )
+        yield f"::error {pairs}::{_percent_encode(text)}"
+
+
+def _percent_encode(text: str, reserved: str = "") -> str:
+    return re.sub(f"[%\r\n{reserved}]", lambda match: f"%{ord(match[0]):02X}", text)
+
+
+def _listed(causes: Sequence[Cause]) -> list[Cause]:
+    regressions = sum(each.change.is_regression for each in causes)
+    limit = max(min(regressions, MAX_REGRESSIONS), MAX_OTHER_CAUSES)
+    return [each for each in causes if each.change.kind not in NOISE][:limit]
+
+
+def _details(cause: Cause, quote: Callable[[str], str]) -> Iterator[str]:
+    change, (example, *others) = cause
+    if change.location:
+        yield f"at {quote(change.location)}"
+    if change.is_regression and change.location in change.frames:
+        index = change.frames.index(change.location)
+        if inner := change.frames[:index]:
+            yield f"through {quote(inner[0])}"
+        if callers := change.frames[index + 1 :]:
+            yield f"called from {', '.join(map(quote, callers))}"
+    if change.detail:
+        # In parentheses, because a CI service obeys a line that starts with "::".
+        yield f"({quote(change.detail)})"
+    noun = "more operation" if example.service else "more test"
+    rest = f" and {format_count(len(others), noun)}" if others else ""
+    yield f"in {quote(_name(example))}{rest}"
 
 
 def _sorted(result: Difference) -> list[tuple[Operation, list[Change]]]:
@@ -91,16 +135,28 @@ def _sorted(result: Difference) -> list[tuple[Operation, list[Change]]]:
     return sorted(rows, key=lambda row: (not row[1][0].is_regression, row[0]))
 
 
-def _headline(result: Difference) -> str:
-    verdict = format_count(result.regressions, "regression")
-    changed = sum(map(bool, result.changes.values()))
-    return (
-        f"{verdict if result.regressions else 'No regressions'};"
-        f" {result.compared:,} compared, {changed:,} changed"
+def _headline(result: Difference, causes: Sequence[Cause]) -> str:
+    regressions = sum(each.change.is_regression for each in causes)
+    verdict = (
+        format_count(regressions, "regression") if regressions else "No regressions"
     )
+    changed = {
+        operation
+        for change, operations in causes
+        if change.kind not in NOISE
+        for operation in operations
+    }
+    return f"{verdict}; {result.compared:,} compared, {len(changed):,} changed"
 
 
-def _footer(result: Difference, quote: Callable[[str], str]) -> Iterator[str]:
+def _footer(
+    result: Difference, causes: Sequence[Cause], quote: Callable[[str], str]
+) -> Iterator[str]:
+    if omitted := len(causes) - len(listed := _listed(causes)):
+        regressions = sum(each.change.is_regression for each in causes[len(listed) :])
+        among = f", including {format_count(regressions, 'regression')}"
+        count = format_count(omitted, "more change" if listed else "harmless change")
+        yield f"--json lists {count}{among if regressions else ''}."
     groups: Sequence[tuple[str, Sequence[Operation]]] = (
         ("Only in the later run", result.added),
         ("Only in the earlier run", result.removed),
@@ -123,13 +179,12 @@ def _name(operation: Operation) -> str:
 
 def _label(change: Change, quote: Callable[[str], str]) -> str:
     label = change.kind.replace("_", " ")
+    if change.title:
+        label += f", {quote(change.title)}"
     if change.before is None or change.after is None:
-        return f"{label}, {quote(change.title)}"
-    is_time = change.kind in {ChangeKind.SLOWER, ChangeKind.FASTER}
-    before, after = map(
-        format_duration if is_time else "{:,}".format, (change.before, change.after)
-    )
-    return f"{label}, {before} → {after}"
+        return label
+    format_value = format_duration if change.kind in TIMES else "{:,}".format
+    return f"{label}, {format_value(change.before)} → {format_value(change.after)}"
 
 
 def _short(text: str) -> str:

@@ -6,42 +6,42 @@ import os
 import re
 import zlib
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from zerostate.cli.query import QueryClient, trace_prefix
+from zerostate.cli.diff.policy import read_policy
 from zerostate.cli.tree import timed_span
 from zerostate.errors import ConfigError, QueryError
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.runs.differences import (
-    Difference,
-    difference,
-    matched_summaries,
-)
-from zerostate.trace_analysis.runs.executions import Run, RunSpan, read_run
+from zerostate.trace_analysis.runs.differences import Difference, difference
+from zerostate.trace_analysis.runs.executions import Run, RunSpan, merge_runs, read_run
+from zerostate.trace_analysis.runs.summaries import matched_summaries
 from zerostate.trace_analysis.span_tree import AnalysedSpan
 from zerostate.verification.traces import TraceSpan, parse_trace
+
+if TYPE_CHECKING:
+    from zerostate.cli.query import QueryClient
 
 MAX_FILE_BYTES: Final = 1 << 30
 """Size of a run after decompression: about a million spans, which are held in memory."""
 
 _TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{4,32}")
 
-OpenStack = Callable[[], AbstractAsyncContextManager[QueryClient]]
+OpenStack = Callable[[], AbstractAsyncContextManager["QueryClient"]]
 
 
 async def compare_runs(
-    before: str,
+    before: Sequence[str],
     after: str,
     stack: OpenStack,
     *,
     service: str = "",
     environment: str = "",
 ) -> Difference:
-    """Compare two files or trace ids. `stack` is opened only for a trace id.
+    """Compare files or trace ids by the project's policy. `stack` is opened only for a trace id.
 
     `service` and `environment` select the traces that have such a span.
 
@@ -58,24 +58,24 @@ async def compare_runs(
             first_text(span.resource, *keys),
         }
 
+    policy = read_policy(Path.cwd())
     runs = (
-        await _load(before, stack, is_selected),
+        merge_runs([await _load(each, stack, is_selected) for each in before]),
         await _load(after, stack, is_selected),
     )
     old, new = matched_summaries(*runs)
     result = difference(old, new)
     if not result.compared:
         raise ConfigError(
-            f"the runs have no test or endpoint in common: {before} has"
+            f"the runs have no test or endpoint in common: {before[0]} has"
             f" {result.removed[0].name!r}, and {after} has {result.added[0].name!r}"
         )
-    if find_spec("numpy") is None:
-        result.notes.append("Times were not compared; run: pip install numpy")
-        return result
-    from zerostate.trace_analysis.runs.timing import time_changes  # noqa: PLC0415  # optional
+    if find_spec("numpy") is not None:
+        from zerostate.trace_analysis.runs.timing import time_changes  # noqa: PLC0415  # optional
 
-    for operation, change in time_changes(runs, old, new):
-        result.changes[operation].append(change)
+        for operation, change in time_changes(runs, old, new):
+            result.changes[operation].append(change)
+    policy.apply(result)
     return result
 
 
@@ -84,6 +84,8 @@ async def _load(
 ) -> Run:
     traces: Iterable[Iterable[TraceSpan]]
     if _TRACE_ID.fullmatch(source.strip()) and not _path(source).exists():
+        from zerostate.cli.query import trace_prefix  # noqa: PLC0415  # needs the extra cli
+
         async with stack() as query:
             traces = [(await query.trace(trace_prefix(source))).spans]
     else:

@@ -44,7 +44,7 @@ class RunTools:
             if os.path.exists(path) and not os.path.isfile(path):  # noqa: ASYNC240, PTH110, PTH113  # never raise
                 raise ConfigError(f"{path} is not a regular file")
         result = await compare_runs(
-            before, after, self._stack, service=service, environment=environment
+            [before], after, self._stack, service=service, environment=environment
         )
         return join_page((line for line, _ in text_lines(result)), offset)
 

@@ -1,45 +1,241 @@
-"""The application's source line of each database, HTTP or messaging call."""
+"""The application's frames at each database, HTTP or messaging call of a recorded run."""
 
+import functools
+import inspect
+import itertools
+import os
 import sys
-from collections.abc import Iterator
-from functools import lru_cache
-from types import FrameType
-from typing import Any, Final
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from types import FrameType, ModuleType
+from typing import Any, Final, NamedTuple, TypeAlias, final
 
 from opentelemetry.trace import SpanKind
 
-from zerostate.telemetry.profiling.stacks import MAX_SITES, relative_path, site_of
+from zerostate.telemetry.profiling.stacks import (
+    MAX_SITES,
+    is_application_file,
+    relative_path,
+    site_of,
+)
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.import_hooks import when_imported
+
+MAX_FRAMES: Final = 16
+"""Of a deeper stack, half as many frames are kept at each end."""
 
 _FILE: Final = "code.file.path"
 _CALL_KINDS: Final = (SpanKind.CLIENT, SpanKind.PRODUCER)
+_TEMPLATE: Final = "template"
+_START: Final = Path.cwd()
 
-_cached_path: Final = lru_cache(MAX_SITES)(relative_path)
+
+class _Frame(NamedTuple):
+    """A line of the application. `invocation` identifies one execution of its function."""
+
+    file: str
+    line: int
+    function: str
+    invocation: int
+
+
+_Reader: TypeAlias = Callable[[FrameType, list[_Frame]], bool]
+"""Appends what a frame reveals, and returns whether the stack is complete."""
+
+_numbers: Final = itertools.count(1)
+_readers: Final[dict[str, _Reader | None]] = {}
+_cached_path: Final = functools.lru_cache(MAX_SITES)(relative_path)
 
 
 def add_call_site(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that is starting
-    """Add the innermost application frame to a call, unless it has a location."""
+    """Add the application's frames to a call, unless it has a location."""
     if span.kind not in _CALL_KINDS or _FILE in span.raw_attributes:
         return
-    for frame in _callers(sys._getframe(1)):  # noqa: SLF001  # documented
-        site = site_of(frame)
-        if site.is_application:
-            span.set_attributes(
-                {
-                    _FILE: _cached_path(site.code.co_filename),
-                    "code.line.number": site.line,
-                    "code.function.name": site.code.co_qualname,
-                }
-            )
-            return
+    if not (frames := _application_frames()):
+        return
+    if len(frames) > MAX_FRAMES:
+        del frames[MAX_FRAMES // 2 : -MAX_FRAMES // 2]
+    lines = [
+        f"{_project_path(each.file)}:{each.line} in {each.function}" for each in frames
+    ]
+    span.set_attributes(
+        {
+            _FILE: _cached_path(frames[0].file),
+            "code.line.number": frames[0].line,
+            "code.function.name": frames[0].function,
+            "code.stacktrace": "\n".join(lines),
+            "code.invocations": [each.invocation for each in frames],
+        }
+    )
 
 
-def _callers(frame: FrameType | None) -> Iterator[FrameType]:
+@functools.cache  # never undone, because another library may have wrapped them since
+def follow_executors() -> None:
+    """Continue the stack of an executor's job with the frames that submitted it."""
+    when_imported(
+        "concurrent.futures.thread", functools.partial(_patch, "ThreadPoolExecutor")
+    )
+    # Django runs the queries of an asynchronous view in this executor.
+    when_imported(
+        "asgiref.current_thread_executor",
+        functools.partial(_patch, "CurrentThreadExecutor"),
+    )
+
+
+def _patch(name: str, module: ModuleType) -> None:
+    kind = getattr(module, name)
+    original = kind.submit
+
+    @functools.wraps(original)
+    def submit(self: object, fn: Any, /, *args: object, **kw: object) -> object:  # noqa: ANN401  # any callable
+        # The jobs of a subinterpreter are pickled.
+        if type(self).__name__ != "InterpreterPoolExecutor":
+            fn = _Job(fn, _application_frames())
+        return original(self, fn, *args, **kw)
+
+    kind.submit = submit
+
+
+@final
+class _Job(NamedTuple):
+    function: Callable[..., object]
+    callers: list[_Frame]
+
+    def __call__(self, /, *args: object, **kwargs: object) -> object:
+        with HIDDEN_FRAME:
+            return self.function(*args, **kwargs)
+
+
+def _application_frames() -> list[_Frame]:
+    """Return the current frames of the application, from the innermost."""
     # SQLAlchemy's asyncio extension runs each query in a greenlet, whose stack ends there.
     current = getattr(sys.modules.get("greenlet"), "getcurrent", None)
     greenlet = current and current()
+    frames: list[_Frame] = []
+    frame: FrameType | None = sys._getframe(2)  # noqa: SLF001  # documented
     while frame is not None:
-        yield frame
+        file = frame.f_code.co_filename
+        try:
+            reader = _readers[file]
+        except KeyError:
+            reader = _choose_reader(file)
+        if reader is not None and reader(frame, frames):
+            break
         frame = frame.f_back
         if frame is None and greenlet is not None:
             greenlet = greenlet.parent
             frame = getattr(greenlet, "gr_frame", None)
+    return frames
+
+
+def _choose_reader(file: str) -> _Reader | None:
+    path = file.replace(os.sep, "/")
+    reader: _Reader | None = None
+    if file == __file__:
+        reader = _read_job
+    elif path.endswith("/django/template/base.py"):
+        reader = _read_django_template
+    elif path.endswith("/django/core/handlers/base.py"):
+        reader = _read_django_view
+    elif is_application_file(file):
+        reader = _read_application
+    if len(_readers) >= MAX_SITES:
+        _readers.clear()
+    _readers[file] = reader
+    return reader
+
+
+def _read_application(frame: FrameType, frames: list[_Frame]) -> bool:
+    site = site_of(frame)
+    if site.is_application:
+        line, function = site.line, site.code.co_qualname
+        if template := frame.f_globals.get("__jinja_template__"):
+            line, function = template.get_corresponding_lineno(line), _TEMPLATE
+        frames.append(_Frame(site.code.co_filename, line, function, _invocation(frame)))
+    return False
+
+
+def _read_job(frame: FrameType, frames: list[_Frame]) -> bool:
+    if frame.f_code is not _Job.__call__.__code__:
+        return False
+    # The limit also ends the growth of a job that submits itself again.
+    callers = frame.f_locals["self"].callers
+    frames += (
+        callers[: MAX_FRAMES // 2] + callers[MAX_FRAMES // 2 :][-MAX_FRAMES // 2 :]
+    )
+    return True
+
+
+def _read_django_template(frame: FrameType, frames: list[_Frame]) -> bool:
+    if frame.f_code.co_name != "render_annotated":
+        return False
+    with suppress(AttributeError, KeyError):  # a node that no parser has created
+        node = frame.f_locals["self"]
+        file, line = str(node.origin.name), node.token.lineno
+        if frames and frames[-1].file == file:
+            # Nested tags are one frame, like the nested statements of a function.
+            line = frames.pop().line
+        if not file.startswith("<") and is_application_file(file):
+            frames.append(_Frame(file, line, _TEMPLATE, _invocation(frame)))
+    return False
+
+
+def _read_django_view(frame: FrameType, frames: list[_Frame]) -> bool:
+    """Add the class of a view, which may have inherited all of its code from a library."""
+    if frame.f_code.co_name != "_get_response":
+        return False
+    callback = frame.f_locals.get("callback")
+    view = getattr(callback, "view_class", None) or getattr(callback, "cls", None)
+    if isinstance(view, type) and (place := _place_of(view)):
+        name = view.__qualname__
+        if not any(each.function.startswith(f"{name}.") for each in frames):
+            frames.append(_Frame(*place, name, _invocation(frame)))
+    return False
+
+
+@functools.lru_cache(MAX_SITES)
+def _place_of(view: type) -> tuple[str, int] | None:
+    with suppress(OSError, TypeError):
+        if is_application_file(file := inspect.getfile(view)):
+            return file, inspect.getsourcelines(view)[1]
+    return None
+
+
+@final
+class _Invocation:
+    """The number of a frame, which is stored as its trace function.
+
+    The `id` of a frame is reused, a reference to it would keep its variables alive, and
+    it has no other writable attribute. A debugger's trace function is still called.
+    """
+
+    __slots__ = ("_trace", "number")
+
+    def __init__(self, trace: Callable[..., Any] | None) -> None:
+        self.number: Final = next(_numbers)
+        self._trace = trace
+
+    def __call__(self, *event: object) -> "_Invocation":
+        if self._trace is not None:
+            self._trace = self._trace(*event) or self._trace
+        return self
+
+
+def _invocation(frame: FrameType) -> int:
+    trace = frame.f_trace
+    if not isinstance(trace, _Invocation):
+        trace = frame.f_trace = _Invocation(trace)
+    return trace.number
+
+
+@functools.lru_cache(MAX_SITES)
+def _project_path(file: str) -> str:
+    """Return a path relative to its repository, or else to the initial working directory."""
+    path = Path(file)
+    # The last parent is the root of the file system.
+    parents = path.parents[:-1]
+    roots = [each for each in parents if os.path.exists(each / ".git")]  # noqa: PTH110  # never raises
+    if roots or _START in parents:
+        return path.relative_to(roots[0] if roots else _START).as_posix()
+    return relative_path(file)

@@ -57,11 +57,12 @@ class Site:
         self.is_hidden: Final = file.startswith("<frozen importlib")
         # Generated code, such as the methods of a dataclass, belongs to its caller.
         is_generated = file.startswith("<") and is_called
-        self.is_application: Final = not (
-            is_generated
-            or file.startswith(_LIBRARY_PREFIXES)
-            or any(name in file for name in _PACKAGE_DIRS)
-        )
+        self.is_application: Final = not is_generated and is_application_file(file)
+
+
+def is_application_file(file: str) -> bool:
+    is_installed = any(name in file for name in _PACKAGE_DIRS)
+    return not is_installed and not file.startswith(_LIBRARY_PREFIXES)
 
 
 Sites: TypeAlias = tuple[Site, ...]

@@ -7,6 +7,7 @@ from typing import Any, Final
 from opentelemetry import trace
 from opentelemetry.context import Context, attach, get_current
 
+from zerostate.telemetry.profiling.code_hash import ATTRIBUTE, code_hash
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _STATUS: Final = "test.case.result.status"
@@ -25,8 +26,10 @@ def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
         if "PYTEST_CURRENT_TEST" in os.environ:
             return run(self, result)
         failed_before, skipped_before = _outcome_counts(result)
+        method = getattr(self, getattr(self, "_testMethodName", ""), None)
+        attributes = {"test.case.name": self.id(), ATTRIBUTE: code_hash(method)}
         with trace.get_tracer("zerostate.run").start_as_current_span(
-            self.id(), Context(), attributes={"test.case.name": self.id()}
+            self.id(), Context(), attributes=attributes
         ) as span:
             # An asynchronous test runs in a context that was copied when it was loaded.
             if (own := getattr(self, "_asyncioTestContext", None)) is not None:

@@ -1,24 +1,19 @@
 """The differences between two runs, and which of them are regressions."""
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final, final
 
-from zerostate.trace_analysis.runs.executions import (
-    Execution,
-    Operation,
-    Problem,
-    Run,
-    Subject,
-)
+from zerostate.trace_analysis.runs.call_sites import grown_site
+from zerostate.trace_analysis.runs.executions import Operation, Problem
+from zerostate.trace_analysis.runs.moved_calls import MAX_WARM_UP_CALLS, moved_calls
+from zerostate.trace_analysis.runs.subjects import Subject
+from zerostate.trace_analysis.runs.summaries import Summary
 
-MAX_WARM_UP_CALLS: Final = 2
-"""Calls of one statement by which a test may warm a cache that another worker has filled."""
-
-MAX_WARM_UP_TESTS: Final = 3
-"""Tests of one worker that may run a statement which counts as a one-time query."""
+NOISE_FACTOR: Final = 2
+"""An increase is noise up to this multiple of the range that the base's recordings show."""
 
 
 class ChangeKind(StrEnum):
@@ -30,6 +25,8 @@ class ChangeKind(StrEnum):
     """A call that replaces at least as many of its family."""
     MOVED_CALL = "moved_call"
     """A call that another test made before, because a cache is filled only once."""
+    VARYING_CALL = "varying_call"
+    """An increase that other test data explains, or the variation among the base's runs."""
     FEWER_CALLS = "fewer_calls"
     REMOVED_CALL = "removed_call"
     FIXED_ERROR = "fixed_error"
@@ -46,6 +43,10 @@ class Change:
         subject: The statement, request, failed span or resource.
         before: The most calls in one execution, or the median nanoseconds; like `after`.
         title: The kind of a finding, or the type of an error.
+        location: The line that makes the call or, if it is repeated, that has the loop.
+        frames: A few frames of the application around `location`, from the innermost.
+        iterations: The calls that are made with exactly these frames.
+        is_timed: Whether it is a finding that would disappear on a faster machine.
     """
 
     kind: ChangeKind
@@ -56,6 +57,9 @@ class Change:
     title: str = ""
     detail: str = ""
     location: str = ""
+    frames: tuple[str, ...] = ()
+    iterations: int = 0
+    is_timed: bool = False
 
 
 @dataclass(slots=True)
@@ -74,58 +78,29 @@ class Difference:
 
 
 @final
-class Summary:
-    """The executions of one operation."""
+class _Base:
+    """What the whole earlier run shows, for the tests that cannot be compared by count."""
 
-    def __init__(self, executions: Sequence[Execution]) -> None:
-        self.executions = executions
-        self.calls: Counter[Subject] = Counter()
-        self.locations: defaultdict[Subject, Counter[str]] = defaultdict(Counter)
-        self.findings: dict[Hashable, Problem] = {}
-        self.errors: dict[Hashable, Problem] = {}
-        for execution in executions:
-            for subject, count in execution.calls.items():
-                self.calls[subject] = max(self.calls[subject], count)
-                self.locations[subject].update(execution.locations.get(subject))
-            self.errors.update(execution.errors)
-            for key, finding in execution.findings.items():
-                if key not in self.findings or not finding.is_timed:
-                    self.findings[key] = finding
+    def __init__(self, run: Mapping[Operation, Summary], moved: set[Subject]) -> None:
+        self.moved = moved
+        self.findings = {key for each in run.values() for key in each.findings}
+        self.ranges: Counter[Subject] = Counter()
+        self.families: defaultdict[str, set[str]] = defaultdict(set)
+        self._loops: set[tuple[str, object]] = set()
+        for summary in run.values():
+            self.ranges |= summary.ranges
+            for entry, calls in summary.entries.items():
+                self.families[entry].update(subject.family for subject in calls)
+            for subject, sites in summary.sites.items():
+                self._loops.update(
+                    (subject.family, site.functions)
+                    for site, count in sites.items()
+                    if count > 1 and site.frames
+                )
 
-    def location(self, subject: Subject, other: "Summary") -> str:
-        """Return the line that makes the most calls beyond those of `other`."""
-        own = self.locations[subject]
-        lines = (own - other.locations[subject] or own).most_common(1)
-        return lines[0][0] if lines else ""
-
-
-def matched_summaries(
-    before: Run, after: Run
-) -> tuple[dict[Operation, Summary], dict[Operation, Summary]]:
-    """Summarise both runs, naming the earlier operations as the later run does."""
-    old, new = ({each.operation for each in run.executions} for run in (before, after))
-    services = {operation.service for operation in old & new}
-
-    def unique(operations: Iterable[Operation]) -> dict[str, Operation]:
-        groups = defaultdict(list)
-        for operation in operations:
-            if not operation.service:  # a test that moved to another file or class
-                name, _, parameters = operation.name.partition("[")
-                groups[f"{name.rpartition('::')[2]}[{parameters}"].append(operation)
-            elif operation.service not in services:  # named after its directory
-                groups[operation.name].append(operation)
-        return {key: group[0] for key, group in groups.items() if len(group) == 1}
-
-    successors = unique(new - old)
-    names = {op: successors.get(key, op) for key, op in unique(old - new).items()}
-
-    def summaries(run: Run) -> dict[Operation, Summary]:
-        groups = defaultdict(list)
-        for each in run.executions:
-            groups[names.get(each.operation, each.operation)].append(each)
-        return {operation: Summary(group) for operation, group in groups.items()}
-
-    return summaries(before), summaries(after)
+    def has_loop(self, finding: Problem) -> bool:
+        """Return whether the calls of a finding were already repeated, with less data."""
+        return (finding.subject.family, finding.site.functions) in self._loops
 
 
 def difference(
@@ -133,30 +108,16 @@ def difference(
 ) -> Difference:
     """Compare the calls, findings and errors of `matched_summaries`."""
     common = sorted(old.keys() & new.keys())
-    moved = _moved_calls(old, new, common)
-    changes = {op: _changes(old[op], new[op], moved) for op in common}
-    known = {key for summary in old.values() for key in summary.findings}
+    base = _Base(old, moved_calls(old, new, common))
+    changes = {op: _changes(old[op], new[op], base) for op in common}
     added = sorted(new.keys() - old.keys())
     for operation in added:
-        # Its calls have no baseline, and it may provoke errors on purpose.
-        summary = new[operation]
-        changes[operation] = [
-            _problem(
-                ChangeKind.NEW_FINDING, finding, is_regression=not finding.is_timed
-            )
-            for key, finding in summary.findings.items()
-            if key not in known
-        ]
-        if any(each.is_failed for each in summary.executions):
-            changes[operation] += [
-                _problem(ChangeKind.NEW_ERROR, error, is_regression=True)
-                for error in summary.errors.values()
-            ]
+        changes[operation] = list(_problems_without_baseline(new[operation], base))
     result = Difference(len(common), added, sorted(old.keys() - new.keys()), changes)
     if not any(summary.calls for summary in new.values()):
         result.notes.append(
-            "The later run has no query or call. Install the OpenTelemetry"
-            " instrumentations of the database driver and the HTTP client."
+            "The later run has no query or call outside the code of its tests. Install"
+            " the OpenTelemetry instrumentations of the database driver and the HTTP client."
         )
     tests = [operation for operation in common if not operation.service]
     if _in_order(old, tests) != _in_order(new, tests) and any(
@@ -167,7 +128,8 @@ def difference(
     ):
         result.notes.append(
             "The tests ran in a different order, so one or two additional calls may only"
-            " fill a cache. To rule that out, record both runs in the same order."
+            " fill a cache. To rule that out, record both runs in the same order, or the"
+            " earlier code several times."
         )
     return result
 
@@ -178,23 +140,35 @@ def _in_order(
     return sorted(tests, key=lambda test: run[test].executions[0].start_ns)
 
 
-def _changes(old: Summary, new: Summary, moved: set[Subject]) -> list[Change]:
-    changes = list(_call_changes(old, new, moved))
-    for kind, fixed, earlier, later in (
-        (ChangeKind.NEW_ERROR, ChangeKind.FIXED_ERROR, old.errors, new.errors),
-        (ChangeKind.NEW_FINDING, ChangeKind.FIXED_FINDING, old.findings, new.findings),
+def _changes(old: Summary, new: Summary, base: _Base) -> list[Change]:
+    changes = list(_call_changes(old, new, base))
+    harmless = {
+        change.subject
+        for change in changes
+        if change.kind in {ChangeKind.MOVED_CALL, ChangeKind.VARYING_CALL}
+    }
+    if new.is_edited(old):
+        changes += _problems_without_baseline(new, base, old)
+    else:
+        for kind, earlier, later in (
+            (ChangeKind.NEW_ERROR, old.errors, new.errors),
+            (ChangeKind.NEW_FINDING, old.findings, new.findings),
+        ):
+            changes += (
+                _problem(kind, problem, is_regression=not problem.is_timed)
+                for key, problem in later.items()
+                if key not in earlier and problem.subject.text not in harmless
+            )
+    for kind, earlier, later in (
+        (ChangeKind.FIXED_ERROR, old.errors, new.errors),
+        (ChangeKind.FIXED_FINDING, old.findings, new.findings),
     ):
         changes += (
-            _problem(kind, problem, is_regression=not problem.is_timed)
-            for key, problem in later.items()
-            if key not in earlier and problem.subject not in moved
-        )
-        changes += (
-            _problem(fixed, problem, is_regression=False)
+            _problem(kind, problem, is_regression=False)
             for key, problem in earlier.items()
             if key not in later
             and not problem.is_timed
-            and problem.subject not in moved
+            and problem.subject not in base.moved
         )
     if all(each.is_failed for each in old.executions) and not any(
         each.is_failed for each in new.executions
@@ -204,91 +178,80 @@ def _changes(old: Summary, new: Summary, moved: set[Subject]) -> list[Change]:
     return changes
 
 
+def _problems_without_baseline(
+    new: Summary, base: _Base, old: Summary | None = None
+) -> Iterator[Change]:
+    """Yield the problems of an added or edited test, which may provoke errors on purpose."""
+    for key, finding in new.findings.items():
+        if key not in base.findings and finding.subject not in base.moved:
+            is_regression = not finding.is_timed and not base.has_loop(finding)
+            yield _problem(ChangeKind.NEW_FINDING, finding, is_regression=is_regression)
+    if any(each.is_failed for each in new.executions):
+        for key, error in new.errors.items():
+            if old is None or key not in old.errors:
+                yield _problem(ChangeKind.NEW_ERROR, error, is_regression=True)
+
+
 def _problem(kind: ChangeKind, problem: Problem, *, is_regression: bool) -> Change:
-    title, subject, detail, location, _ = problem
     return Change(
-        kind, subject.text, is_regression, None, None, title, detail, location
+        kind,
+        problem.subject.text,
+        is_regression,
+        title=problem.title,
+        detail=problem.detail,
+        location=problem.site.location,
+        frames=problem.site.excerpt,
+        is_timed=problem.is_timed,
     )
 
 
-def _call_changes(old: Summary, new: Summary, moved: set[Subject]) -> Iterator[Change]:
+def _call_changes(old: Summary, new: Summary, base: _Base) -> Iterator[Change]:
+    def change(kind: ChangeKind, subject: Subject) -> Change:
+        before, after = old.calls[subject], new.calls[subject]
+        more, fewer = (new, old) if after > before else (old, new)
+        site = grown_site(more.sites[subject], fewer.sites[subject])
+        return Change(
+            kind,
+            subject.text,
+            kind in {ChangeKind.MULTIPLIED_CALL, ChangeKind.NEW_CALL},
+            before,
+            after,
+            location=site.location,
+            frames=site.excerpt,
+            iterations=new.sites[subject][site],
+        )
+
     saved: Counter[str] = Counter()
     for subject, count in (old.calls - new.calls).items():
-        if subject not in moved:
+        if subject not in base.moved and count > base.ranges[subject] * NOISE_FACTOR:
             saved[subject.family] += count
-            before, after = old.calls[subject], new.calls[subject]
-            kind = ChangeKind.FEWER_CALLS if after else ChangeKind.REMOVED_CALL
-            location = old.location(subject, new)
-            yield Change(kind, subject.text, False, before, after, location=location)
+            is_removed = not new.calls[subject]
+            kind = ChangeKind.REMOVED_CALL if is_removed else ChangeKind.FEWER_CALLS
+            yield change(kind, subject)
+    is_edited = new.is_edited(old)
     for subject, count in sorted(
         (new.calls - old.calls).items(), key=lambda i: i[::-1]
     ):
-        before, after = old.calls[subject], new.calls[subject]
-        kind = ChangeKind.MULTIPLIED_CALL if before else ChangeKind.NEW_CALL
-        is_regression = False
-        if subject in moved:
+        kind = ChangeKind.MULTIPLIED_CALL if old.calls[subject] else ChangeKind.NEW_CALL
+        if subject in base.moved:
             kind = ChangeKind.MOVED_CALL
         elif count <= saved[subject.family]:
             saved[subject.family] -= count
             kind = ChangeKind.CHANGED_CALL
-        else:
-            is_regression = True
-        location = new.location(subject, old)
-        yield Change(
-            kind, subject.text, is_regression, before, after, location=location
-        )
+        elif count <= base.ranges[subject] * NOISE_FACTOR or (
+            is_edited and not _is_new_to_its_entry(subject, old, new, base)
+        ):
+            kind = ChangeKind.VARYING_CALL
+        yield change(kind, subject)
 
 
-def _moved_calls(
-    old: Mapping[Operation, Summary],
-    new: Mapping[Operation, Summary],
-    common: Sequence[Operation],
-) -> set[Subject]:
-    """Return the calls whose every increase is explained by the order of execution.
-
-    A test fills a cache if the test that filled it before no longer precedes it in its
-    process. The total then stays the same, except that each worker has its own cache.
-    """
-    gains: defaultdict[Subject, dict[Operation, int]] = defaultdict(dict)
-    for operation in common:
-        for subject, count in (new[operation].calls - old[operation].calls).items():
-            gains[subject][operation] = count
-    callers: defaultdict[Subject, list[Operation]] = defaultdict(list)
-    totals: Counter[Subject] = Counter()
-    for operation, summary in old.items():
-        for execution in summary.executions:
-            totals.update(execution.all_calls)
-        for subject in {s for each in summary.executions for s in each.all_calls}:
-            callers[subject].append(operation)
-    by_process: defaultdict[str, Counter[Subject]] = defaultdict(Counter)
-    for operation in common:
-        for execution in new[operation].executions:
-            by_process[execution.process].update(execution.all_calls)
-
-    def is_moved(subject: Subject) -> bool:
-        counts = [calls[subject] for calls in by_process.values()]
-        tests = Counter(old[op].executions[0].process for op in callers[subject])
-        # A statement that many tests always run is not cached.
-        is_per_worker = max(gains[subject].values()) <= MAX_WARM_UP_CALLS and (
-            max(tests.values(), default=0) <= MAX_WARM_UP_TESTS
-            or any(
-                old[op].calls[subject] > new[op].calls[subject]
-                for op in new.keys() & callers[subject]
-            )
-        )
-        return (max if is_per_worker else sum)(counts) <= totals[subject] and all(
-            any(
-                _precedes(old, caller, gainer) and not _precedes(new, caller, gainer)
-                for caller in callers[subject]
-            )
-            for gainer in gains[subject]
-        )
-
-    return set(filter(is_moved, gains))
-
-
-def _precedes(run: Mapping[Operation, Summary], a: Operation, b: Operation) -> bool:
-    if a not in run:
-        return False
-    first, second = run[a].executions[0], run[b].executions[0]
-    return first.process == second.process and first.start_ns < second.start_ns
+def _is_new_to_its_entry(
+    subject: Subject, old: Summary, new: Summary, base: _Base
+) -> bool:
+    """Return whether something that the test already used makes a call that no test saw."""
+    return any(
+        subject in calls
+        and entry in old.entries
+        and subject.family not in base.families[entry]
+        for entry, calls in new.entries.items()
+    )

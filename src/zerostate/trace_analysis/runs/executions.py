@@ -1,18 +1,24 @@
 """What each execution of a test or endpoint did, without the details that vary by run."""
 
-import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
 from typing import Final, NamedTuple
 
 from zerostate.trace_analysis.call_status import status_of
-from zerostate.trace_analysis.calls import Call, CallKind, call_of
+from zerostate.trace_analysis.calls import call_of
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_fingerprint import root_cause
 from zerostate.trace_analysis.finding import FindingKind
-from zerostate.trace_analysis.findings import find_problems
+from zerostate.trace_analysis.findings import MANY_CALLS, find_problems
+from zerostate.trace_analysis.runs.call_sites import (
+    Frame,
+    Site,
+    Stack,
+    sites_of,
+    stack_of,
+)
+from zerostate.trace_analysis.runs.subjects import Subject, stable_text, subject_of
 from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
 
 TEST_NAME: Final = "test.case.name"
@@ -22,17 +28,8 @@ BODY_START: Final = "test.body.start"
 BODY_END: Final = "test.body.end"
 """Events of a test's span that separate the test from its fixtures."""
 
-_VARYING: Final = (
-    (r"(?i)\b(SAVEPOINT) \S+", r"\1 ?"),
-    (r"(?<=[\w\]]):\d{2,5}\b", ":?"),  # a port
-    (r"[0-9a-fA-F]{8}(?:[-_][0-9a-fA-F]{4}){3}[-_][0-9a-fA-F]{12}", "?"),
-    (r"(?<![0-9a-f])(?=[a-f]{0,31}\d)[0-9a-f]{8,}|\d{4,}", "?"),  # a generated name
-    (r"(?i)(?<=[=(,] )(?:-\?|true\b|false\b|null\b)|(?<=\()-\?", "?"),
-    (r"\?(?:, ?\?)+", "?"),
-    (r"\(\?\)(?:, ?\(\?\))+", "(?)"),  # the rows of an INSERT
-)
-_PATTERNS: Final = [(re.compile(pattern), text) for pattern, text in _VARYING]
-_TABLE: Final = re.compile(r"(?i)\b(?:FROM|INTO|UPDATE) ([^\s(,]+)")
+BACKGROUND: Final = "test.background"
+"""Marks a span that starts in another thread, without the context of the current test."""
 
 _LOOPS: Final = {FindingKind.N_PLUS_ONE_QUERY, FindingKind.N_PLUS_ONE_CALL}
 
@@ -54,17 +51,6 @@ class Operation(NamedTuple):
     service: str = ""
 
 
-class Subject(NamedTuple):
-    """A statement or request.
-
-    Attributes:
-        family: Equal for the versions of a call: its verb, and its table or host.
-    """
-
-    text: str
-    family: str
-
-
 class Problem(NamedTuple):
     """A finding or an error.
 
@@ -75,7 +61,7 @@ class Problem(NamedTuple):
     title: str
     subject: Subject
     detail: str
-    location: str
+    site: Site
     is_timed: bool = False
 
 
@@ -86,8 +72,12 @@ class Execution:
     Attributes:
         span_id: The id of its outermost span.
         trace: Its index in `Run.traces`.
-        calls: The calls of the request, or of the test without its fixtures.
-        all_calls: These and the calls of the fixtures.
+        recording: The index of its file, if the run was recorded several times.
+        version: Differs if the code of a test does, or the rows that it inserts itself.
+        calls: The calls of the request; of a test, the most in any one `_Use`.
+        entries: The `calls` of a test by the endpoint or function that it uses.
+        all_calls: All calls, including those of the test itself and its fixtures.
+        sites: The places of `calls`.
         findings: By a key that is equal in another run; likewise `errors`.
     """
 
@@ -97,11 +87,29 @@ class Execution:
     start_ns: int
     is_failed: bool
     trace: int = 0
+    recording: int = 0
+    version: tuple[str, int] = ("", 0)
     calls: Counter[Subject] = field(default_factory=Counter)
+    entries: dict[str, Counter[Subject]] = field(default_factory=dict)
     all_calls: Counter[Subject] = field(default_factory=Counter)
-    locations: dict[Subject, Counter[str]] = field(default_factory=dict)
+    sites: dict[Subject, Counter[Site]] = field(default_factory=dict)
     findings: dict[Hashable, Problem] = field(default_factory=dict)
     errors: dict[Hashable, Problem] = field(default_factory=dict)
+
+
+class _Use(NamedTuple):
+    """One use of the application: a request, or a test's call of one of its functions."""
+
+    entry: str
+    key: Hashable
+
+
+class _Origin(NamedTuple):
+    """The execution and the use that a span belongs to, and its frames in the application."""
+
+    execution: Execution
+    use: _Use
+    stack: Stack
 
 
 class Run(NamedTuple):
@@ -129,6 +137,19 @@ def read_run(traces: Iterable[Sequence[RunSpan]]) -> Run:
     # Beside tests, a script is the test runner, whose set-up depends on its workers.
     executions = [*(tests or scripts), *requests]
     return Run(sorted(executions, key=lambda each: each.start_ns), bodies)
+
+
+def merge_runs(runs: Sequence[Run]) -> Run:
+    """Combine several recordings of the same code."""
+    executions: list[Execution] = []
+    traces: list[Sequence[RunSpan]] = []
+    for number, run in enumerate(runs):
+        executions += (
+            replace(each, trace=each.trace + len(traces), recording=number)
+            for each in run.executions
+        )
+        traces += run.traces
+    return Run(executions, traces)
 
 
 def _with_tests(
@@ -185,11 +206,45 @@ def _test(body: Sequence[RunSpan], spans: Sequence[RunSpan]) -> Execution:
     test = body[0]
     execution = _execution(Operation(str(test.span.attributes[TEST_NAME])), test)
     tree = SpanTree([each.span for each in body])
-    _fill(body, tree, dict.fromkeys(tree.parents, execution))
-    execution.all_calls = Counter(
-        _calls(spans, SpanTree([each.span for each in spans])).values()
+    origins = {
+        index: _Origin(execution, *found)
+        for index in tree.parents
+        if (found := _use_in_test(body, tree, index))
+    }
+    _fill(body, tree, origins)
+    calls = _calls(spans, SpanTree([each.span for each in spans]))
+    execution.all_calls = Counter(calls.values())
+    of_application = {id(body[index]) for index in origins}
+    own_rows = sum(
+        subject.family.startswith("INSERT ") and id(spans[index]) not in of_application
+        for index, subject in calls.items()
     )
+    execution.version = first_text(test.span.attributes, "test.code.hash"), own_rows
     return execution
+
+
+def _use_in_test(
+    spans: Sequence[RunSpan], tree: SpanTree, index: int
+) -> tuple[_Use, Stack] | None:
+    """Return the use that a span is part of, or None if it is not the application's work."""
+    stack = stack_of(spans[index].span.attributes)
+    entry = spans[tree.entries[index]].span
+    if stack.prepares_test:
+        return None
+    if entry.is_server or entry.timed.is_consumer:
+        use = _Use(stable_text(entry.name), entry.timed.span_id)
+        return use, stack.without_tests() if stack.without_tests().frames else stack
+    if not stack.has_test and any(
+        BACKGROUND in spans[each].span.attributes for each in tree.ancestry(index)
+    ):
+        return None
+    if not stack.has_test:
+        # The stack of a task does not show which use has started it.
+        return _Use("", None), stack
+    frames, invocations = own = stack.below_test()
+    if not frames:
+        return None
+    return _Use(f"{frames[-1].file} {frames[-1].function}", invocations[-1]), own
 
 
 def _entries(spans: Sequence[RunSpan]) -> Iterator[tuple[Execution, bool]]:
@@ -202,7 +257,13 @@ def _entries(spans: Sequence[RunSpan]) -> Iterator[tuple[Execution, bool]]:
         is_stray = span.timed.is_client or spans[index].is_producer
         name = "(outside any request)" if is_stray else stable_text(span.name)
         executions[index] = _execution(Operation(name, span.service), spans[index])
-    _fill(spans, tree, {i: executions[entry] for i, entry in tree.entries.items()})
+    origins = {
+        index: _Origin(
+            executions[entry], _Use("", entry), stack_of(spans[index].span.attributes)
+        )
+        for index, entry in tree.entries.items()
+    }
+    _fill(spans, tree, origins)
     for index, execution in executions.items():
         execution.all_calls = execution.calls
         yield (
@@ -227,46 +288,71 @@ def _calls(spans: Sequence[RunSpan], tree: SpanTree) -> dict[int, Subject]:
             call := call_of(span.name, span.attributes, is_client=True)
         ):
             calls[index] = call
-    # How often a program connects or polls depends on timing.
     return {
-        index: _subject(call)
-        for index, call in calls.items()
-        if call.kind is not CallKind.CONNECTION and not call.is_blocking
+        index: subject for index, call in calls.items() if (subject := subject_of(call))
     }
 
 
 def _fill(
-    spans: Sequence[RunSpan], tree: SpanTree, owners: Mapping[int, Execution]
+    spans: Sequence[RunSpan], tree: SpanTree, origins: Mapping[int, _Origin]
 ) -> None:
-    calls = _calls(spans, tree)
+    """Add the calls, findings and errors of the spans in `origins` to their executions."""
+    calls = {i: each for i, each in _calls(spans, tree).items() if i in origins}
+    groups: defaultdict[tuple[_Use, Subject], list[_Origin]] = defaultdict(list)
     for index, subject in calls.items():
-        owners[index].calls[subject] += 1
-        if location := _location(spans[index].span.attributes):
-            owners[index].locations.setdefault(subject, Counter())[location] += 1
+        groups[origins[index].use, subject].append(origins[index])
+    for (use, subject), own in groups.items():
+        execution = own[0].execution
+        of_entry = execution.entries.setdefault(use.entry, Counter())
+        of_entry[subject] = max(of_entry[subject], len(own))
+        execution.calls[subject] = max(execution.calls[subject], len(own))
+        sites = execution.sites.setdefault(subject, Counter())
+        sites |= sites_of(each.stack for each in own)
+    _add_findings(tree, calls, origins)
+    failed = [index for index in tree.parents if spans[index].span.is_failed]
+    propagated = {tree.parents[index] for index in failed}
+    for index in origins.keys() & failed:
+        if index not in propagated or TEST_NAME in spans[index].span.attributes:
+            call = next((calls[i] for i in tree.ancestry(index) if i in calls), None)
+            error = _error(spans[index], call, origins[index].stack)
+            origins[index].execution.errors[error.title, error.subject.family] = error
+
+
+def _add_findings(
+    tree: SpanTree, calls: Mapping[int, Subject], origins: Mapping[int, _Origin]
+) -> None:
     # The second pass replaces the findings that do not depend on time.
     timed = find_problems(tree, is_settled=False)
     untimed = find_problems(_without_time(tree), is_settled=False) if calls else []
     measured = {(each.kind, each.spans): each.evidence for each in timed}
     for findings, is_timed in ((timed, True), (untimed, False)):
         for finding in findings:
-            index = finding.spans[0]
-            subject = calls.get(index) or Subject(finding.subject, finding.subject)
+            if not (indexes := _in_one_use(finding.spans, origins)):
+                continue
+            if indexes[0] in tree.calls and indexes[0] not in calls:
+                continue  # the set-up of connections
+            subject = calls.get(indexes[0]) or Subject(finding.subject, finding.subject)
             # Test data decides whether the arguments of a loop are equal.
             kind = FindingKind.REPEATED_CALL if finding.kind in _LOOPS else finding.kind
-            owners[index].findings[kind, subject.family] = Problem(
+            sites = sites_of(origins[index].stack for index in indexes)
+            origins[indexes[0]].execution.findings[kind, subject.family] = Problem(
                 finding.title,
                 subject,
-                measured.get((finding.kind, finding.spans), ""),
-                _location(spans[index].span.attributes),
+                measured.get((finding.kind, indexes), ""),
+                sites.most_common(1)[0][0],
                 is_timed,
             )
-    failed = [index for index in tree.parents if spans[index].span.is_failed]
-    propagated = {tree.parents[index] for index in failed}
-    for index in failed:
-        if index not in propagated or TEST_NAME in spans[index].span.attributes:
-            call = next((calls[i] for i in tree.ancestry(index) if i in calls), None)
-            error = _error(spans[index], call)
-            owners[index].errors[error.title, error.subject.family] = error
+
+
+def _in_one_use(
+    indexes: Sequence[int], origins: Mapping[int, _Origin]
+) -> tuple[int, ...]:
+    """Return the spans of a finding in one use, if they are a finding without the others."""
+    groups = defaultdict(list)
+    for index in filter(origins.__contains__, indexes):
+        groups[origins[index].use].append(index)
+    largest = max(groups.values(), key=len, default=[])
+    return tuple(largest) if len(largest) >= min(len(indexes), MANY_CALLS) else ()
 
 
 def _without_time(tree: SpanTree) -> SpanTree:
@@ -282,7 +368,7 @@ def _without_time(tree: SpanTree) -> SpanTree:
     return SpanTree(spans)
 
 
-def _error(failed: RunSpan, call: Subject | None) -> Problem:
+def _error(failed: RunSpan, call: Subject | None, stack: Stack) -> Problem:
     span = failed.span
     details = {name: values for name, _, values in failed.events}.get("exception", {})
     title = (
@@ -293,36 +379,11 @@ def _error(failed: RunSpan, call: Subject | None) -> Problem:
     )
     name = "the test" if TEST_NAME in span.attributes else stable_text(span.name)
     frames = root_cause(title, "", first_text(details, "exception.stacktrace")).frames
-    places = (f"{f.path.rpartition('/')[2]}:{f.line} in {f.function}" for f in frames)
+    raised = [Frame(f.path.rpartition("/")[2], str(f.line), f.function) for f in frames]
     message = first_text(details, "exception.message") or failed.status_message
     return Problem(
         title,
         call or Subject(name, name),
         message.partition("\n")[0],
-        _location(span.attributes) or next(places, ""),
+        Site(stack.frames or tuple(raised[:1]), 0),
     )
-
-
-def _location(attributes: Mapping[str, object]) -> str:
-    file = first_text(attributes, "code.file.path", "code.filepath")
-    line = first_text(attributes, "code.line.number", "code.lineno")
-    function = first_text(attributes, "code.function.name", "code.function")
-    return file and file + (line and f":{line}") + (function and f" in {function}")
-
-
-def _subject(call: Call) -> Subject:
-    text = stable_text(call.template)
-    family = text
-    if call.kind is CallKind.HTTP:
-        family = text.partition("/")[0]
-    elif call.kind is CallKind.QUERY and (table := _TABLE.search(text)):
-        family = f"{text.partition(' ')[0].upper()} {table[1]}"
-    return Subject(text, family)
-
-
-@lru_cache(maxsize=256)
-def stable_text(template: str) -> str:
-    """Mask the parts of a call's template that differ between two equal runs."""
-    for pattern, replacement in _PATTERNS:
-        template = pattern.sub(replacement, template)
-    return template

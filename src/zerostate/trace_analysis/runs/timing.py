@@ -22,15 +22,16 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_AFFECTED,
     MIN_REQUEST_SLOWDOWN,
 )
-from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Summary
+from zerostate.trace_analysis.runs.differences import Change, ChangeKind
 from zerostate.trace_analysis.runs.executions import (
     Execution,
     Operation,
     Run,
     RunSpan,
-    stable_text,
 )
 from zerostate.trace_analysis.runs.slower_lines import with_grown_line
+from zerostate.trace_analysis.runs.subjects import stable_text
+from zerostate.trace_analysis.runs.summaries import Summary
 from zerostate.units import NS_PER_S
 
 _SINGLE_TIME: Final = TIME._replace(margin=0.2)

@@ -97,13 +97,11 @@ def test_n_plus_one_fails_and_names_the_test_the_statement_and_the_line(diff):
     code, out = diff(before, after)
     assert code == 1
     assert (
-        "\nt::list\n! new finding, N+1 query: SELECT name FROM author WHERE id = ?"
-        in out
-    )
-    assert (
-        "! new call, 0 → 12: SELECT name FROM author WHERE id = ?\n      at views.py:7"
-        in out
-    )
+        "\n! new finding, N+1 query, 0 → 12: SELECT name FROM author WHERE id = ?\n"
+        "      at views.py:7\n"
+        "      in t::list\n"
+    ) in out
+    assert out.count("FROM author WHERE") == 1
     assert diff(after, before)[0] == 0
 
 
@@ -230,12 +228,15 @@ def test_time_is_reported_and_attributed_but_never_fails(diff):
 
 def test_markdown_quotes_all_text_and_fits_in_a_comment(diff):
     names = [f"t[{n}` <img> @all\n#]{'x' * 200}" for n in range(300)]
-    after = [unit(name, "SELECT `a` FROM `t`") for name in names]
+    after = [
+        unit(name, f"SELECT `a` FROM `t{n}` WHERE {'b = c AND ' * 50}")
+        for n, name in enumerate(names)
+    ]
     code, out = diff(list(map(unit, names)), after, "--markdown")
     assert code == 1
-    assert "\n**`` t[0` <img> @all\\n#]x" in out
-    assert "- **new call, 0 → 1**: `` SELECT `a` FROM `t` `` at `views.py:7`" in out
-    assert "Truncated;" in out
+    assert "\n  - in `` t[0` <img> @all\\n#]x" in out
+    assert "- **new call, 0 → 1**: `` SELECT `a` FROM `t0` WHERE b" in out
+    assert "--json lists 275 more changes, including 275 regressions." in out
     assert len(out) < 65_536
 
 

@@ -1,0 +1,95 @@
+"""The causes of a difference: each statement and place once, however many tests reach it."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
+from zerostate.trace_analysis.runs.executions import Operation
+
+TIMES: Final = {ChangeKind.SLOWER, ChangeKind.FASTER}
+NOISE: Final = {ChangeKind.MOVED_CALL, ChangeKind.VARYING_CALL}
+
+_FINDINGS: Final = {ChangeKind.NEW_FINDING, ChangeKind.FIXED_FINDING}
+_ERRORS: Final = {ChangeKind.NEW_ERROR, ChangeKind.FIXED_ERROR}
+_ORDER: Final = {kind: rank for rank, kind in enumerate(ChangeKind)}
+
+
+class Cause(NamedTuple):
+    """The worst change with one subject and location, and all operations that have one.
+
+    The first operation is that of `change`.
+    """
+
+    change: Change
+    operations: list[Operation]
+
+
+def causes_of(result: Difference) -> list[Cause]:
+    """Return the causes, with the worst regression first. Timing noise is omitted."""
+    groups = defaultdict(list)
+    for operation, changes in result.changes.items():
+        for change in _with_counts(_without_timing_noise(operation, changes)):
+            # The kind only separates improvements and noise from their opposites.
+            kind = "" if change.is_regression else change.kind
+            error = change.title if change.kind in _ERRORS else ""
+            key = kind, error, change.subject, change.location
+            groups[key].append((change, operation))
+    causes = []
+    for group in groups.values():
+        group.sort(key=lambda item: (_ORDER[item[0].kind], -_size(item[0]), item[1]))
+        causes.append(Cause(group[0][0], [operation for _, operation in group]))
+    return sorted(causes, key=_rank)
+
+
+def _without_timing_noise(
+    operation: Operation, changes: Sequence[Change]
+) -> list[Change]:
+    """Omit the times that only one run of a test supports, unless they lead to a cause."""
+    times = [
+        change
+        for change in changes
+        if change.kind in TIMES
+        and (operation.service or change.location or change.subject != "own work")
+    ]
+    is_slower = any(change.kind is ChangeKind.SLOWER for change in times)
+    return times + [
+        change
+        for change in changes
+        if change.kind not in TIMES and (is_slower or not change.is_timed)
+    ]
+
+
+def _with_counts(changes: Sequence[Change]) -> list[Change]:
+    """Merge each finding with the change in the number of its calls."""
+    counted = {each.subject: each for each in changes if each.before is not None}
+    merged, replaced = [], set()
+    for change in changes:
+        calls = counted.get(change.subject) if change.kind in _FINDINGS else None
+        if calls and change.is_regression >= calls.is_regression:
+            replaced.add(calls)
+            merged.append(
+                replace(
+                    calls,
+                    kind=change.kind,
+                    title=change.title,
+                    is_regression=change.is_regression,
+                )
+            )
+        else:
+            merged.append(change)
+    return [each for each in merged if each not in replaced]
+
+
+def _size(change: Change) -> int:
+    return abs((change.after or 0) - (change.before or 0))
+
+
+def _rank(cause: Cause) -> tuple[object, ...]:
+    change = cause.change
+    # Among regressions, a new call may be worse than a multiplied one.
+    order = _ORDER[change.kind]
+    if change.is_regression:
+        order = min(order, _ORDER[ChangeKind.MULTIPLIED_CALL])
+    return not change.is_regression, order, -_size(change), -len(cause.operations)

@@ -1,0 +1,71 @@
+"""The calls that move between tests, because whichever runs first fills a cache."""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from zerostate.trace_analysis.runs.executions import Operation
+from zerostate.trace_analysis.runs.subjects import Subject
+from zerostate.trace_analysis.runs.summaries import Summary
+
+MAX_WARM_UP_CALLS: Final = 2
+"""Calls of one statement by which a test may warm a cache that another worker has filled."""
+
+MAX_WARM_UP_TESTS: Final = 3
+"""Tests of one worker that may run a statement which counts as a one-time query."""
+
+
+def moved_calls(
+    old: Mapping[Operation, Summary],
+    new: Mapping[Operation, Summary],
+    common: Sequence[Operation],
+) -> set[Subject]:
+    """Return the calls whose every increase is explained by the order of execution.
+
+    A test fills a cache if the test that filled it before no longer precedes it in its
+    process. The total then stays the same, except that each worker has its own cache.
+    """
+    gains: defaultdict[Subject, dict[Operation, int]] = defaultdict(dict)
+    for operation in common:
+        for subject, count in (new[operation].calls - old[operation].calls).items():
+            gains[subject][operation] = count
+    callers: defaultdict[Subject, list[Operation]] = defaultdict(list)
+    totals: Counter[Subject] = Counter()
+    for operation, summary in old.items():
+        for execution in summary.executions:
+            if execution.recording == 0:
+                totals.update(execution.all_calls)
+        for subject in {s for each in summary.executions for s in each.all_calls}:
+            callers[subject].append(operation)
+    by_process: defaultdict[str, Counter[Subject]] = defaultdict(Counter)
+    for operation in common:
+        for execution in new[operation].executions:
+            by_process[execution.process].update(execution.all_calls)
+
+    def is_moved(subject: Subject) -> bool:
+        counts = [calls[subject] for calls in by_process.values()]
+        tests = Counter(old[op].executions[0].process for op in callers[subject])
+        # A statement that many tests always run is not cached.
+        is_per_worker = max(gains[subject].values()) <= MAX_WARM_UP_CALLS and (
+            max(tests.values(), default=0) <= MAX_WARM_UP_TESTS
+            or any(
+                old[op].calls[subject] > new[op].calls[subject]
+                for op in new.keys() & callers[subject]
+            )
+        )
+        return (max if is_per_worker else sum)(counts) <= totals[subject] and all(
+            any(
+                _precedes(old, caller, gainer) and not _precedes(new, caller, gainer)
+                for caller in callers[subject]
+            )
+            for gainer in gains[subject]
+        )
+
+    return set(filter(is_moved, gains))
+
+
+def _precedes(run: Mapping[Operation, Summary], a: Operation, b: Operation) -> bool:
+    if a not in run:
+        return False
+    first, second = run[a].executions[0], run[b].executions[0]
+    return first.process == second.process and first.start_ns < second.start_ns
