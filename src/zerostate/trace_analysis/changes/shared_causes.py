@@ -20,9 +20,9 @@ from zerostate.trace_analysis.changes.blame import (
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.saturation import Meters, host_of
-from zerostate.trace_analysis.changes.scales import TIME
+from zerostate.trace_analysis.changes.scales import CALLS, TIME
 from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import evidence, median
+from zerostate.trace_analysis.changes.statistics import evidence, is_increase, median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
@@ -259,6 +259,12 @@ def _missed_cache(
     def users(code: int) -> Array:
         return np.array([len(timeline.during(code, *each)) for each in periods_s])
 
+    # A miss costs the same queries as before. Many more are the work of new code.
+    calls, usual_calls = (
+        median(timeline.during(symptom.code, *each)["calls"]) for each in periods_s
+    )
+    if usual_calls and is_increase(calls, usual_calls, CALLS):
+        return None
     for code, cache in enumerate(timeline.series):
         if (
             cache[:3] != series[:3]

@@ -220,6 +220,21 @@ def test_cache_is_not_blamed_for_a_slow_database(spans):
     assert (found.cause, found.reasons) == ("mysql", {})
 
 
+def test_cache_is_not_blamed_for_a_new_loop_of_queries():
+    spans = Recording()
+    for at in range(-100, 200):
+        queries = 40 if at in FAULT else int(at % 5 == 0)
+        top = spans.add("web GET", at, 0.005 + 0.01 * queries)
+        call(spans, top, "web GET", 0.001, facts=_REDIS)
+        for number in range(queries):
+            delay_s = 0.003 + 0.01 * number
+            call(spans, top, "web SELECT", 0.009, delay_s=delay_s, facts=MYSQL)
+
+    found = examine(spans)
+
+    assert (found.cause, found.reasons) == ("web", {})
+
+
 def test_release_that_fails_itself_and_its_callee_is_one_incident():
     spans = Recording()
     for at in TIMES:
