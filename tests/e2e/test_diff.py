@@ -14,8 +14,7 @@ from zerostate.telemetry.program import unittest_spans
 
 pytestmark = pytest.mark.e2e
 
-SUITE = """\
-import os, unittest
+SHOP = """\
 from opentelemetry import trace
 
 def query(table, count):
@@ -23,6 +22,12 @@ def query(table, count):
         attributes = {"db.statement": f"SELECT name FROM {table} WHERE id = ?"}
         tracer = trace.get_tracer("shop")
         tracer.start_span("SELECT", kind=trace.SpanKind.CLIENT, attributes=attributes).end()
+"""
+
+SUITE = """\
+import os, unittest
+from opentelemetry import trace
+from shop import query
 
 if "SDK" in os.environ:
     from opentelemetry.sdk.trace import TracerProvider
@@ -74,6 +79,7 @@ RUN = ["-m", "zerostate.run", "--output", "{}"]
 )
 def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments, variables):
     (tmp_path / "test_shop.py").write_text(SUITE)
+    (tmp_path / "shop.py").write_text(SHOP)
     environ = {
         k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "PYTEST_"))
     }
@@ -97,7 +103,7 @@ def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments, variables
         for change in each["changes"]
         if change["is_regression"]
     }
-    assert regressions.pop("list") == ["multiplied_call", "test_shop.py:8 in query"]
+    assert regressions.pop("list") == ["multiplied_call", "shop.py:7 in query"]
     assert regressions.pop("async")[0] == "multiplied_call"
     assert regressions.pop("fails_later")[0] == "new_error"
     assert not regressions

@@ -31,15 +31,16 @@ def causes_of(result: Difference) -> list[Cause]:
     groups = defaultdict(list)
     for operation, changes in result.changes.items():
         for change in _with_counts(_without_timing_noise(operation, changes)):
-            # The kind only separates improvements and noise from their opposites.
-            kind = "" if change.is_regression else change.kind
-            error = change.title if change.kind in _ERRORS else ""
-            key = kind, error, change.subject, change.location
+            # A call that is new to one test may be an N+1 query in another.
+            is_call = change.is_regression and change.kind not in _ERRORS
+            kind = () if is_call else (change.kind, change.title, change.is_regression)
+            key = kind, change.subject, change.location
             groups[key].append((change, operation))
     causes = []
     for group in groups.values():
         group.sort(key=lambda item: (_ORDER[item[0].kind], -_size(item[0]), item[1]))
-        causes.append(Cause(group[0][0], [operation for _, operation in group]))
+        operations = dict.fromkeys(operation for _, operation in group)
+        causes.append(Cause(group[0][0], list(operations)))
     return sorted(causes, key=_rank)
 
 

@@ -1,76 +1,12 @@
 """``zerostate diff`` on files."""
 
 import gzip
-import itertools
 import json
 
 import pytest
 
+from kit.recorded_runs import AUTHOR, BOOKS, MS, TYPE, unit, write
 from zerostate.cli.main import main
-
-MS = 10**6
-IDS = itertools.count(1)
-BOOKS = "SELECT id, title FROM book"
-AUTHOR = "SELECT name FROM author WHERE id = %s"
-TYPE = "SELECT id FROM content_type WHERE model = %s"
-
-
-def pairs(values):
-    return [{"key": k, "value": {"stringValue": str(v)}} for k, v in values.items()]
-
-
-def unit(name, *calls, fixture=(), status="pass", worker=1, call_ms=1, is_test=True):
-    """Return a function that builds the export request of a test or a request."""
-
-    def build(start_ns):
-        trace, root = f"{next(IDS):032x}", f"{next(IDS):016x}"
-        spans, now_ns, events = [], start_ns, []
-        for phase, event in ((fixture, "test.body.start"), (calls, "test.body.end")):
-            for call in phase:
-                text, _, error = call.partition(" !")
-                attributes = {"db.system": "sqlite", "db.statement": text}
-                if text.startswith("http"):
-                    attributes = {"http.method": "GET", "http.url": text}
-                attributes |= {"code.file.path": "views.py", "code.line.number": 7}
-                spans.append(
-                    {
-                        "spanId": f"{next(IDS):016x}",
-                        "parentSpanId": root,
-                        "name": "call",
-                        "kind": 3,
-                        "startTimeUnixNano": now_ns + 1,
-                        "endTimeUnixNano": (now_ns := now_ns + call_ms * MS),
-                        "attributes": pairs(attributes),
-                        "status": {"code": 2, "message": error} if error else {},
-                    }
-                )
-            events.append({"name": event, "timeUnixNano": now_ns})
-        test = {"test.case.name": name, "test.case.result.status": status}
-        top = {
-            "spanId": root,
-            "name": name,
-            "kind": 1 if is_test else 2,
-            "startTimeUnixNano": start_ns,
-            "endTimeUnixNano": now_ns + 1,
-            "attributes": pairs(test if is_test else {}),
-            "events": events,
-            "status": {"code": 2} if status == "fail" else {},
-        }
-        resource = {
-            "attributes": pairs({"service.name": "shop", "process.pid": worker})
-        }
-        spans = [span | {"traceId": trace} for span in (*spans, top)]
-        return {
-            "resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": spans}]}]
-        }
-
-    return build
-
-
-def write(path, units):
-    lines = (json.dumps(each(n * 60_000 * MS)) for n, each in enumerate(units, 1))
-    path.write_text("".join(f"{line}\n" for line in lines))
-    return str(path)
 
 
 @pytest.fixture
@@ -117,6 +53,8 @@ def test_n_plus_one_fails_and_names_the_test_the_statement_and_the_line(diff):
         ("INSERT INTO t VALUES (%s, %s)", "INSERT INTO t VALUES (%s, %s), (%s, %s)"),
         ('SAVEPOINT "s1403_x1"', 'SAVEPOINT "s2771_x12"'),
         ("RELEASE SAVEPOINT sa_savepoint_1", "RELEASE SAVEPOINT sa_savepoint_2"),
+        ('ATTACH "file:/a/b.db" AS a', 'ATTACH "file:/c/d.db" AS a'),
+        ('COPY t FROM "/tmp/tmpab_cdxyz/a"', 'COPY t FROM "/tmp/tmpq7rs8tuv/a"'),
         ("DROP TABLE tmp_3fa9c1d2e4", "DROP TABLE tmp_ab7e00c9f1"),
         ("http://127.0.0.1:40001/users/7?q=a", "http://127.0.0.1:5123/users/8?q=b"),
     ],
@@ -130,6 +68,9 @@ def test_values_that_vary_between_runs_are_no_change(diff, before, after):
     [
         ([AUTHOR], [AUTHOR] * 2, ["multiplied_call!"]),
         ([AUTHOR] * 2, [AUTHOR], ["fewer_calls"]),
+        ([], ["PRAGMA query_only=1", "SET search_path TO a", "SELECT 1"] * 12, []),
+        ([], ["PRAGMA table_info(a)"], ["new_call!"]),
+        ([], ["SET user:1 ?"], ["new_call!"]),
         ([AUTHOR], [BOOKS], ["new_call!", "removed_call"]),
         ([], ["http://pay/charges/1"], ["new_call!"]),
         ([AUTHOR], [f"{AUTHOR} !locked"], ["new_error!"]),
@@ -272,3 +213,75 @@ def test_unusable_file_is_an_error_and_not_a_pass(tmp_path, capfd, content, mess
     before = write(tmp_path / "a", [unit("t")])
     assert main(["diff", before, str(tmp_path / "b"), "--check"]) == 2
     assert message in capfd.readouterr().err
+
+
+INSERT = "INSERT INTO author VALUES (%s)"
+
+
+@pytest.mark.parametrize("edit", [{"code": "new"}, {"fixture": [INSERT]}])
+def test_edited_test_fails_only_for_a_call_that_no_test_saw(diff, edit):
+    before = [unit("t", AUTHOR), unit("other", TYPE)]
+
+    def after(*calls):
+        return [unit("t", *calls, **edit), before[1]]
+
+    assert kinds(diff, before, after(AUTHOR, AUTHOR, TYPE)) == ["varying_call"] * 2
+    assert kinds(diff, before, after(f"{AUTHOR} !expected")) == []
+    assert kinds(diff, before, after(AUTHOR, BOOKS)) == ["new_call!"]
+    assert "new_finding!" in kinds(diff, before, after(*[AUTHOR] * 12))
+
+
+def test_more_data_for_an_existing_loop_is_no_regression(diff):
+    before, more = [unit("t", AUTHOR, AUTHOR)], [AUTHOR] * 12
+
+    assert diff(before, [unit("t", *more, code="new")])[0] == 0
+    assert diff(before, [*before, unit("added", *more)])[0] == 0
+    assert diff(before, [unit("t", *more)])[0] == 1
+
+
+@pytest.mark.parametrize(("calls", "code"), [(12, 0), (13, 1)])
+def test_counts_that_vary_among_recordings_are_noise(tmp_path, calls, code):
+    def record(name, first, second):
+        tests = unit("a", *[AUTHOR] * first), unit("b", *[AUTHOR] * second)
+        return write(tmp_path / name, tests)
+
+    files = record("1", 2, 4), record("2", 6, 4), record("3", 2, calls)
+
+    assert main(["diff", *files, "--check"]) == code
+    assert main(["diff", *files[1:], "--check"]) == 1
+
+
+def test_cause_is_reported_once_with_its_worst_test(diff):
+    before = [unit(name) for name in "abc"]
+    after = [
+        unit("a", BOOKS, AUTHOR),
+        unit("b", *[AUTHOR] * 12),
+        unit("c", BOOKS, BOOKS),
+    ]
+
+    lines = diff(before, after)[1].splitlines()
+
+    assert lines[0] == "2 regressions; 3 compared, 3 changed"
+    assert lines[2].startswith("! new finding, N+1 query, 0 → 12: SELECT name")
+    assert lines[4] == "      in b and 1 more test"
+    assert lines[6].startswith("! new call, 0 → 2: SELECT id")
+    assert len(lines) == 9
+
+
+def test_github_gets_an_escaped_annotation_for_each_cause(tmp_path, capfd, monkeypatch):
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    before = write(tmp_path / "a", [unit("t[5%]", TYPE)])
+    after = write(tmp_path / "b", [unit("t[5%]", BOOKS)])
+
+    assert main(["diff", before, after, "--check", "--markdown"]) == 1
+
+    assert capfd.readouterr().err == (
+        f"::error title=new call%2C 0 → 1,file=views.py,line=7::{BOOKS}"
+        "%0Aat views.py:7%0Ain t[5%25]\n"
+    )
+
+
+def test_internal_error_does_not_look_like_a_regression(diff, monkeypatch):
+    monkeypatch.setattr("zerostate.cli.diff.sources.difference", None)
+
+    assert diff([unit("t")], [unit("t")])[0] == 3

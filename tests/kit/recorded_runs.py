@@ -1,0 +1,71 @@
+"""Files like those of ``pytest --zerostate-output``."""
+
+import itertools
+import json
+
+MS = 10**6
+IDS = itertools.count(1)
+BOOKS = "SELECT id, title FROM book"
+AUTHOR = "SELECT name FROM author WHERE id = %s"
+TYPE = "SELECT id FROM content_type WHERE model = %s"
+
+
+def pairs(values):
+    return [{"key": k, "value": {"stringValue": str(v)}} for k, v in values.items()]
+
+
+def unit(
+    name, *calls, fixture=(), status="pass", worker=1, call_ms=1, is_test=True, code=""
+):
+    """Return a function that builds the export request of a test or a request."""
+
+    def build(start_ns):
+        trace, root = f"{next(IDS):032x}", f"{next(IDS):016x}"
+        spans, now_ns, events = [], start_ns, []
+        for phase, event in ((fixture, "test.body.start"), (calls, "test.body.end")):
+            for call in phase:
+                text, _, error = call.partition(" !")
+                attributes = {"db.system": "sqlite", "db.statement": text}
+                if text.startswith("http"):
+                    attributes = {"http.method": "GET", "http.url": text}
+                attributes |= {"code.file.path": "views.py", "code.line.number": 7}
+                spans.append(
+                    {
+                        "spanId": f"{next(IDS):016x}",
+                        "parentSpanId": root,
+                        "name": "call",
+                        "kind": 3,
+                        "startTimeUnixNano": now_ns + 1,
+                        "endTimeUnixNano": (now_ns := now_ns + call_ms * MS),
+                        "attributes": pairs(attributes),
+                        "status": {"code": 2, "message": error} if error else {},
+                    }
+                )
+            events.append({"name": event, "timeUnixNano": now_ns})
+        test = {"test.case.name": name, "test.case.result.status": status}
+        test["test.code.hash"] = code
+        top = {
+            "spanId": root,
+            "name": name,
+            "kind": 1 if is_test else 2,
+            "startTimeUnixNano": start_ns,
+            "endTimeUnixNano": now_ns + 1,
+            "attributes": pairs(test if is_test else {}),
+            "events": events,
+            "status": {"code": 2} if status == "fail" else {},
+        }
+        resource = {
+            "attributes": pairs({"service.name": "shop", "process.pid": worker})
+        }
+        spans = [span | {"traceId": trace} for span in (*spans, top)]
+        return {
+            "resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": spans}]}]
+        }
+
+    return build
+
+
+def write(path, units):
+    lines = (json.dumps(each(n * 60_000 * MS)) for n, each in enumerate(units, 1))
+    path.write_text("".join(f"{line}\n" for line in lines))
+    return str(path)

@@ -1,0 +1,72 @@
+"""The table ``[tool.zerostate.diff]`` of pyproject.toml."""
+
+import pytest
+
+from kit.recorded_runs import AUTHOR, BOOKS, unit, write
+from zerostate.cli.main import main
+
+
+@pytest.fixture
+def check(tmp_path, monkeypatch):
+    (tmp_path / "below").mkdir()
+    (tmp_path / "below" / "pyproject.toml").write_text("[tool.other]\n")
+    monkeypatch.chdir(tmp_path / "below")
+
+    def run(settings, *calls):
+        text = f"[tool.zerostate.diff]\r\n{settings}"
+        (tmp_path / "pyproject.toml").write_text(text, "utf-8-sig")
+        name = "shop/tests/test_a.py::test_b"
+        before = write(tmp_path / "a", [unit(name)])
+        after = write(tmp_path / "b", [unit(name, *calls)])
+        return main(["diff", before, after, "--check"])
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("settings", "code"),
+    [
+        ("", 1),
+        ("ignore-statements = ['from  \"BOOK\"']", 0),
+        ("ignore_statements = 'SELECT * FROM book'", 0),
+        ("ignore-statements = ['SELECT id, … 1 more column FROM book']", 0),
+        ("ignore-statements = ['FROM book * SELECT', 'FROM b??k']", 1),
+        ("ignore-paths = ['./views.py']", 0),
+        ("ignore-paths = ['**/tests/']", 0),
+        ("ignore-paths = ['shop/*/test_a.py']", 0),
+        ("ignore-paths = ['shop/tests/test_a.py::test_b']", 0),
+        ("ignore-paths = ['test', 'iews.py']", 1),
+        ("fail-on = ['calls']", 1),
+        ("fail-on = ['n-plus-one', 'findings', 'errors']", 0),
+        ("fail-on = []", 0),
+    ],
+)
+def test_settings_select_what_fails(check, settings, code):
+    assert check(settings, BOOKS) == code
+
+
+@pytest.mark.parametrize(("calls", "code"), [(2, 0), (3, 1), (12, 1)])
+def test_short_loop_counts_as_n_plus_one(check, calls, code):
+    assert check("fail-on = ['n-plus-one']", *[AUTHOR] * calls) == code
+
+
+def test_report_counts_what_is_ignored(check, capfd):
+    assert check("ignore-statements = ['book']", BOOKS, AUTHOR) == 1
+
+    output = capfd.readouterr().out
+    assert "FROM book" not in output
+    assert "pyproject.toml ignores 1 regression." in output
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ("ignore-path = []", "did you mean ignore-paths?"),
+        ("ignore-paths = ['']", "expected a list of non-empty strings"),
+        ("fail-on = ['n+1']", "'n+1' is not in n-plus-one, calls"),
+        ("fail-on = [", "pyproject.toml: "),
+    ],
+)
+def test_invalid_setting_is_an_error(check, capfd, settings, message):
+    assert check(settings, BOOKS) == 2
+    assert message in capfd.readouterr().err
