@@ -44,6 +44,11 @@ class Stack(NamedTuple):
         return any(map(_is_test, self.frames))
 
     @property
+    def test_function(self) -> str:
+        """The outermost function of test code: the test or a fixture."""
+        return next((e.function for e in reversed(self.frames) if _is_test(e)), "")
+
+    @property
     def prepares_test(self) -> bool:
         """Whether ``setUp`` or a factory makes the call, even through the application."""
         tests = list(filter(_is_test, self.frames))

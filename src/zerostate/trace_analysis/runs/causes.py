@@ -1,12 +1,11 @@
 """The causes of a difference: each statement and place once, however many tests reach it."""
 
-from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
-from zerostate.trace_analysis.runs.executions import Operation
+from zerostate.trace_analysis.runs.executions import THE_TEST, Operation
 
 TIMES: Final = {ChangeKind.SLOWER, ChangeKind.FASTER}
 NOISE: Final = {ChangeKind.MOVED_CALL, ChangeKind.VARYING_CALL}
@@ -28,19 +27,30 @@ class Cause(NamedTuple):
 
 def causes_of(result: Difference) -> list[Cause]:
     """Return the causes, with the worst regression first. Timing noise is omitted."""
-    groups = defaultdict(list)
-    for operation, changes in result.changes.items():
-        for change in _with_counts(_without_timing_noise(operation, changes)):
-            # A call that is new to one test may be an N+1 query in another.
-            is_call = change.is_regression and change.kind not in _ERRORS
-            kind = () if is_call else (change.kind, change.title, change.is_regression)
-            key = kind, change.subject, change.location
-            groups[key].append((change, operation))
-    causes = []
-    for group in groups.values():
-        group.sort(key=lambda item: (_ORDER[item[0].kind], -_size(item[0]), item[1]))
-        operations = dict.fromkeys(operation for _, operation in group)
-        causes.append(Cause(group[0][0], list(operations)))
+    groups: dict[Hashable, list[tuple[Change, Operation]]] = {}
+    changes = [
+        (change, operation)
+        for operation, own in result.changes.items()
+        for change in _with_counts(_without_timing_noise(operation, own))
+    ]
+    changes.sort(key=lambda item: (_ORDER[item[0].kind], -_size(item[0]), item[1]))
+    for change, operation in changes:
+        # A call that is new to one test may be an N+1 query in another.
+        is_call = change.is_regression and change.kind not in _ERRORS
+        kind = () if is_call else (change.kind, change.title, change.is_regression)
+        # With too little data for a loop, the location is further inside.
+        keys = [(kind, change.subject, each) for each in change.frames]
+        key = (
+            kind,
+            change.subject,
+            "" if change.subject == THE_TEST else change.location,
+        )
+        key = next(filter(groups.__contains__, [key, *keys]), key)
+        groups.setdefault(key, []).append((change, operation))
+    causes = (
+        Cause(group[0][0], list(dict.fromkeys(operation for _, operation in group)))
+        for group in groups.values()
+    )
     return sorted(causes, key=_rank)
 
 

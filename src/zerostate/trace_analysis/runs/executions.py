@@ -31,6 +31,9 @@ BODY_END: Final = "test.body.end"
 BACKGROUND: Final = "test.background"
 """Marks a span that starts in another thread, without the context of the current test."""
 
+THE_TEST: Final = "the test"
+"""The subject of a test's own failure."""
+
 _LOOPS: Final = {FindingKind.N_PLUS_ONE_QUERY, FindingKind.N_PLUS_ONE_CALL}
 
 
@@ -73,7 +76,8 @@ class Execution:
         span_id: The id of its outermost span.
         trace: Its index in `Run.traces`.
         recording: The index of its file, if the run was recorded several times.
-        version: Differs if the code of a test does, or the rows that it inserts itself.
+        code_hash: Differs if the function of a test was edited.
+        own_inserts: The ``INSERT`` statements of a test and its fixtures, by function.
         calls: The calls of the request; of a test, the most in any one `_Use`.
         entries: The `calls` of a test by the endpoint or function that it uses.
         all_calls: All calls, including those of the test itself and its fixtures.
@@ -88,7 +92,8 @@ class Execution:
     is_failed: bool
     trace: int = 0
     recording: int = 0
-    version: tuple[str, int] = ("", 0)
+    code_hash: str = ""
+    own_inserts: Counter[str] = field(default_factory=Counter)
     calls: Counter[Subject] = field(default_factory=Counter)
     entries: dict[str, Counter[Subject]] = field(default_factory=dict)
     all_calls: Counter[Subject] = field(default_factory=Counter)
@@ -215,11 +220,14 @@ def _test(body: Sequence[RunSpan], spans: Sequence[RunSpan]) -> Execution:
     calls = _calls(spans, SpanTree([each.span for each in spans]))
     execution.all_calls = Counter(calls.values())
     of_application = {id(body[index]) for index in origins}
-    own_rows = sum(
-        subject.family.startswith("INSERT ") and id(spans[index]) not in of_application
-        for index, subject in calls.items()
-    )
-    execution.version = first_text(test.span.attributes, "test.code.hash"), own_rows
+    for index, subject in calls.items():
+        if (
+            subject.text.startswith("INSERT ")
+            and id(spans[index]) not in of_application
+        ):
+            function = stack_of(spans[index].span.attributes).test_function
+            execution.own_inserts[function] += 1
+    execution.code_hash = first_text(test.span.attributes, "test.code.hash")
     return execution
 
 
@@ -377,7 +385,7 @@ def _error(failed: RunSpan, call: Subject | None, stack: Stack) -> Problem:
         or first_text(span.attributes, "error.type")
         or "Error"
     )
-    name = "the test" if TEST_NAME in span.attributes else stable_text(span.name)
+    name = THE_TEST if TEST_NAME in span.attributes else stable_text(span.name)
     frames = root_cause(title, "", first_text(details, "exception.stacktrace")).frames
     raised = [Frame(f.path.rpartition("/")[2], str(f.line), f.function) for f in frames]
     message = first_text(details, "exception.message") or failed.status_message

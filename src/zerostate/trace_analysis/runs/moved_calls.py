@@ -31,10 +31,11 @@ def moved_calls(
             gains[subject][operation] = count
     callers: defaultdict[Subject, list[Operation]] = defaultdict(list)
     totals: Counter[Subject] = Counter()
+    of_removed: Counter[Subject] = Counter()
     for operation, summary in old.items():
         for execution in summary.executions:
             if execution.recording == 0:
-                totals.update(execution.all_calls)
+                (totals if operation in new else of_removed).update(execution.all_calls)
         for subject in {s for each in summary.executions for s in each.all_calls}:
             callers[subject].append(operation)
     by_process: defaultdict[str, Counter[Subject]] = defaultdict(Counter)
@@ -53,7 +54,12 @@ def moved_calls(
                 for op in new.keys() & callers[subject]
             )
         )
-        return (max if is_per_worker else sum)(counts) <= totals[subject] and all(
+        is_within_total = (
+            max(counts) <= totals[subject] + of_removed[subject]
+            if is_per_worker
+            else sum(counts) <= totals[subject]
+        )
+        return is_within_total and all(
             any(
                 _precedes(old, caller, gainer) and not _precedes(new, caller, gainer)
                 for caller in callers[subject]

@@ -31,9 +31,10 @@ _SET_UP: Final = re.compile(
     | SET\ (?:SESSION|NAMES|TIME\ ZONE|ROLE|\w+\ ?(?:=|TO\b)) .*
     | (?:SHOW|USE|ATTACH|CLIENT|HELLO|AUTH|PING)\b .*
     | SELECT\ (?:\?|@@.*|(?:pg_catalog\.)?(?:version|current_schema|set_config|load_extension)\(.*)
+    | SELECT\ QUOTE\(\?\) (?:,\ QUOTE\(\?\))*
     """
 )
-"""Statements that configure or check a connection."""
+"""Statements that configure or check a connection, or format a query for Django's log."""
 
 
 class Subject(NamedTuple):

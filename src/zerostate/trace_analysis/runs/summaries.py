@@ -45,8 +45,17 @@ class Summary:
 
     def is_edited(self, earlier: "Summary") -> bool:
         """Return whether this is a test with other code or other data than before."""
-        versions = {each.version for each in earlier.executions}
-        return any(each.version not in versions for each in self.executions)
+        return not any(
+            _is_same_test(self.executions[0], each) for each in earlier.executions
+        )
+
+
+def _is_same_test(later: Execution, earlier: Execution) -> bool:
+    # A fixture that only one of them has is shared, and ran for another test.
+    functions = later.own_inserts.keys() & earlier.own_inserts.keys()
+    return later.code_hash == earlier.code_hash and all(
+        later.own_inserts[each] == earlier.own_inserts[each] for each in functions
+    )
 
 
 def matched_summaries(

@@ -218,9 +218,9 @@ def test_unusable_file_is_an_error_and_not_a_pass(tmp_path, capfd, content, mess
 INSERT = "INSERT INTO author VALUES (%s)"
 
 
-@pytest.mark.parametrize("edit", [{"code": "new"}, {"fixture": [INSERT]}])
+@pytest.mark.parametrize("edit", [{"code": "new"}, {"fixture": [INSERT] * 2}])
 def test_edited_test_fails_only_for_a_call_that_no_test_saw(diff, edit):
-    before = [unit("t", AUTHOR), unit("other", TYPE)]
+    before = [unit("t", AUTHOR, fixture=[INSERT]), unit("other", TYPE)]
 
     def after(*calls):
         return [unit("t", *calls, **edit), before[1]]
@@ -285,3 +285,21 @@ def test_internal_error_does_not_look_like_a_regression(diff, monkeypatch):
     monkeypatch.setattr("zerostate.cli.diff.sources.difference", None)
 
     assert diff([unit("t")], [unit("t")])[0] == 3
+
+
+def test_shared_fixture_does_not_make_a_test_edited(diff):
+    after = [unit("t", AUTHOR, AUTHOR, fixture=[INSERT])]
+
+    assert kinds(diff, [unit("t", AUTHOR)], after) == ["multiplied_call!"]
+
+
+def test_removed_tests_do_not_excuse_a_loop(diff):
+    before = [unit("removed", *[AUTHOR] * 9), unit("t")]
+
+    assert kinds(diff, before, [unit("t", *[AUTHOR] * 5)]) == ["new_call!"]
+
+
+def test_failed_tests_are_one_cause(diff):
+    before, after = ([unit(n, status=s) for n in "ab"] for s in ("pass", "fail"))
+
+    assert diff(before, after)[1].startswith("1 regression; 2 compared, 2 changed")
