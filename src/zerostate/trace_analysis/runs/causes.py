@@ -6,6 +6,10 @@ from typing import Final, NamedTuple
 
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import THE_TEST, Operation
+from zerostate.units import NS_PER_S
+
+MIN_TEST_FACTOR: Final = 10
+"""A test runs only once, so a busy machine or a first import easily triples its time."""
 
 TIMES: Final = {ChangeKind.SLOWER, ChangeKind.FASTER}
 NOISE: Final = {ChangeKind.MOVED_CALL, ChangeKind.VARYING_CALL}
@@ -57,12 +61,10 @@ def causes_of(result: Difference) -> list[Cause]:
 def _without_timing_noise(
     operation: Operation, changes: Sequence[Change]
 ) -> list[Change]:
-    """Omit the times that only one run of a test supports, unless they lead to a cause."""
     times = [
         change
         for change in changes
-        if change.kind in TIMES
-        and (operation.service or change.location or change.subject != "own work")
+        if change.kind in TIMES and (operation.service or _is_beyond_noise(change))
     ]
     is_slower = any(change.kind is ChangeKind.SLOWER for change in times)
     return times + [
@@ -70,6 +72,12 @@ def _without_timing_noise(
         for change in changes
         if change.kind not in TIMES and (is_slower or not change.is_timed)
     ]
+
+
+def _is_beyond_noise(change: Change) -> bool:
+    low_ns, high_ns = sorted((change.before or 0, change.after or 0))
+    has_cause = bool(change.location) or change.subject != "own work"
+    return has_cause and high_ns >= max(low_ns * MIN_TEST_FACTOR, NS_PER_S)
 
 
 def _with_counts(changes: Sequence[Change]) -> list[Change]:

@@ -1,7 +1,8 @@
 """The calls that move between tests, because whichever runs first fills a cache."""
 
+import re
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from zerostate.trace_analysis.runs.executions import Operation
@@ -13,6 +14,9 @@ MAX_WARM_UP_CALLS: Final = 2
 
 MAX_WARM_UP_TESTS: Final = 3
 """Tests of one worker that may run a statement which counts as a one-time query."""
+
+_CACHED_TABLE: Final = re.compile(r"SELECT \W?django_(?:content_type|site)\b")
+"""Django caches these rows, and the code that loaded them may have run outside any test."""
 
 
 def moved_calls(
@@ -60,14 +64,45 @@ def moved_calls(
             else sum(counts) <= totals[subject]
         )
         return is_within_total and all(
-            any(
-                _precedes(old, caller, gainer) and not _precedes(new, caller, gainer)
-                for caller in callers[subject]
-            )
+            _lost_predecessor(gainer, callers[subject], old, new)
             for gainer in gains[subject]
         )
 
-    return set(filter(is_moved, gains))
+    moved = set(filter(is_moved, gains))
+    # One statement may fill a cache for another, such as a lookup by name for one by id.
+    cached = {subject.family for subject in moved}
+    return moved | {
+        subject
+        for subject, own in gains.items()
+        if (subject.family in cached or _CACHED_TABLE.search(subject.family))
+        and _is_warm_up(own, old, new)
+    }
+
+
+def _is_warm_up(
+    gains: Mapping[Operation, int],
+    old: Mapping[Operation, Summary],
+    new: Mapping[Operation, Summary],
+) -> bool:
+    """Return whether few tests gained few calls, and each now lacks a predecessor."""
+    tests = Counter(new[gainer].executions[0].process for gainer in gains)
+    return (
+        max(gains.values()) <= MAX_WARM_UP_CALLS
+        and max(tests.values()) <= MAX_WARM_UP_TESTS
+        and all(_lost_predecessor(each, old, old, new) for each in gains)
+    )
+
+
+def _lost_predecessor(
+    test: Operation,
+    candidates: Iterable[Operation],
+    old: Mapping[Operation, Summary],
+    new: Mapping[Operation, Summary],
+) -> bool:
+    return any(
+        _precedes(old, each, test) and not _precedes(new, each, test)
+        for each in candidates
+    )
 
 
 def _precedes(run: Mapping[Operation, Summary], a: Operation, b: Operation) -> bool:

@@ -303,3 +303,30 @@ def test_failed_tests_are_one_cause(diff):
     before, after = ([unit(n, status=s) for n in "ab"] for s in ("pass", "fail"))
 
     assert diff(before, after)[1].startswith("1 regression; 2 compared, 2 changed")
+
+
+@pytest.mark.parametrize(
+    ("table", "has_moved", "is_reordered", "code"),
+    [
+        ("content_type", True, True, 0),
+        ("content_type", False, True, 1),
+        ("django_content_type", False, True, 0),
+        ("django_content_type", False, False, 1),
+    ],
+)
+def test_cache_may_be_filled_by_another_statement(
+    diff, table, has_moved, is_reordered, code
+):
+    by_id = f"SELECT model FROM {table} WHERE id = 1"
+    moved = [TYPE] if has_moved else []
+    after = [unit("b", by_id, *moved), unit("a")]
+
+    before = [unit("a", *moved), unit("b")]
+    assert diff(before, after if is_reordered else after[::-1])[0] == code
+
+
+def test_timing_noise_of_a_test_is_not_listed(diff):
+    before, after = ([unit("t", BOOKS, call_ms=ms)] for ms in (300, 2_000))
+
+    assert diff(before, after)[1] == "No regressions; 1 compared, 0 changed\n"
+    assert "slower" in kinds(diff, before, after)
