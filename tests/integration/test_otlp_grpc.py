@@ -339,3 +339,59 @@ def test_logs_are_accepted_and_dropped_without_log_store():
         assert ledger.unstored_items == {"logs": 2}
 
     asyncio.run(run())
+
+
+def test_health_service_follows_the_store(monkeypatch):
+    monkeypatch.setattr("zerostate.stack.collector.grpc_health.WATCH_INTERVAL_S", 0.01)
+    serving, not_serving = b"\x08\x01", b"\x08\x02"
+
+    async def run():
+        problems = [""]
+        ingest = Ingest(MemoryStore(), Ledger())
+        async with _receiving(ingest, problem=lambda: problems[-1]) as channel:
+            check = channel.unary_unary("/grpc.health.v1.Health/Check")
+            watch = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"")
+            assert await check(b"") == await watch.read() == serving
+            problems.append("the disk is full")
+            assert await check(b"") == await watch.read() == not_serving
+            watch.cancel()
+            with pytest.raises(grpc.aio.AioRpcError) as caught:
+                await check(b"\x0a\x01x")
+        assert caught.value.code() == grpc.StatusCode.NOT_FOUND
+
+    asyncio.run(run())
+
+
+def _frame(kind, flags, stream, payload):
+    head = len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4)
+    return head + payload
+
+
+def test_call_with_an_unsupported_compression_is_counted():
+    # grpcio's client cannot send this header, so the request is written in HTTP/2.
+    headers = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": _EXPORT,
+        ":authority": "a",
+    }
+    headers |= {"content-type": "application/grpc", "te": "trailers"}
+    block = b"".join(
+        bytes([0, len(name)]) + name.encode() + bytes([len(value)]) + value.encode()
+        for name, value in (*headers.items(), ("grpc-encoding", "zstd"))
+    )
+
+    async def run():
+        changed, ledger = asyncio.Event(), Ledger()
+        ledger.refused_requests = _SignallingCounter(changed)
+        receiver = GrpcReceiver(Ingest(MemoryStore(), ledger))
+        port = await receiver.start("127.0.0.1", 0)
+        _, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + _frame(4, 0, 0, b""))
+        writer.write(_frame(1, 4, 1, block) + _frame(0, 1, 1, b"\1\0\0\0\1a"))
+        await asyncio.wait_for(changed.wait(), _TIMEOUT_S)
+        writer.close()
+        await receiver.aclose(1.0)
+        assert ledger.refused_requests == {"unsupported_compression_or_cancelled": 1}
+
+    asyncio.run(run())

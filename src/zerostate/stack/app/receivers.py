@@ -111,6 +111,7 @@ class Receivers:
             max_message_bytes=port.max_bytes or MAX_MESSAGE_BYTES,
             gate=self._gate(port),
             includes_metadata=port.includes_metadata,
+            problem=self._problem,
         )
         self._grpc_receivers.append(receiver)
         await receiver.start(

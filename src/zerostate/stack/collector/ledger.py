@@ -31,6 +31,7 @@ RefusalReason = Literal[
     "busy",
     "disconnected",
     "too_large_or_disconnected",
+    "unsupported_compression_or_cancelled",
     "store_unavailable",
 ]
 """Reason why a request was rejected before its spans could be counted."""

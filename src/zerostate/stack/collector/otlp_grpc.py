@@ -24,6 +24,7 @@ from zerostate.stack.access.certificates import Certificates
 from zerostate.stack.access.client_info import set_client
 from zerostate.stack.access.ingest_auth import Authenticator
 from zerostate.stack.collector.content_coding import MalformedBodyError, TooLargeError
+from zerostate.stack.collector.grpc_health import health_handler
 from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.memory_budget import BusyError, Reservation
@@ -51,6 +52,9 @@ MAX_CONCURRENT_READS: Final = 4
 grpcio buffers a message before it can be charged to the memory budget, so usage can
 exceed `MAX_BUFFERED_BYTES` by a message per read.
 """
+
+MAX_SLOW_READS: Final = 256
+"""Maximum number of further reads from slow clients; see `ReadLimiter`."""
 
 MAX_CALLS: Final = 4096
 """Maximum number of in-flight calls, including queued ones. Each uses 20 to 276 KiB."""
@@ -86,6 +90,7 @@ class GrpcReceiver:
         max_message_bytes: int = MAX_MESSAGE_BYTES,
         gate: Authenticator | None = None,
         includes_metadata: bool = False,
+        problem: Callable[[], str] = str,
     ) -> None:
         """Create the server. Requires a running event loop.
 
@@ -98,11 +103,14 @@ class GrpcReceiver:
             max_message_bytes: Maximum decompressed message size.
             gate: Authenticates clients. None disables authentication.
             includes_metadata: Whether processors may read a call's metadata.
+            problem: Returns why spans cannot be stored, for health checks.
         """
         self._ingest = ingest
         self._others = others or OtherSignals(ingest)
         self._slots = places or ReadLimiter(
-            MAX_CONCURRENT_READS, protected=MAX_CONCURRENT_READS // 2
+            MAX_CONCURRENT_READS,
+            protected=MAX_CONCURRENT_READS // 2,
+            max_extra=MAX_SLOW_READS,
         )
         self._max_message_bytes = max_message_bytes
         self._calls = 0
@@ -116,9 +124,12 @@ class GrpcReceiver:
         for signal in OTHER_SIGNALS:
             handlers[signal.grpc_service] = self._handler(self._signal_acceptor(signal))
         self._server.add_generic_rpc_handlers(
-            tuple(
-                grpc.method_handlers_generic_handler(service, {"Export": handler})
-                for service, handler in handlers.items()
+            (
+                *(
+                    grpc.method_handlers_generic_handler(service, {"Export": handler})
+                    for service, handler in handlers.items()
+                ),
+                health_handler(handlers.keys(), problem, self._slots),
             )
         )
 
@@ -222,8 +233,13 @@ class GrpcReceiver:
     async def _read(self, context: Any, share: Reservation) -> bytes:  # noqa: ANN401 - grpcio is untyped
         if self._calls > self._max_calls:
             raise BusyError("too many concurrent calls; retry later")
-        async with self._slots.take():
-            body = await context.read()
+        try:
+            async with self._slots.take():
+                body = await context.read()
+        except asyncio.CancelledError:
+            # grpcio itself rejects an unknown compression, and only cancels the handler.
+            self._ingest.ledger.refuse("unsupported_compression_or_cancelled")
+            raise
         if body is grpc.aio.EOF:
             # grpcio does not say whether it rejected the message or the client left.
             self._ingest.ledger.refuse("too_large_or_disconnected")

@@ -1,10 +1,11 @@
 """Concurrency limiter for gRPC reads that evicts idle clients when others are waiting."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final, final
 
+from zerostate._base.platform.memory import used_bytes
 from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.serial_executor import MAX_WAIT_S
 
@@ -17,12 +18,22 @@ CONTENDED_TIMEOUT_S: Final = 1.0
 Most messages arrive together with the call headers.
 """
 
+GROWTH_INTERVAL_S: Final = 0.1
+"""A read that takes this long is limited by the client's link, and not by the stack."""
+
+MAX_EXTRA_BYTES: Final = 64 << 20
+"""Growth of the process at which extra reads are cancelled. At half, no more are added."""
+
 
 @final
 class ReadLimiter:
-    """Fixed number of read slots, for use on one event loop.
+    """Read slots, for use on one event loop.
 
-    A call that finds no free slot waits and shortens the timeout of the oldest holder.
+    The size of a message is unknown until it has been read, so there are few slots. Slow
+    reads fill little memory, though, so while calls wait, a slot is added for each slow
+    holder, as long as the memory of the process hardly grows.
+
+    Otherwise, a call that finds no free slot shortens the timeout of the oldest holder.
     A call that acquires a slot while others are waiting also gets the short timeout.
     Waiters are served LIFO, because among many idle clients the newest is the most
     likely to send data. Idle clients thus delay others only briefly, and slow clients
@@ -37,8 +48,15 @@ class ReadLimiter:
         protected: int = 0,
         contended_timeout_s: float = CONTENDED_TIMEOUT_S,
         max_wait_s: float = MAX_WAIT_S,
+        max_extra: int = 0,
+        memory_bytes: Callable[[], int] = used_bytes,
     ) -> None:
         """Create the limiter. `contended_timeout_s` applies while other calls are waiting."""
+        self._extra, self._max_extra = 0, max_extra
+        self._memory_bytes = memory_bytes
+        self._base_bytes = 0
+        self._is_tight = False
+        self._timer: asyncio.TimerHandle | None = None
         self._free = count
         self._free_protected = protected
         self._waiting: list[asyncio.Future[None]] = []
@@ -58,7 +76,7 @@ class ReadLimiter:
         is_protected = self._free_protected > 0
         self._free_protected -= is_protected
         try:
-            is_short = self._waiting and not is_protected
+            is_short = self._waiting and not is_protected and not self._can_grow()
             timeout_s = self._contended_timeout_s if is_short else SLOT_TIMEOUT_S
             async with asyncio.timeout(timeout_s) as deadline:
                 if not is_protected:
@@ -75,8 +93,12 @@ class ReadLimiter:
         if self._free:
             self._free -= 1
             return
-        self._shorten_oldest_timeout()
-        waiter = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        if not self._can_grow():
+            self._shorten_oldest_timeout(self._contended_timeout_s)
+        elif self._timer is None:
+            self._timer = loop.call_later(GROWTH_INTERVAL_S, self._adjust)
+        waiter = loop.create_future()
         self._waiting.append(waiter)
         try:
             async with asyncio.timeout(self._max_wait_s):
@@ -91,7 +113,37 @@ class ReadLimiter:
                 raise BusyError("too many concurrent calls; retry later") from error
             raise
 
+    def _can_grow(self) -> bool:
+        return self._extra < self._max_extra and not self._is_tight
+
+    def _adjust(self) -> None:
+        """Add or cancel extra reads, and repeat that while there are any or calls wait."""
+        loop = asyncio.get_running_loop()
+        if not self._extra and not self._waiting:
+            self._timer, self._is_tight = None, False
+            return
+        self._timer = loop.call_later(GROWTH_INTERVAL_S, self._adjust)
+        could_grow, now_bytes = self._can_grow(), self._memory_bytes()
+        if not self._extra:
+            self._base_bytes = now_bytes
+        grown_bytes = now_bytes - self._base_bytes
+        self._is_tight = grown_bytes > MAX_EXTRA_BYTES // 2
+        slow_since_s = loop.time() - GROWTH_INTERVAL_S
+        for since_s in list(self._held_since_s.values()):
+            if since_s <= slow_since_s and self._waiting and self._can_grow():
+                self._extra += 1
+                self._release()
+        if grown_bytes > MAX_EXTRA_BYTES:
+            for _ in range(self._extra):
+                self._shorten_oldest_timeout(0)
+        elif could_grow and not self._can_grow():
+            for _ in self._waiting:
+                self._shorten_oldest_timeout(self._contended_timeout_s)
+
     def _release(self) -> None:
+        if self._extra and (self._is_tight or not self._waiting):
+            self._extra -= 1
+            return
         for waiter in reversed(self._waiting):
             if not waiter.cancelled():
                 self._waiting.remove(waiter)
@@ -99,10 +151,10 @@ class ReadLimiter:
                 return
         self._free += 1
 
-    def _shorten_oldest_timeout(self) -> None:
+    def _shorten_oldest_timeout(self, timeout_s: float) -> None:
         if not self._held_since_s:
             return
         deadline = next(iter(self._held_since_s))
-        due_s = self._held_since_s.pop(deadline) + self._contended_timeout_s
+        due_s = self._held_since_s.pop(deadline) + timeout_s
         if not deadline.expired():
             deadline.reschedule(max(due_s, asyncio.get_running_loop().time()))

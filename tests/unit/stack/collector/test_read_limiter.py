@@ -6,6 +6,7 @@ from kit.stack.virtual_time import run_jumping
 from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.read_limiter import (
     CONTENDED_TIMEOUT_S,
+    MAX_EXTRA_BYTES,
     SLOT_TIMEOUT_S,
     ReadLimiter,
 )
@@ -133,5 +134,46 @@ def test_cancelled_waiter_does_not_leak_slot(given):
         await asyncio.wait([holder, waiting])
         assert waiting.cancelled()
         await _hold(slots, 0.01)
+
+    run_jumping(run())
+
+
+def test_slow_clients_get_extra_slots_that_are_then_retired():
+    async def run():
+        slots = ReadLimiter(4, protected=2, max_extra=100, memory_bytes=lambda: 0)
+        started_s = asyncio.get_running_loop().time()
+        ends_s = await asyncio.gather(*(_hold(slots, 3) for _ in range(20)))
+        assert max(ends_s) - started_s < 4
+
+        ends_s = await asyncio.gather(*(_hold(slots, 0.01) for _ in range(8)))
+        assert max(ends_s) - min(ends_s) == pytest.approx(0.01, abs=0.005)
+
+    run_jumping(run())
+
+
+@pytest.mark.parametrize(
+    ("grown_bytes", "cancelled"), [(MAX_EXTRA_BYTES, 0), (MAX_EXTRA_BYTES + 1, 8)]
+)
+def test_extra_reads_are_cancelled_if_memory_grows(grown_bytes, cancelled):
+    async def run():
+        memory = [10**9]
+        slots = ReadLimiter(2, max_extra=100, memory_bytes=lambda: memory[0])
+        tasks = await _start(*(_hold(slots, 5) for _ in range(10)))
+        await asyncio.sleep(2)
+        memory[0] += grown_bytes
+        results = await asyncio.gather(*tasks, return_exceptions=True)
+        assert sum(isinstance(each, TimeoutError) for each in results) == cancelled
+
+    run_jumping(run())
+
+
+def test_idle_clients_are_evicted_once_no_slot_can_be_added():
+    async def run():
+        slots = ReadLimiter(1, max_extra=2, memory_bytes=lambda: 0)
+        started_s = asyncio.get_running_loop().time()
+        tasks = await _start(*(_hold(slots) for _ in range(3)))
+        await asyncio.sleep(0.5)
+        assert await _hold(slots, 0.01) - started_s < CONTENDED_TIMEOUT_S + 0.1
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     run_jumping(run())

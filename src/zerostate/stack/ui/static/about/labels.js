@@ -38,6 +38,7 @@ const REFUSED = {
   unauthorized: ["missing or invalid write token", "Create a token with zerostate token add NAME --write and set it in OTEL_EXPORTER_OTLP_HEADERS."],
   busy: ["server overloaded", "Clients retry automatically. If this persists, enable sampling or spread the load across several stacks."],
   disconnected: ["client disconnected", "No action needed: SDKs retry automatically."],
+  unsupported_compression_or_cancelled: ["gRPC compression other than gzip, or call cancelled", "If the client uses zstd or snappy, it has dropped the data. Set its compression to gzip, or use OTLP/HTTP, which accepts zstd."],
   too_large_or_disconnected: ["gRPC message too large (default limit: 16 MiB), or client disconnected", "If the client logs ResourceExhausted, it has dropped the data. Reduce its batch size, in a Collector with send_batch_max_size."],
   store_unavailable: ["storage unavailable", "Free up disk space or check the database. Clients retry automatically."],
 };
