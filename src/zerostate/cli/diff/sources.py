@@ -1,6 +1,7 @@
 """The runs that ``zerostate diff`` compares: files of OTLP JSON, or stored traces."""
 
 import gzip
+import io
 import json
 import os
 import re
@@ -27,6 +28,9 @@ if TYPE_CHECKING:
 
 MAX_FILE_BYTES: Final = 1 << 30
 """Size of a run after decompression: about a million spans, which are held in memory."""
+
+MAX_DOCUMENT_CHARS: Final = 256 << 20
+"""Size of a line, or of a file that is indented."""
 
 _TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{4,32}")
 
@@ -133,16 +137,28 @@ def _read_file(path: Path) -> Iterable[list[TraceSpan]]:
 
 def _documents(path: Path) -> Iterator[Any]:
     """Yield the JSON values in a file, whether each is on one line or indented."""
+    too_large = ConfigError(f"{path} exceeds 1 GiB; record fewer tests per file")
+    if path.stat().st_size > MAX_FILE_BYTES:
+        raise too_large
     with path.open("rb") as raw:
         file = gzip.GzipFile(fileobj=raw) if raw.peek(2)[:2] == b"\x1f\x8b" else raw
-        chunks, size = [], 0
-        while chunk := file.read(1 << 20):
-            chunks.append(chunk)
+        head = file.peek(4)[:1_024]
+        encoding = json.detect_encoding(head)
+        if head.decode(encoding, "ignore").lstrip()[:1] not in {"", "{"}:
+            raise ValueError("it does not start with an object")
+        text, size = io.TextIOWrapper(file, encoding), 0
+        while chunk := text.readline(MAX_DOCUMENT_CHARS + 1):
+            if not chunk.isspace() and not chunk.rstrip().endswith("}"):
+                # It is indented, so lines do not separate the documents.
+                chunk += text.read(MAX_DOCUMENT_CHARS + 1 - len(chunk))
+            if len(chunk) > MAX_DOCUMENT_CHARS:
+                raise ValueError("a document exceeds 256 MiB")
             if (size := size + len(chunk)) > MAX_FILE_BYTES:
-                raise ConfigError(f"{path} exceeds 1 GiB; record fewer tests per file")
-    data = b"".join(chunks)
-    text = data.decode(json.detect_encoding(data))
-    del chunks, data
+                raise too_large
+            yield from _values(chunk)
+
+
+def _values(text: str) -> Iterator[Any]:
     decoder, start, end = json.JSONDecoder(), re.compile(r"\S"), 0
     while match := start.search(text, end):
         document, end = decoder.raw_decode(text, match.start())

@@ -256,7 +256,7 @@ def trace_export(
         str, option("TRACEQL", "Export the newest traces that match this query.")
     ] = "",
     limit: Annotated[
-        int, option("N", "Maximum number of traces for --query.", min=1, max=1500)
+        int, option("N", "Maximum number of traces for --query; 0 for all.", min=0)
     ] = 100,
     output: Annotated[
         Path | None,

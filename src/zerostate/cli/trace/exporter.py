@@ -11,7 +11,7 @@ from zerostate.cli.options import FileFormat
 from zerostate.cli.output import needs_ascii_json, print_bytes, print_notes
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
 from zerostate.cli.text import format_count
-from zerostate.cli.trace.search import Conditions, note_if_truncated, search
+from zerostate.cli.trace.search import Conditions, search_page
 from zerostate.errors import (
     ConfigError,
     OutputError,
@@ -21,6 +21,8 @@ from zerostate.errors import (
 
 MAX_TRACE_BYTES: Final = 256 << 20
 """Maximum JSON size of an exported trace, matching the importer's limit."""
+
+PAGE_SIZE: Final = 1_000
 
 
 async def export(
@@ -34,7 +36,8 @@ async def export(
 ) -> int:
     """Export traces to `output`, or to stdout, and return the exit code.
 
-    `trace_ids` may be unique prefixes. The TraceQL `query` adds up to `limit` traces.
+    `trace_ids` may be unique prefixes. The TraceQL `query` adds up to `limit` traces,
+    or all if that is 0.
 
     Raises:
         ConfigError: No trace is selected, or protobuf would be written to a terminal.
@@ -54,12 +57,7 @@ async def export(
     prefixes = [trace_prefix(trace_id) for trace_id in trace_ids]
     async with open_query(url) as client:
         if query:
-            conditions = Conditions(traceql=query)
-            matches, _ = await search(client, conditions, start_ns=0, limit=limit)
-            if not matches:
-                raise TraceNotFoundError("no traces match the query")
-            note_if_truncated(limit, count=len(matches))
-            prefixes += [match.trace_id for match in matches]
+            prefixes += await _matching_ids(client, query, limit)
         with TraceWriter(output, file_format) as writer:
             for trace_id in dict.fromkeys(prefixes):
                 writer.write(await fetch_trace(client, trace_id, file_format))
@@ -68,6 +66,27 @@ async def export(
             [f"{format_count(writer.trace_count, 'trace')} written to {output}"]
         )
     return EXIT_OK
+
+
+async def _matching_ids(client: QueryClient, query: str, limit: int) -> list[str]:
+    """Return the ids of the newest matching traces, or of all if `limit` is 0."""
+    conditions, token = Conditions(traceql=query), ""
+    ids: list[str] = []
+    while True:
+        size = min(limit - len(ids), PAGE_SIZE) if limit else PAGE_SIZE
+        matches, is_partial, token = await search_page(
+            client, conditions, 0, size, token
+        )
+        ids += (match.trace_id for match in matches)
+        if is_partial and not token and not client.warning:
+            print_notes(["the search timed out; matching traces may be missing"])
+        if not token or 0 < limit <= len(ids):
+            break
+    if not ids:
+        raise TraceNotFoundError("no traces match the query")
+    if token:
+        print_notes([f"more than {limit:,} traces may match; use --limit 0 for all"])
+    return ids
 
 
 async def fetch_trace(

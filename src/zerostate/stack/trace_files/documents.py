@@ -10,6 +10,7 @@ from zerostate.stack.otlp import DecodedRequest, TraceBatch, logs_from_json
 from zerostate.stack.otlp.json_codec.json_decode import decode_json_objects
 from zerostate.stack.otlp.json_codec.json_fields import JsonObject, as_list, field
 from zerostate.stack.otlp.json_codec.metric_json import metrics_from_document
+from zerostate.stack.trace_files.console import is_console_span, request_of
 from zerostate.stack.trace_files.grafana import upgrade_resource_spans
 from zerostate.stack.trace_files.jaeger import decode_jaeger
 from zerostate.stack.trace_files.zipkin import decode_zipkin
@@ -19,6 +20,7 @@ OTLP_JSON: Final = "OTLP JSON"
 OTLP_PROTOBUF: Final = "OTLP protobuf"
 JAEGER_JSON: Final = "Jaeger JSON"
 ZIPKIN_JSON: Final = "Zipkin JSON"
+CONSOLE_JSON: Final = "Python console exporter"
 
 _CHUNK_SIZE: Final = 1_000
 """Number of resources or Zipkin spans to decode at a time, which limits memory usage."""
@@ -74,6 +76,8 @@ def _read_object(document: object) -> Iterator[Portion]:
         return
     if _is_zipkin([document]):
         yield _zipkin([document])
+    elif is_console_span(document):
+        yield _portion(CONSOLE_JSON, decode_json_objects([request_of(document)]))
     elif (request := _otlp_request(document)) is not None:
         for part in _chunks(as_list(request, "resourceSpans")):
             groups = list(map(upgrade_resource_spans, part))

@@ -24,7 +24,9 @@ from zerostate.stack.trace_files.compression import (
     prepend,
     unpacked,
 )
+from zerostate.stack.trace_files.console import SPAN_START
 from zerostate.stack.trace_files.documents import (
+    CONSOLE_JSON,
     NO_SPANS,
     OTLP_JSON,
     OTLP_PROTOBUF,
@@ -75,8 +77,9 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
     """Detect the format of `stream` and yield its spans in batches.
 
     Supports one or more OTLP requests in JSON or protobuf, the output of the
-    Collector's file exporter, Jaeger JSON and Zipkin v2 JSON, optionally compressed
-    with gzip or zstd. Text may be UTF-8, UTF-16 or UTF-32, with or without a byte-order
+    Collector's file exporter, Jaeger JSON, Zipkin v2 JSON and Python's console
+    exporter, optionally compressed with gzip or zstd.
+    Text may be UTF-8, UTF-16 or UTF-32, with or without a byte-order
     mark.
 
     A file may start or end in the middle of a line or length-prefixed message; the
@@ -104,7 +107,7 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
 
 def _read_or_recover(stream: IO[bytes]) -> Iterator[Portion]:
     """Yield the spans of a file, skipping a leading fragment if it is otherwise invalid."""
-    source = RewindableStream(stream)
+    source = RewindableStream(_after_hole(stream))
     portions = _read_content(io.BufferedReader(source))
     # A fragment can resemble any format, so hold back results until they contain data.
     leading = []
@@ -125,12 +128,18 @@ def _has_data(portion: Portion) -> bool:
     return bool(portion.batch.span_count or portion.logs or portion.metrics)
 
 
+def _after_hole(stream: IO[bytes]) -> IO[bytes]:
+    """Skip the zeros at the start of a file, without keeping them in memory."""
+    head, stream = peek(stream, len(_HOLE))
+    if head != _HOLE:
+        return stream
+    while (chunk := stream.read(_MIN_BATCH_BYTES)) and chunk.count(0) == len(chunk):
+        pass
+    return prepend(chunk.lstrip(b"\0"), stream)
+
+
 def _read_content(stream: IO[bytes]) -> Iterator[Portion]:
     head, stream = peek(stream, _HEAD_BYTES)
-    if head.startswith(_HOLE):
-        while (chunk := stream.read(_MIN_BATCH_BYTES)) and not chunk.strip(b"\0"):
-            pass
-        head, stream = peek(prepend(chunk.lstrip(b"\0"), stream), _HEAD_BYTES)
     if not head:
         stream.read(1)  # Raises if a compressed file is truncated.
     if (encoding := _text_encoding(head)) is not None:
@@ -154,6 +163,14 @@ def _read_after_fragment(stream: IO[bytes]) -> Iterator[Portion]:
             yield Portion(first.format, NO_SPANS, 1, reason, "fragment")
             yield first
         yield from portions
+        return
+    encoding = json.detect_encoding(window)
+    if SPAN_START.search(window.decode(encoding, "replace")):
+        text = io.TextIOWrapper(stream, encoding, "replace").read(
+            MAX_DOCUMENT_BYTES + 1
+        )
+        _check_length(len(text))
+        yield from _read_concatenated(text)
         return
     lines = _lines(io.TextIOWrapper(stream, "utf-8", "replace", "\n"))
     leading = list(islice(lines, 3))
@@ -271,7 +288,14 @@ def _skipped_line(number: int, reason: str) -> Portion:
 
 def _read_concatenated(text: str) -> Iterator[Portion]:
     first = position = _skip_whitespace(text, 0)
+    is_console = SPAN_START.search(text) is not None
     while position < len(text):
+        # The console exporter shares its file with whatever the program prints.
+        if is_console and not SPAN_START.match(text, position):
+            found = SPAN_START.search(text, position)
+            position = found.start() if found else len(text)
+            yield Portion(CONSOLE_JSON, NO_SPANS, 1, "not a span", "fragment")
+            continue
         try:
             document, position = _DECODER.raw_decode(text, position)
         # ValueError also covers integers with thousands of digits.

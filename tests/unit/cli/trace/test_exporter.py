@@ -8,7 +8,7 @@ from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.cli.main import main
 from zerostate.cli.options import FileFormat
-from zerostate.cli.trace.exporter import TraceWriter, fetch_trace
+from zerostate.cli.trace.exporter import TraceWriter, _matching_ids, fetch_trace
 from zerostate.errors import OutputError, TraceNotFoundError
 from zerostate.stack.trace_files import read_trace_file
 
@@ -83,3 +83,14 @@ def test_unwritable_output_error_names_path(tmp_path):
 def test_missing_or_invalid_selection_is_rejected(arguments, message, capsys):
     assert main(["trace", "export", *arguments]) == 2
     assert message in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("limit", "count"), [(0, 7), (5, 5), (7, 7), (9, 7)])
+def test_query_pages_through_the_traces(monkeypatch, capsys, limit, count):
+    monkeypatch.setattr("zerostate.cli.trace.exporter.PAGE_SIZE", 2)
+    stored = [batch(of_service("shop", span(n, 1))) for n in range(1, 8)]
+
+    ids = asked(lambda query: _matching_ids(query, "{}", limit), *stored)
+
+    assert len(set(ids)) == len(ids) == count
+    assert ("--limit 0 for all" in capsys.readouterr().err) is (count == limit)

@@ -1,0 +1,74 @@
+"""The output of the OpenTelemetry SDK's console exporter."""
+
+import io
+from dataclasses import replace
+
+import pytest
+from opentelemetry import trace
+from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import ConsoleSpanExporter
+
+from zerostate.errors import TraceFileError
+from zerostate.stack.otlp import decode_protobuf
+from zerostate.stack.trace_files import read_trace_file
+
+_START_NS = 1_700_000_000_123_456_000
+
+
+def _recorded():
+    tracer = TracerProvider(shutdown_on_exit=False).get_tracer("")
+    state = trace.TraceState([("a", "1"), ("ot", "th:8")])
+    remote = trace.SpanContext(7, 9, True, trace.TraceFlags(1), state)  # is_remote
+    attributes = {"text": "é\n{", "flag": True, "count": 3, "ratio": 0.5, "ids": [1, 2]}
+    span = tracer.start_span(
+        "chat",
+        trace.set_span_in_context(trace.NonRecordingSpan(remote)),
+        trace.SpanKind.CLIENT,
+        attributes,
+        [trace.Link(trace.SpanContext(5, 6, is_remote=False), {"why": "retry"})],
+        _START_NS,
+    )
+    span.add_event("token", {"index": 1}, _START_NS + 1_000)
+    span.set_status(trace.StatusCode.ERROR, "refused")
+    span.end(_START_NS + 5_000)
+    return span
+
+
+def _printed(span):
+    output = io.StringIO()
+    ConsoleSpanExporter(out=output).export([span])
+    return output.getvalue()
+
+
+def _spans(batches):
+    return [
+        (group.resource, replace(each, flags=0, links=[e.span_id for e in each.links]))
+        for batch in batches
+        for group in batch.resource_spans
+        for scope in group.scope_spans
+        for each in scope.spans
+    ]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize(
+    "layout",
+    ["{0}{0}", "Starting\n{0}done: {{1}}\n{0}", '{0}{{\n    "body": "a"\n}}\n{0}Bye'],
+)
+def test_spans_equal_those_of_the_sdks_otlp_encoder(layout, encoding):
+    span = _recorded()
+    content = layout.format(_printed(span)).replace("\n", "\r\n").encode(encoding)
+
+    portions = list(read_trace_file(io.BytesIO(content)))
+
+    expected = decode_protobuf(encode_spans([span]).SerializeToString()).batch
+    assert _spans(each.batch for each in portions) == _spans([expected] * 2)
+    assert any(each.left_out for each in portions) is (layout != "{0}{0}")
+
+
+def test_invalid_timestamp_is_an_error():
+    content = _printed(_recorded()).replace("2023-11", "2023-13").encode()
+
+    with pytest.raises(TraceFileError, match="start_time: invalid timestamp"):
+        list(read_trace_file(io.BytesIO(content)))
