@@ -228,6 +228,18 @@ assert own.execute("VACUUM") == "own"
 cursor = own.cursor()
 cursor.execute("VALUES (3)")
 assert next(cursor) == (3,)
+assert sqlite3.Cursor(own).execute("PRAGMA user_version").connection is own
+class Rows(sqlite3.Cursor):
+    def execute(self, statement):
+        return sqlite3.Cursor.execute(self, statement).fetchall()
+assert own.cursor(Rows).execute("/* a */ WITH t AS (VALUES (4)) SELECT * FROM t") == [(4,)]
+assert own.cursor().execute("/* only a comment */").fetchall() == []
+source.executescript("DROP TABLE t")
+untraced = sqlite3.Connection(":memory:")
+assert isinstance(untraced.cursor(), sqlite3.Cursor)
+assert not isinstance(cursor, Rows) and isinstance(own, Own)
+from opentelemetry.instrumentation.sqlite3 import SQLite3Instrumentor
+SQLite3Instrumentor().instrument_connection(copy).cursor().execute("ANALYZE")
 """
 
 
@@ -238,7 +250,8 @@ def test_sqlite_works_as_it_does_untraced_and_shortcuts_have_spans(
     receiver = record(environment, tmp_path, OURS, SQLITE)
 
     names = [span.name for _, span in received_spans(receiver)]
-    assert names == ["CREATE", "INSERT", "SELECT", "VALUES"]
+    expected = "CREATE INSERT SELECT VALUES PRAGMA WITH sqlite DROP ANALYZE"
+    assert " ".join(names) == expected
 
 
 UWSGI = """

@@ -61,6 +61,9 @@ _LIBRARIES: Final = {name: name for name in _INSTRUMENTATIONS} | {
 
 _PREFIX: Final = "opentelemetry-instrumentation-"
 
+_DRIVERS: Final = ("asyncpg", "psycopg", "psycopg2", "sqlite3")
+"""The instrumentations that `drivers` completes."""
+
 _SELF_TRACING_FASTAPI: Final = (0, 142)
 
 _OPTIONS: Final[dict[str, dict[str, object]]] = {
@@ -198,16 +201,21 @@ class _Activator:
                 options = self._options | _OPTIONS.get(entry.name, {})
                 instrumentor.instrument(skip_dep_check=True, **options)
                 _yield_to_program(instrumentor, entry.module)
-                if entry.name == "sqlite3":
-                    from zerostate.telemetry.program import sqlite  # noqa: PLC0415  # imports sqlite3
-
-                    # A release without these proxies is still traced.
-                    with suppress(AttributeError):
-                        sqlite.repair_proxies(lambda: is_automatic(entry.module))
+                if entry.name in _DRIVERS:
+                    self._adapt_driver(entry, instrumentor)
         except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
             if not _lacks_library(entry, error):
                 reason = f"{type(error).__name__}: {error}"
                 self._note(f"{entry.name} is not traced: {reason}")
+
+    def _adapt_driver(self, entry: metadata.EntryPoint, instrumentor: object) -> None:
+        from zerostate.telemetry.program import drivers  # noqa: PLC0415  # only on use
+
+        try:
+            is_wanted = functools.partial(is_automatic, entry.module)
+            drivers.adapt_driver(entry.name, instrumentor, is_wanted)
+        except AttributeError as error:
+            self._note(f"some queries of {entry.name} are not traced: {error}")
 
 
 def _lacks_library(entry: metadata.EntryPoint, error: Exception) -> bool:
