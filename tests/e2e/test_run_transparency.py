@@ -101,6 +101,40 @@ raise_signal(SIGTERM)
     assert re.search(r"job.py .*terminated by SIGTERM", done.stderr)
 
 
+BLOCKED = f"""{SPAN}
+import ctypes, os, signal
+def block():
+    span("blocked")
+    # `system` resumes its wait after a signal, and `cat` ends only with this process.
+    reading, _ = os.pipe()
+    os.set_inheritable(reading, True)
+    ctypes.CDLL(None).system(b"kill $PPID; exec cat /dev/fd/%d" % reading)
+"""
+
+needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs SO_PASSCRED")
+
+
+@needs_linux
+@pytest.mark.parametrize(
+    "before",
+    ["", "signal.signal(15, signal.signal(15, print)); signal.set_wakeup_fd(-1)"],
+)
+def test_sigterm_during_a_native_call_ends_the_spans_and_the_process(before, tmp_path):
+    done = run(tmp_path, {"job.py": f"{BLOCKED}{before}\nblock()"})
+
+    assert done.returncode == -15
+    assert re.search(r"blocked .*terminated by SIGTERM", done.stderr)
+
+
+@needs_linux
+def test_sigterm_during_a_native_call_of_a_forked_child_spares_the_parent(tmp_path):
+    source = "os.fork() or block()\nprint(os.waitstatus_to_exitcode(os.wait()[1]))"
+    done = run(tmp_path, {"job.py": BLOCKED + source})
+
+    assert (done.returncode, done.stdout) == (0, "-15\n")
+    assert re.search(r"blocked .*terminated by SIGTERM", done.stderr)
+
+
 @pytest.mark.slow
 @needs_signals
 def test_signal_during_the_final_flush_takes_effect_after_it(tmp_path):

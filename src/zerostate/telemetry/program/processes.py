@@ -6,14 +6,17 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, final
 
 from opentelemetry import trace
 
+from zerostate._base.platform.signal_watcher import SignalWatcher, restore_default
 from zerostate.telemetry.environment import CONTEXT_VARIABLES, child_environment
+from zerostate.telemetry.program import threads
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, replace_built_in
 
 _POSITION_OF_ENV: Final = 10
@@ -110,32 +113,25 @@ def before_termination(callback: Callable[[str, Callable[[], None]], None]) -> N
     """Call `callback` for a SIGTERM or SIGHUP that would be fatal.
 
     It receives the name of the signal, and must eventually call the function that ends
-    the process.
+    the process. It runs on another thread if native code keeps the main thread from
+    handling a SIGTERM.
 
     To the program, the handler appears as ``SIG_DFL``, which also restores it: uvicorn's
     workers, for one, reset the signal and raise it again after their shutdown.
     """
-    set_handler, get_handler = signal.signal, signal.getsignal
+    termination, get_handler = _Termination(callback), signal.getsignal
+    terminate = termination.handler
     numbers = [n for n in signal.Signals if n.name in {"SIGTERM", "SIGHUP"}]
-
-    def terminate(number: int, _frame: object) -> None:
-        # Restored first, so that a second signal ends the process at once.
-        set_handler(number, signal.SIG_DFL)
-        callback(signal.Signals(number).name, functools.partial(die, number))
-
-    def die(number: int) -> None:
-        os.kill(os.getpid(), number)
-        os._exit(128 + number)  # process 1 of a container ignores the signal
 
     def disguised(handler: object) -> object:
         return signal.SIG_DFL if handler is terminate else handler
 
-    @functools.wraps(set_handler)
+    @functools.wraps(signal.signal)
     def set_disguised(signalnum: int, handler: Any) -> object:  # noqa: ANN401  # passed on
         if signalnum in numbers and handler is signal.SIG_DFL:
             handler = terminate
         with HIDDEN_FRAME:
-            return disguised(set_handler(signalnum, handler))
+            return disguised(termination.install(signalnum, handler))
 
     @functools.wraps(get_handler)
     def get_disguised(signalnum: int) -> object:
@@ -143,9 +139,54 @@ def before_termination(callback: Callable[[str, Callable[[], None]], None]) -> N
             return disguised(get_handler(signalnum))
 
     vars(signal).update(signal=set_disguised, getsignal=get_disguised)
+    termination.watch()
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=termination.watch)
     for number in numbers:
         if get_handler(number) is signal.SIG_DFL:
-            set_handler(number, terminate)
+            termination.install(number, terminate)
+
+
+@final
+class _Termination:
+    """The handler of fatal signals, and the thread that stands in for it."""
+
+    def __init__(self, callback: Callable[[str, Callable[[], None]], None]) -> None:
+        self._callback = callback
+        self._set, self._get = signal.signal, signal.getsignal
+        self._watcher = SignalWatcher(self._terminate_if_unhandled)
+        self.handler = self._handle  # bound once, to be compared by identity
+
+    def install(self, number: int, handler: Any) -> object:  # noqa: ANN401  # passed on
+        if number == signal.SIGTERM:
+            self._watcher.disable()
+        try:
+            with HIDDEN_FRAME:
+                return self._set(number, handler)
+        finally:
+            if number == signal.SIGTERM and self._get(number) is self.handler:
+                self._watcher.enable()
+
+    def watch(self) -> None:
+        caller = sys._getframe().f_back  # noqa: SLF001  # documented
+        # A `preexec_fn` may need to be the only thread, and ``exec`` follows it.
+        if caller is None or caller.f_globals is not vars(subprocess):
+            threads.NATIVE_THREADS[:] = self._watcher.start()
+
+    def _handle(self, number: int, _frame: object) -> None:
+        # Restored first, so that a second signal ends the process at once.
+        self.install(number, signal.SIG_DFL)
+        self._callback(signal.Signals(number).name, functools.partial(_die, number))
+
+    def _terminate_if_unhandled(self) -> None:
+        if self._get(signal.SIGTERM) is self.handler:
+            restore_default(signal.SIGTERM)
+            self._callback("SIGTERM", functools.partial(_die, signal.SIGTERM))
+
+
+def _die(number: int) -> None:
+    os.kill(os.getpid(), number)
+    os._exit(128 + number)  # process 1 of a container ignores the signal
 
 
 def around_exec(
