@@ -36,7 +36,9 @@ def query_span(
     if tracer is None or type(cursor).__name__.startswith("TracedCursor"):
         return nullcontext()
     if method in _COPIES:
-        query = _COPIES[method].format(args[1] if args[1:] else kwargs.get("table"))
+        query = _COPIES[method].format(
+            args[1] if len(args) > 1 else kwargs.get("table")
+        )
     else:
         query = (
             args[0] if args else next(filter(None, map(kwargs.get, _PARAMETERS)), "")
@@ -90,12 +92,14 @@ def traced_class(kind: Any, metaclass: Method = type) -> Any:
 
     def inherited(name: str) -> Method:
         # Looked up at each call, because a test may patch the program's class.
-        @functools.wraps(getattr(kind, name), assigned=("__name__", "__doc__"))
         def call(self: Any, /, *args: Any, **kwargs: Any) -> Any:
             with query_span(self, name, args, kwargs), HIDDEN_FRAME:
                 return getattr(super(traced, self), name)(*args, **kwargs)
 
-        return call
+        # Tracebacks and stack samples show the names of the code.
+        qualified = f"{kind.__name__}.{name}"
+        call.__code__ = call.__code__.replace(co_name=name, co_qualname=qualified)
+        return functools.update_wrapper(call, getattr(kind, name))
 
     members = {n: inherited(n) for n in (*_METHODS, *_COPIES) if hasattr(kind, n)}
     traced = subclass(kind, metaclass=metaclass, **members, **{TRACER: None})
