@@ -227,10 +227,21 @@ def _lacks_library(entry: metadata.EntryPoint, error: Exception) -> bool:
         return False
     # The libraries that the package declares in this extra were found before loading it.
     requirements = getattr(entry.dist, "requires", None) or ()
-    if any("instruments" in line.partition(";")[2] for line in requirements):
-        return False
+    declared = [
+        line for line in requirements if "instruments" in line.partition(";")[2]
+    ]
+    if declared:
+        # One of several suffices, although each has its entry point: httpx and httpx2.
+        names = {re.split(r"[^\w.-]", line)[0] for line in declared}
+        return len(names) > 1 and entry.name in names and not _is_installed(entry.name)
     library = _library(entry)
     return library is None or library.partition(".")[0] == missing
+
+
+def _is_installed(library: str) -> bool:
+    """Return whether `library` is a package, unlike a program's ``redis.py`` or ``redis/``."""
+    spec = PathFinder.find_spec(library)
+    return bool(spec and spec.origin and spec.submodule_search_locations)
 
 
 def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  # third-party class
@@ -301,7 +312,7 @@ class _MissingInstrumentations:
         self, name: str, _path: Sequence[str] | None = None, _target: object = None, /
     ) -> None:
         package = self._packages.pop(name, None)
-        if package and PathFinder.find_spec(name) and not traces_itself(name):
+        if package and _is_installed(name) and not traces_itself(name):
             self._note(f"{name} is not traced; run: pip install {package}")
 
 
