@@ -25,9 +25,12 @@ Commands:
   run  Trace an unmodified Python program; see `zerostate run --help`.
 
 Only the library is installed. For the other commands, install an extra:
-  pip install 'zerostate[cli]'    query a tracing stack
-  pip install 'zerostate[stack]'  run one, with `zerostate up`
-  pip install 'zerostate[all]'    also run a peer of the task network"""
+  To query a tracing stack:
+    {cli}
+  To run one, with `zerostate up`:
+    {stack}
+  To also run a peer of the task network:
+    {all}"""
 
 
 def entry_point() -> None:
@@ -65,7 +68,10 @@ def entry_point() -> None:
 
 def _describe_library(*, is_version: bool) -> None:
     from zerostate import __version__  # noqa: PLC0415  # only without the cli extra
+    from zerostate._base.platform.installation import install_command  # noqa: PLC0415  # likewise
 
-    # cmd.exe has only double quotes.
-    text = _LIBRARY_HELP.replace("'", '"') if sys.platform == "win32" else _LIBRARY_HELP
-    print(f"zerostate {__version__}" if is_version else text)
+    if is_version:
+        print(f"zerostate {__version__}")
+    else:
+        commands = {name: install_command(name) for name in ("cli", "stack", "all")}
+        print(_LIBRARY_HELP.format_map(commands))

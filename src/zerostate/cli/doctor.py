@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypedDict
 
 from zerostate import __version__
+from zerostate._base.platform.installation import install_command
 from zerostate._base.platform.peers import require_linux
-from zerostate._base.platform.terminal import install_command
 from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_lines

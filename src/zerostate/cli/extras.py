@@ -8,8 +8,8 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
+from zerostate._base.platform.installation import install_command
 from zerostate._base.platform.peers import require_linux
-from zerostate._base.platform.terminal import install_command
 from zerostate.errors import UnsupportedPlatformError
 
 MISSING_PACKAGE: Final = "missing_package"
@@ -95,8 +95,8 @@ def missing_package(
             newest = ".".join(map(str, _NEWEST_PEER_PYTHON))
             return (
                 f"{invocation} requires the 'node' extra, which supports Python 3.11 to {newest}; "
-                f"this is Python {python[0]}.{python[1]}: install 'zerostate[{extras}]' "
-                f"in a Python {newest} environment"
+                f"this is Python {python[0]}.{python[1]}: install ZeroState "
+                f"with the extras [{extras}] in a Python {newest} environment"
             )
         extras = "stack"
     return (

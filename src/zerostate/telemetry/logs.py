@@ -12,7 +12,7 @@ from typing import Final, Self, TextIO, final
 
 from typing_extensions import override
 
-from zerostate._base.platform.terminal import install_command
+from zerostate._base.platform.installation import install_command
 from zerostate.errors import ConfigError
 from zerostate.telemetry.log_lines import JsonLineFormatter, Sanitise
 

@@ -6,6 +6,7 @@ import json
 import httpx
 import pytest
 
+from zerostate._base.platform.installation import install_command
 from zerostate.cli.doctor import find_test_span, installed, peer_checks
 from zerostate.cli.query import QueryClient
 from zerostate.stack.collector import Ledger
@@ -49,9 +50,9 @@ def test_missing_extras_are_listed_with_install_commands():
         "  grpcio 1.2",
         "  libp2p 0.3",
         "Optional, not installed",
-        "  zstd compression: pip install 'zerostate[zstd]'",
-        "  structured logs: pip install 'zerostate[logs]'",
-        "  task network: pip install 'zerostate[node]'",
+        f"  zstd compression: {install_command('zstd')}",
+        f"  structured logs: {install_command('logs')}",
+        f"  task network: {install_command('node')}",
     ]
 
 

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from zerostate._base.platform.installation import install_command
 from zerostate.cli.extras import missing_package, require_modules
 from zerostate.cli.main import main
 
@@ -38,7 +39,7 @@ def test_hint_names_extra_for_command(arguments, module, expected):
 
     assert missing_package(missing(module), arguments) == (
         f"{command} requires {module}, which is not installed; run: "
-        f"pip install 'zerostate{extras}'"
+        + install_command(extras.strip("[]"))
     )
 
 
@@ -46,10 +47,10 @@ def test_hint_names_extra_for_command(arguments, module, expected):
     ("arguments", "module", "expected"),
     [
         (["node", "run"], "trio", "supports Python 3.11 to 3.13; this is Python 3.14"),
-        (["demo"], "libp2p", "'zerostate[node,stack]' in a Python 3.13 environment"),
+        (["demo"], "libp2p", "[node,stack] in a Python 3.13 environment"),
         (["trace", "verify", "--chain"], "trio", "supports Python 3.11 to 3.13"),
-        (["trace", "verify"], "nacl", "pip install 'zerostate[stack]'"),
-        (["up"], "duckdb", "pip install 'zerostate[stack]'"),
+        (["trace", "verify"], "nacl", install_command("stack")),
+        (["up"], "duckdb", install_command("stack")),
     ],
 )
 def test_only_peer_commands_reject_python_3_14(arguments, module, expected):
@@ -117,5 +118,5 @@ entry_point()
     assert (done.returncode, done.stdout) == (3, "")
     assert done.stderr == (
         f"error: zerostate up requires {module}, which is not installed; run: "
-        "pip install 'zerostate[stack]'\n"
+        f"{install_command('stack')}\n"
     )

@@ -51,7 +51,7 @@ def test_client_needs_linux(macos):
     [
         ("node run", "typer", "in WSL"),
         ("trace verify --chain", "web3", "in WSL"),
-        ("trace verify", "nacl", "zerostate[stack]"),
+        ("trace verify", "nacl", "[stack]"),
     ],
 )
 def test_node_extra_is_not_suggested_on_windows(command, module, advice):

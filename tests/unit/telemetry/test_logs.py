@@ -151,7 +151,7 @@ def test_missing_structlog_error_names_extra():
         "configure_logs(service='s')\n"
     )
 
-    assert "pip install 'zerostate[logs]'" in done.stderr
+    assert "[logs]" in done.stderr
 
 
 def test_stdlib_configuration_does_not_import_structlog():

@@ -8,6 +8,7 @@ import pytest
 
 from kit.export.certificates import make_certificates
 from kit.systems import IS_WINDOWS
+from zerostate._base.platform.installation import install_command
 from zerostate.errors import ConfigError
 from zerostate.telemetry import init_tracer
 from zerostate.telemetry.config import TelemetryConfig
@@ -329,8 +330,8 @@ for environ in (
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
 
-    grpc = "'grpc' requires the package 'grpc' (pip install 'zerostate[grpc]')"
-    zstd = "'zstd' requires the package 'zstandard' (pip install 'zerostate[zstd]')"
+    grpc = f"'grpc' requires the package 'grpc' ({install_command('grpc')})"
+    zstd = f"'zstd' requires the package 'zstandard' ({install_command('zstd')})"
     assert done.stdout.splitlines() == [
         f"http/protobuf none {reason}" for reason in (grpc, zstd, grpc, grpc)
     ]

@@ -65,10 +65,6 @@ def with_variables(
     return "".join(steps) + command
 
 
-def install_command(extras: str) -> str:
-    return f"pip install {quote(f'zerostate[{extras}]')}"
-
-
 def _literal(text: str) -> str:
     # PowerShell also ends a string at a typographic quotation mark.
     return "'" + re.sub("['\u2018-\u201b]", r"\g<0>\g<0>", text) + "'"

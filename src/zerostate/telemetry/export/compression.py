@@ -6,7 +6,7 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Any, Final
 
-from zerostate._base.platform.terminal import install_command
+from zerostate._base.platform.installation import install_command
 from zerostate.errors import ConfigError
 
 GZIP_LEVEL: Final = 6

@@ -6,7 +6,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from zerostate._base.platform.terminal import install_command
+from zerostate._base.platform.installation import install_command
 from zerostate.errors import ConfigError
 from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.export.request_headers import usable_headers

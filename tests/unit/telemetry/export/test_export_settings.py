@@ -167,7 +167,7 @@ def test_missing_package_error_names_extra(
 ) -> None:
     monkeypatch.setitem(sys.modules, module, None)
 
-    with pytest.raises(ConfigError, match=rf"pip install 'zerostate\[{extra}\]'"):
+    with pytest.raises(ConfigError, match=rf" install .*\[{extra}\]"):
         target.open()
 
 
