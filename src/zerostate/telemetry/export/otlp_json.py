@@ -8,6 +8,7 @@ import json
 from base64 import b64encode
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from json.encoder import encode_basestring
 from math import isfinite, isnan
 from struct import Struct
 from typing import Any, Final
@@ -27,46 +28,46 @@ _U64: Final = Struct("<Q")
 @dataclass(frozen=True, slots=True)
 class _Field:
     name: str
-    kind: "Callable[[Value], object] | Mapping[int, _Field]"
-    """Decoder for a scalar, or the fields of a nested message."""
+    kind: "Callable[[Value], str] | Mapping[int, _Field]"
+    """Converter of a scalar to JSON text, or the fields of a nested message."""
     is_repeated: bool = False
 
 
-def _text(value: Value) -> object:
-    return protobuf.raw(value).decode("utf-8", "replace")
+def _text(value: Value) -> str:
+    return encode_basestring(protobuf.raw(value).decode("utf-8", "replace"))
 
 
-def _hex(value: Value) -> object:
-    return protobuf.raw(value).hex()
+def _hex(value: Value) -> str:
+    return f'"{protobuf.raw(value).hex()}"'
 
 
-def _base64(value: Value) -> object:
-    return b64encode(protobuf.raw(value)).decode("ascii")
+def _base64(value: Value) -> str:
+    return f'"{b64encode(protobuf.raw(value)).decode()}"'
 
 
-def _number(value: Value) -> object:
-    return protobuf.signed(value)
-
-
-def _unsigned(value: Value) -> object:
-    return str(_integer(value))
-
-
-def _int64(value: Value) -> object:
+def _number(value: Value) -> str:
     return str(protobuf.signed(value))
 
 
-def _bool(value: Value) -> object:
-    return bool(protobuf.signed(value))
+def _unsigned(value: Value) -> str:
+    return f'"{_integer(value)}"'
 
 
-def _double(value: Value) -> object:
+def _int64(value: Value) -> str:
+    return f'"{protobuf.signed(value)}"'
+
+
+def _bool(value: Value) -> str:
+    return "true" if protobuf.signed(value) else "false"
+
+
+def _double(value: Value) -> str:
     number: float = _DOUBLE.unpack(_U64.pack(_integer(value)))[0]
     if isfinite(number):
-        return number
+        return repr(number)
     if isnan(number):
-        return "NaN"
-    return "Infinity" if number > 0 else "-Infinity"
+        return '"NaN"'
+    return '"Infinity"' if number > 0 else '"-Infinity"'
 
 
 def _integer(value: Value) -> int:
@@ -145,36 +146,48 @@ _REQUEST: Final = {1: _Field("resourceSpans", _RESOURCE_SPANS, is_repeated=True)
 
 def document(request: bytes) -> dict[str, Any]:
     """Decode an ``ExportTraceServiceRequest`` to a dict; raise `ValueError` if malformed."""
-    return _message(request, _REQUEST, MAX_DEPTH)
+    decoded: dict[str, Any] = json.loads(_message(request, _REQUEST, MAX_DEPTH, {}))
+    return decoded
 
 
 def json_line(request: bytes) -> bytes:
     """Convert an ``ExportTraceServiceRequest`` to a JSON line; raise `ValueError` if malformed."""
-    text = json.dumps(document(request), separators=(",", ":"), ensure_ascii=False)
-    return text.encode("utf-8") + b"\n"
+    return f"{_message(request, _REQUEST, MAX_DEPTH, {})}\n".encode()
 
 
 def _message(
-    message: bytes, schema: Mapping[int, _Field], depth: int
-) -> dict[str, object]:
+    message: bytes, schema: Mapping[int, _Field], depth: int, known: dict[object, str]
+) -> str:
+    """Return the JSON text of `message`.
+
+    Args:
+        known: The texts of the request's attributes so far, most of which repeat.
+    """
     if depth <= 0:
         raise ValueError(f"nested more than {MAX_DEPTH} levels deep")
-    result: dict[str, object] = {}
+    members: dict[str, str] = {}
+    arrays: dict[str, list[str]] = {}
     for number, value in protobuf.fields(message):
-        field = schema.get(number)
-        if field is None:
+        if (field := schema.get(number)) is None:
             continue
-        if isinstance(field.kind, Mapping):
-            decoded: object = _message(protobuf.raw(value), field.kind, depth - 1)
+        kind = field.kind
+        if kind is _KEY_VALUE:
+            if (text := known.get((depth, value))) is None:
+                text = _message(protobuf.raw(value), _KEY_VALUE, depth - 1, known)
+                known[depth, value] = text
+        elif callable(kind):
+            text = kind(value)
         else:
-            decoded = field.kind(value)
+            text = _message(protobuf.raw(value), kind, depth - 1, known)
         if not field.is_repeated:
-            result[field.name] = decoded
-            continue
-        items = result.setdefault(field.name, [])
-        if isinstance(items, list):
-            items.append(decoded)
-    return result
+            members[field.name] = text
+        elif field.name in arrays:
+            arrays[field.name].append(text)
+        else:
+            members[field.name], arrays[field.name] = "", [text]
+    for name, texts in arrays.items():
+        members[name] = f"[{','.join(texts)}]"
+    return "{" + ",".join([f'"{name}":{text}' for name, text in members.items()]) + "}"
 
 
 def parse_response(message: bytes) -> ExportSuccess:

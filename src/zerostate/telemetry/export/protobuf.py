@@ -8,6 +8,7 @@ _VARINT: Final = 0
 _FIXED64: Final = 1
 _BYTES: Final = 2
 _FIXED32: Final = 5
+_CONTINUES: Final = 0x80
 _MAX_VARINT_BYTES: Final = 10
 _UINT64: Final = (1 << 64) - 1
 _SIGN: Final = 1 << 63
@@ -23,13 +24,20 @@ def fields(message: bytes) -> Iterator[tuple[int, Value]]:
     """Yield (field number, value) in wire order; raise `ValueError` if malformed."""
     offset, end = 0, len(message)
     while offset < end:
-        tag, offset = _varint(message, offset)
+        # Most tags and sizes have one byte, for which a call would be most of the cost.
+        if (tag := message[offset]) < _CONTINUES:
+            offset += 1
+        else:
+            tag, offset = _varint(message, offset)
         number, wire_type = tag >> 3, tag & 7
         value: Value
         if wire_type == _VARINT:
             value, offset = _varint(message, offset)
         elif wire_type == _BYTES:
-            size, start = _varint(message, offset)
+            if offset < end and (size := message[offset]) < _CONTINUES:
+                start = offset + 1
+            else:
+                size, start = _varint(message, offset)
             offset = start + size
             value = message[start:offset]
         elif wire_type == _FIXED64:
@@ -67,6 +75,6 @@ def _varint(message: bytes, offset: int) -> tuple[int, int]:
         byte = message[offset]
         offset += 1
         value |= (byte & 0x7F) << shift
-        if byte < 0x80:  # noqa: PLR2004  # continuation bit
+        if byte < _CONTINUES:
             return value & _UINT64, offset
     raise ValueError(f"invalid varint at byte {offset}")
