@@ -65,6 +65,10 @@ OVERLAP_CHARS: Final = 512
 MAX_KEYS: Final = 4096
 """Size of the cache of rules by attribute key."""
 
+MAX_CLEAN_TEXTS: Final = 256
+CLEAN_TEXT_CHARS: Final = range(65, 4097)
+"""Limits of the cache of unchanged strings, such as SQL. The encoder caches shorter ones."""
+
 MAX_JSON_LEVELS: Final = 8
 """Levels of JSON inside JSON strings that are parsed; deeper ones are plain text."""
 
@@ -94,6 +98,7 @@ class Sanitiser:
     """
 
     __slots__ = (
+        "_clean_texts",
         "_config",
         "_hash_key",
         "_max_chars",
@@ -124,6 +129,7 @@ class Sanitiser:
             _is_json_or_may_hold_secret if config.secret_names else may_hold_secret
         )
         self._plans: Final[dict[str, _Plan]] = {}
+        self._clean_texts: Final[set[str]] = set()
         if "hash" in config.attributes.values() or config.audience != "operator":
             # Import now rather than on the export thread, where a fork during the
             # import would leave the import lock held in the child. Only if needed:
@@ -148,13 +154,7 @@ class Sanitiser:
                 kind = type(value)
                 if kind is str:
                     text: str = value  # type: ignore[assignment]  # checked above
-                    if len(text) <= self._quick_chars and not self._may_hold_secret(
-                        text
-                    ):
-                        return text
-                    return self._cleaned(
-                        text, keeps_end=key.endswith(STACKTRACE_SUFFIXES)
-                    )
+                    return text if text in self._clean_texts else self._kept(key, text)
                 if kind is int or kind is bool or kind is float:
                     return value
                 if kind is TruncatedStr:
@@ -303,6 +303,16 @@ class Sanitiser:
         return hmac.digest(self._hash_key, data, "sha256").hex()[:_HASH_DIGITS]
 
     # Strings
+
+    def _kept(self, key: str, text: str) -> str:
+        cleaned = text
+        if len(text) > self._quick_chars or self._may_hold_secret(text):
+            cleaned = self._cleaned(text, keeps_end=key.endswith(STACKTRACE_SUFFIXES))
+        if cleaned is text and len(text) in CLEAN_TEXT_CHARS:
+            if len(self._clean_texts) >= MAX_CLEAN_TEXTS:
+                self._clean_texts.clear()
+            self._clean_texts.add(text)
+        return cleaned
 
     def _cleaned(self, text: str, *, keeps_end: bool = False) -> str:
         limit = self._max_chars

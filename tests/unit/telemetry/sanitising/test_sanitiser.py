@@ -280,3 +280,14 @@ def test_patterns_are_fast_on_adversarial_input(piece):
     sanitise("x", text + "=")
 
     assert time.process_time() - started_s < 1.0
+
+
+def test_repeated_statement_still_follows_the_rules_of_its_key_and_content():
+    sanitise = build_sanitiser(SanitiseConfig(attributes={"note": "drop"}))
+    statement = f"SELECT {'name, ' * 20}id FROM users"
+    secret = f"{statement} WHERE password = 'hunter2hunter2'"
+
+    for _ in range(2):
+        assert sanitise("db.statement", statement) is statement
+        assert sanitise("note", statement) is None
+        assert "hunter2" not in sanitise("db.statement", secret)
