@@ -36,7 +36,7 @@ def query_span(
     if tracer is None or type(cursor).__name__.startswith("TracedCursor"):
         return nullcontext()
     if method in _COPIES:
-        query = _COPIES[method].format(
+        query: object = _COPIES[method].format(
             args[1] if len(args) > 1 else kwargs.get("table")
         )
     else:

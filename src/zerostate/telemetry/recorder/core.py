@@ -1,7 +1,7 @@
 """State shared by all spans of a provider: limits, sink, ledger and span processors."""
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
 from opentelemetry.context import Context
@@ -17,6 +17,9 @@ from zerostate.telemetry.recorder.warn_once import OnceLogger
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource
     from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
+
+SKIPS_ENDS: Final = "zerostate_skips_ends"
+"""Attribute of a processor that is True while it does not need ``on_end``, whose copy is slow."""
 
 
 class Snapshotable(Protocol):
@@ -142,7 +145,7 @@ class RecorderCore:
         ``_on_ending`` receives the live, still writable span; ``on_end`` receives an SDK
         ``ReadableSpan``. Exceptions are logged once.
         """
-        processors = self.processors
+        processors: Sequence[SpanProcessor] = self.processors
         span.name = self.redactor.text(span.name)
         span.bits |= ENDING
         for processor in processors:
@@ -154,6 +157,9 @@ class RecorderCore:
             except Exception as exc:  # noqa: BLE001  # third-party code; logged
                 self._processor_failed(exc, processor, "_on_ending")
         span.bits &= ~ENDING
+        processors = [p for p in processors if getattr(p, SKIPS_ENDS, None) is not True]
+        if not processors:
+            return
         readable = span.snapshot()
         for processor in processors:
             before = vars(readable).copy()

@@ -7,6 +7,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.trace import Link, SpanContext, SpanKind, StatusCode, TraceFlags
 
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.recorder.core import SKIPS_ENDS
 
 REMOTE = SpanContext(7, 8, True, TraceFlags(1))
 
@@ -196,3 +197,15 @@ def test_snapshot_is_independent_of_span(recording):
     span.add_event("e")
 
     assert (dict(snapshot.attributes), snapshot.events) == ({}, ())
+
+
+def test_processor_receives_no_ended_spans_while_it_skips_them(recording):
+    exporter = InMemorySpanExporter()
+    processor = SimpleSpanProcessor(exporter)
+    recording.provider.add_span_processor(processor)
+
+    for name, skips in (("skipped", True), ("seen", False)):
+        setattr(processor, SKIPS_ENDS, skips)
+        recording.tracer.start_span(name).end()
+
+    assert [span.name for span in exporter.get_finished_spans()] == ["seen"]
