@@ -5,6 +5,7 @@ Uses the protobuf JSON mapping, except that trace and span ids are hex and enums
 """
 
 import json
+import re
 from base64 import b64encode
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -23,6 +24,13 @@ MAX_DEPTH: Final = 100
 
 _DOUBLE: Final = Struct("<d")
 _U64: Final = Struct("<Q")
+
+_SPAN_HEAD: Final = re.compile(
+    rb"\x0a\x10(.{16})\x12\x08(.{8})\x39(.{8})\x41(.{8})\x2a([\x00-\x7f])", re.DOTALL
+)
+"""The ids, the times and the size of the name, with which the recorder starts a span."""
+
+_KIND_AND_PARENT: Final = re.compile(rb"\x30[\x00-\x7f](\x22\x08(.{8}))", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,13 +163,13 @@ def json_line(request: bytes) -> bytes:
     return f"{_message(request, _REQUEST, MAX_DEPTH, {})}\n".encode()
 
 
-def _message(
+def _message(  # noqa: C901  # inlined, because it runs for every field
     message: bytes, schema: Mapping[int, _Field], depth: int, known: dict[object, str]
 ) -> str:
     """Return the JSON text of `message`.
 
     Args:
-        known: The texts of the request's attributes so far, most of which repeat.
+        known: The texts of the request's attributes and spans so far, most of which repeat.
     """
     if depth <= 0:
         raise ValueError(f"nested more than {MAX_DEPTH} levels deep")
@@ -175,6 +183,8 @@ def _message(
             if (text := known.get((depth, value))) is None:
                 text = _message(protobuf.raw(value), _KEY_VALUE, depth - 1, known)
                 known[depth, value] = text
+        elif kind is _SPAN:
+            text = _span(protobuf.raw(value), depth - 1, known)
         elif callable(kind):
             text = kind(value)
         else:
@@ -188,6 +198,23 @@ def _message(
     for name, texts in arrays.items():
         members[name] = f"[{','.join(texts)}]"
     return "{" + ",".join([f'"{name}":{text}' for name, text in members.items()]) + "}"
+
+
+def _span(span: bytes, depth: int, known: dict[object, str]) -> str:
+    """Return the JSON text of a span. Many differ only in their ids and times."""
+    head = _SPAN_HEAD.match(span)
+    parent = head and _KIND_AND_PARENT.match(span, head.end() + head[5][0])
+    if not head or not parent:
+        return _message(span, _SPAN, depth, known)
+    rest = span[head.end(4) : parent.start(1)] + span[parent.end() :]
+    if (text := known.get(rest)) is None:
+        text = known[rest] = _message(rest, _SPAN, depth, known)[1:]
+    return (
+        f'{{"traceId":"{head[1].hex()}","spanId":"{head[2].hex()}",'
+        f'"parentSpanId":"{parent[2].hex()}",'
+        f'"startTimeUnixNano":"{_U64.unpack(head[3])[0]}",'
+        f'"endTimeUnixNano":"{_U64.unpack(head[4])[0]}",{text}'
+    )
 
 
 def parse_response(message: bytes) -> ExportSuccess:

@@ -153,6 +153,27 @@ def field(number: int, content: bytes) -> bytes:
     return bytes([number << 3 | 2]) + prefix + bytes([size]) + content
 
 
+@pytest.mark.parametrize("name", ["", "SELECT", "é" * 70])
+def test_spans_in_the_recorders_field_order_keep_their_own_values(name: str) -> None:
+    def span(number: int) -> bytes:
+        parts = [
+            Span(trace_id=bytes([number]) * 16, span_id=bytes([number + 1]) * 8),
+            Span(start_time_unix_nano=number, end_time_unix_nano=2**63 + number),
+            Span(name=name, kind=Span.SPAN_KIND_CLIENT),
+            Span(parent_span_id=bytes([number + 2]) * 8 if number % 3 else b""),
+            Span(
+                attributes=[KeyValue(key="odd", value=AnyValue(int_value=number % 2))]
+            ),
+        ]
+        return field(2, b"".join(part.SerializeToString() for part in parts))
+
+    request = field(1, field(2, b"".join(map(span, range(8, 14)))))
+
+    parsed = ExportTraceServiceRequest.FromString(request)
+    expected = as_otlp_json(MessageToDict(parsed, use_integers_for_enums=True))
+    assert json.loads(json_line(request)) == expected
+
+
 def test_nesting_depth_is_limited() -> None:
     value = b""
     for _ in range(120):
