@@ -38,6 +38,10 @@ def install(tmp_path, monkeypatch):
     [
         ({"url": f"{URL}.whl", "archive_info": {}}, f"{URL}.whl"),
         ({"url": URL, "vcs_info": {"vcs": "git", "commit_id": "ab"}}, f"git+{URL}@ab"),
+        (
+            {"url": "file:///zs", "vcs_info": {"vcs": "git", "commit_id": "ab"}},
+            "git+file://localhost/zs@ab",
+        ),
         ({"url": f"{URL}.zip", "subdirectory": "py"}, f"{URL}.zip#subdirectory=py"),
     ],
 )

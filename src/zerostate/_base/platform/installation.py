@@ -60,6 +60,8 @@ def _source(origin: dict[str, Any], extras: str) -> list[str]:
 
     url, subdirectory = origin.get("url", ""), origin.get("subdirectory", "")
     if vcs := origin.get("vcs_info"):
+        # pip 23 rejects a VCS URL without a host.
+        url = url.replace("file:///", "file://localhost/", 1)
         url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
     elif url.startswith("file:"):
         path = Path(url2pathname(urlsplit(url).path))
