@@ -47,7 +47,7 @@ class Books(unittest.TestCase):
         query("book", 1)
 
     def test_fails_later(self):
-        assert COUNT == 1
+        assert COUNT == 1, "too many"
 
     def test_skipped_at_first(self):
         query("book", COUNT)
@@ -107,6 +107,7 @@ def test_diff_names_the_tests_that_changed(tmp_path, capfd, arguments, variables
     assert regressions.pop("async")[0] == "multiplied_call"
     assert regressions.pop("fails_later")[0] == "new_error"
     assert not regressions
+    assert "too many" in report["causes"][0]["detail"]
     assert (report["compared"], len(report["added"])) == (4, 1)
 
 

@@ -22,7 +22,8 @@ _LIBRARY_HELP = """\
 Usage: zerostate [--version] [--help] COMMAND [ARGUMENTS]
 
 Commands:
-  run  Trace an unmodified Python program; see `zerostate run --help`.
+  run   Trace an unmodified Python program; see `zerostate run --help`.
+  diff  Compare the calls, errors and times of two runs.
 
 Only the library is installed. For the other commands, install an extra:
   To query a tracing stack:

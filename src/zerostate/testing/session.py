@@ -199,6 +199,11 @@ class TracingSession(SpanProcessor):
         else:  # the ids of an SDK span are immutable
             self._test_span.add_link(span.get_span_context())
 
+    @property
+    def zerostate_skips_ends(self) -> bool:
+        """Spare the recorder a copy of each span while no test captures them."""
+        return self._captured is None
+
     @override
     def on_end(self, span: ReadableSpan) -> None:
         if (captured := self._captured) is None:

@@ -2,6 +2,7 @@
 
 import functools
 import os
+import re
 from typing import Any, Final
 
 from opentelemetry import trace
@@ -11,6 +12,7 @@ from zerostate.telemetry.profiling.code_hash import ATTRIBUTE, code_hash
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _STATUS: Final = "test.case.result.status"
+_EXCEPTION_LINE: Final = re.compile(r"(?m)^[\w.]+(?:Error|Exception)\b.*")
 
 
 def trace_unittest() -> None:
@@ -41,10 +43,20 @@ def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
             )
             if failed > failed_before:
                 span.set_attribute(_STATUS, "fail")
-                span.set_status(trace.StatusCode.ERROR, "the test failed")
+                span.set_status(trace.StatusCode.ERROR, _failure_line(self, result))
             return returned
 
     module.TestCase.run = traced
+
+
+def _failure_line(test: object, result: object) -> str:
+    """Return the exception of a test, as its runner has formatted it."""
+    for name in ("failures", "errors"):
+        match getattr(result, name, None):
+            case [*_, (failed, str(text))] if failed is test:
+                if lines := _EXCEPTION_LINE.findall(text):
+                    return str(lines[-1])
+    return "the test failed"
 
 
 def _outcome_counts(result: object) -> tuple[int, int]:

@@ -46,7 +46,7 @@ class Change:
         location: The line that makes the call or, if it is repeated, that has the loop.
         frames: A few frames of the application around `location`, from the innermost.
         iterations: The calls that are made with exactly these frames.
-        is_timed: Whether it is a finding that would disappear on a faster machine.
+        is_timed: Whether it is a finding or an error that would disappear on a faster machine.
     """
 
     kind: ChangeKind

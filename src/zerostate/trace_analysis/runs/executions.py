@@ -1,5 +1,6 @@
 """What each execution of a test or endpoint did, without the details that vary by run."""
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -33,6 +34,8 @@ BACKGROUND: Final = "test.background"
 
 THE_TEST: Final = "the test"
 """The subject of a test's own failure."""
+
+_TIMEOUT: Final = re.compile(r"(?i)time[d ]*out|deadline|interrupted|cancel")
 
 _LOOPS: Final = {FindingKind.N_PLUS_ONE_QUERY, FindingKind.N_PLUS_ONE_CALL}
 
@@ -394,4 +397,5 @@ def _error(failed: RunSpan, call: Subject | None, stack: Stack) -> Problem:
         call or Subject(name, name),
         message.partition("\n")[0],
         Site(stack.frames or tuple(raised[:1]), 0),
+        is_timed=name != THE_TEST and bool(_TIMEOUT.search(f"{title} {message}")),
     )

@@ -15,6 +15,7 @@ _VARYING: Final = (
         "?",
     ),  # `tempfile`
     (r"(?<=[/\\])(?:pytest-\d+|popen-gw\d+)\b", "?"),
+    (r"(?<=[ =(,])([:@][A-Za-z_]+)\d+", r"\1?"),  # a numbered parameter
     (r"(?<=[\w\]]):\d{2,5}\b", ":?"),  # a port
     (r"[0-9a-fA-F]{8}(?:[-_][0-9a-fA-F]{4}){3}[-_][0-9a-fA-F]{12}", "?"),
     (r"(?<![0-9a-f])(?=[a-f]{0,31}\d)[0-9a-f]{8,}|\d{4,}", "?"),  # a generated name
@@ -30,7 +31,7 @@ _SET_UP: Final = re.compile(
     PRAGMA\ [\w.]+ (?:\ ?=.*)?
     | SET\ (?:SESSION|NAMES|TIME\ ZONE|ROLE|\w+\ ?(?:=|TO\b)) .*
     | (?:SHOW|USE|ATTACH|CLIENT|HELLO|AUTH|PING)\b .*
-    | SELECT\ (?:\?|@@.*|(?:pg_catalog\.)?(?:version|current_schema|set_config|load_extension)\(.*)
+    | SELECT\ (?:\?|@@.*|(?:pg_catalog\.)?(?:\w*version|current_schema|set_config|load_extension)\(.*)
     | SELECT\ QUOTE\(\?\) (?:,\ QUOTE\(\?\))*
     """
 )

@@ -55,6 +55,7 @@ def test_n_plus_one_fails_and_names_the_test_the_statement_and_the_line(diff):
         ("RELEASE SAVEPOINT sa_savepoint_1", "RELEASE SAVEPOINT sa_savepoint_2"),
         ('ATTACH "file:/a/b.db" AS a', 'ATTACH "file:/c/d.db" AS a'),
         ('COPY t FROM "/tmp/tmpab_cdxyz/a"', 'COPY t FROM "/tmp/tmpq7rs8tuv/a"'),
+        ("SELECT a FROM t WHERE b = :b_11", "SELECT a FROM t WHERE b = :b_7"),
         ("DROP TABLE tmp_3fa9c1d2e4", "DROP TABLE tmp_ab7e00c9f1"),
         ("http://127.0.0.1:40001/users/7?q=a", "http://127.0.0.1:5123/users/8?q=b"),
     ],
@@ -74,6 +75,7 @@ def test_values_that_vary_between_runs_are_no_change(diff, before, after):
         ([AUTHOR], [BOOKS], ["new_call!", "removed_call"]),
         ([], ["http://pay/charges/1"], ["new_call!"]),
         ([AUTHOR], [f"{AUTHOR} !locked"], ["new_error!"]),
+        ([AUTHOR], [f"{AUTHOR} !statement timeout"], ["new_error"]),
         ([f"{AUTHOR} !row 1"], [f"{AUTHOR} !row 2"], []),
         ([f"{AUTHOR} !locked"], [AUTHOR], ["fixed_error"]),
         (
