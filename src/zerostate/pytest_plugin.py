@@ -5,6 +5,7 @@ pytest loads this module in every session, so OpenTelemetry is imported only on 
 
 import os
 from collections.abc import Generator, Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
 _SESSION: Final = pytest.StashKey["TracingSession"]()
 _NOTES: Final = pytest.StashKey[list[str]]()
+
+_OUTPUT_OPTION: Final = "--zerostate-output"
 
 _OUTPUT_VARIABLE: Final = "_ZEROSTATE_OUTPUT"
 """`run_file.VARIABLE`, which ``zerostate run --output`` and the xdist controller set."""
@@ -38,7 +41,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="Export one trace per test to this OTLP endpoint.",
     )
     group.addoption(
-        "--zerostate-output",
+        _OUTPUT_OPTION,
         metavar="FILE",
         help="Activate the installed instrumentations, and write one trace per test to"
         " FILE, for 'zerostate diff'.",
@@ -49,8 +52,31 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     options = early_config.known_args_namespace
+    _attach_output_path(early_config)
     if options.zerostate_output or os.environ.get(_OUTPUT_VARIABLE):
         _start(early_config, options)
+
+
+def _attach_output_path(config: pytest.Config) -> None:
+    """Handle ``--zerostate-output FILE`` without an equals sign.
+
+    pytest looks for its configuration before it knows this option, and takes an existing
+    FILE for the place of the tests. The workers of xdist always find that it exists.
+    """
+    arguments = list(config.invocation_params.args)
+    if _OUTPUT_OPTION not in arguments[:-1]:
+        return
+    index = arguments.index(_OUTPUT_OPTION)
+    path = Path(arguments[index + 1]).absolute()
+    attached = f"{_OUTPUT_OPTION}={arguments[index + 1]}"
+    is_outside = not path.resolve().is_relative_to(Path.cwd())
+    is_misled = config.inipath is None and config.rootpath != Path.cwd()
+    if is_outside and is_misled and path.exists():
+        raise pytest.UsageError(
+            f"pytest has taken the existing file for a test path; write {attached}"
+        )
+    arguments[index : index + 2] = [attached]
+    object.__setattr__(config.invocation_params, "args", tuple(arguments))
 
 
 def pytest_configure(config: pytest.Config) -> None:

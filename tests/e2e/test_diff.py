@@ -119,3 +119,30 @@ def test_outcomes_of_a_worker_of_the_parallel_django_runner_are_counted():
     result = RemoteTestResult()
     Skipped().run(result)
     assert unittest_spans._outcome_counts(result) == (0, 1)
+
+
+def test_existing_output_outside_the_project_does_not_replace_its_configuration(
+    tmp_path,
+):
+    project, output = tmp_path / "project", tmp_path / "out" / "run.jsonl"
+    project.mkdir()
+    (project / "pytest.ini").write_text("[pytest]\n")
+    (project / "test_a.py").write_text(
+        "def test(pytestconfig):\n"  # xdist passes these arguments to its workers
+        "    assert pytestconfig.invocation_params.args[-1].startswith('--zerostate-output=')\n"
+    )
+    environ = {
+        k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "PYTEST_"))
+    }
+    environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    command = [sys.executable, *PYTEST, "--zerostate-output", output]
+
+    first, second = (
+        subprocess.run(
+            command, cwd=project, env=environ, capture_output=True, check=False
+        )
+        for _ in range(2)
+    )
+
+    assert first.returncode == 0, first.stdout
+    assert f"write --zerostate-output={output}" in second.stderr.decode()

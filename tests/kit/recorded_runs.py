@@ -29,6 +29,7 @@ def unit(
                 if text.startswith("http"):
                     attributes = {"http.method": "GET", "http.url": text}
                 attributes |= {"code.file.path": "views.py", "code.line.number": 7}
+                attributes["code.function.name"] = "books"
                 spans.append(
                     {
                         "spanId": f"{next(IDS):016x}",

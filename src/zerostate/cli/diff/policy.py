@@ -20,7 +20,7 @@ MIN_ITERATIONS: Final = 3
 _TABLE: Final = "tool.zerostate.diff"
 _CATEGORIES: Final = ("n-plus-one", "calls", "findings", "errors")
 _KEYS: Final = ("fail-on", "ignore-statements", "ignore-paths")
-_LINE: Final = re.compile(r"(?::\d+)?(?: in \S+)?\Z")
+_PLACE: Final = re.compile(r"(.+?)(?::\d+)?(?: in (\S+))?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,14 +46,16 @@ class Policy:
             result.notes.append(f"pyproject.toml ignores {count}.")
 
     def _ignores(self, operation: Operation, change: Change) -> bool:
-        places = filter(None, (change.location, *change.frames[:1]))
-        files = [_LINE.sub("", place, count=1) for place in places]
+        places = filter(
+            None, map(_PLACE.fullmatch, (change.location, *change.frames[:1]))
+        )
+        names = [name for each in places for name in (each[1], f"{each[1]}::{each[2]}")]
         if not operation.service:
-            files += [operation.name, operation.name.partition("::")[0]]
+            names += _names_of_test(operation.name)
         return any(
             _contains(change.subject, pattern) for pattern in self.ignore_statements
         ) or any(
-            _is_within(file, pattern) for file in files for pattern in self.ignore_paths
+            _is_within(name, pattern) for name in names for pattern in self.ignore_paths
         )
 
 
@@ -102,6 +104,15 @@ def _policy(table: object, source: str) -> Policy:
             raise ConfigError(f"{source}: {name}: {unknown[0]!r} is not in {expected}")
         settings[key.replace("-", "_")] = items
     return Policy(**settings)
+
+
+def _names_of_test(name: str) -> list[str]:
+    """Return the id of a test, also without its parameters, and the files that may have it."""
+    if "::" in name:
+        return [name, name.partition("[")[0], name.partition("::")[0]]
+    # unittest's id does not show where the name of the module ends.
+    parts = name.split(".")
+    return [name, *("/".join(parts[:end]) + ".py" for end in range(1, len(parts)))]
 
 
 def _categories(change: Change) -> set[str]:

@@ -34,7 +34,7 @@ def test_n_plus_one_fails_and_names_the_test_the_statement_and_the_line(diff):
     assert code == 1
     assert (
         "\n! new finding, N+1 query, 0 → 12: SELECT name FROM author WHERE id = ?\n"
-        "      at views.py:7\n"
+        "      at views.py:7 in books\n"
         "      in t::list\n"
     ) in out
     assert out.count("FROM author WHERE") == 1
@@ -279,7 +279,7 @@ def test_github_gets_an_escaped_annotation_for_each_cause(tmp_path, capfd, monke
 
     assert capfd.readouterr().err == (
         f"::error title=new call%2C 0 → 1,file=views.py,line=7::{BOOKS}"
-        "%0Aat views.py:7%0Ain t[5%25]\n"
+        "%0Aat views.py:7 in books%0Ain t[5%25]\n"
     )
 
 

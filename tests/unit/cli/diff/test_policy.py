@@ -12,10 +12,9 @@ def check(tmp_path, monkeypatch):
     (tmp_path / "below" / "pyproject.toml").write_text("[tool.other]\n")
     monkeypatch.chdir(tmp_path / "below")
 
-    def run(settings, *calls):
+    def run(settings, *calls, name="shop/tests/test_a.py::test_b[1]"):
         text = f"[tool.zerostate.diff]\r\n{settings}"
         (tmp_path / "pyproject.toml").write_text(text, "utf-8-sig")
-        name = "shop/tests/test_a.py::test_b"
         before = write(tmp_path / "a", [unit(name)])
         after = write(tmp_path / "b", [unit(name, *calls)])
         return main(["diff", before, after, "--check"])
@@ -70,3 +69,13 @@ def test_report_counts_what_is_ignored(check, capfd):
 def test_invalid_setting_is_an_error(check, capfd, settings, message):
     assert check(settings, BOOKS) == 2
     assert message in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("pattern", "code"),
+    [("shop/tests.py", 0), ("views.py::books", 0), ("views.py::other", 1)],
+)
+def test_path_matches_a_function_or_the_module_of_a_unittest(check, pattern, code):
+    settings = f"ignore-paths = ['{pattern}']"
+
+    assert check(settings, BOOKS, name="shop.tests.Books.test_list") == code
