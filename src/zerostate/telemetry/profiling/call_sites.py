@@ -29,6 +29,9 @@ _FILE: Final = "code.file.path"
 _CALL_KINDS: Final = (SpanKind.CLIENT, SpanKind.PRODUCER)
 _TEMPLATE: Final = "template"
 _START: Final = Path.cwd()
+_RESUMABLE: Final = (
+    inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
+)
 
 
 class _Frame(NamedTuple):
@@ -138,6 +141,8 @@ def _choose_reader(file: str) -> _Reader | None:
         reader = _read_django_template
     elif path.endswith("/django/core/handlers/base.py"):
         reader = _read_django_view
+    elif path.endswith("/asyncio/base_events.py"):
+        reader = _read_event_loop
     elif is_application_file(file):
         reader = _read_application
     if len(_readers) >= MAX_SITES:
@@ -165,6 +170,13 @@ def _read_job(frame: FrameType, frames: list[_Frame]) -> bool:
         callers[: MAX_FRAMES // 2] + callers[MAX_FRAMES // 2 :][-MAX_FRAMES // 2 :]
     )
     return True
+
+
+def _read_event_loop(frame: FrameType, frames: list[_Frame]) -> bool:
+    """Give all tasks of a run one invocation, because the frames below did not call each."""
+    if frames and frame.f_code.co_name == "run_until_complete":
+        frames[-1] = frames[-1]._replace(invocation=_invocation(frame))
+    return False
 
 
 def _read_django_template(frame: FrameType, frames: list[_Frame]) -> bool:
@@ -202,7 +214,6 @@ def _place_of(view: type) -> tuple[str, int] | None:
     return None
 
 
-@final
 class _Invocation:
     """The number of a frame, which is stored as its trace function.
 
@@ -212,9 +223,13 @@ class _Invocation:
 
     __slots__ = ("_trace", "number")
 
-    def __init__(self, trace: Callable[..., Any] | None) -> None:
-        self.number: Final = next(_numbers)
+    def __init__(self, trace: Callable[..., Any] | None, number: int) -> None:
+        self.number: Final = number
         self._trace = trace
+
+    def __bool__(self) -> bool:
+        # To step into a caller, pdb traces it only if it has no trace function.
+        return self._trace is not None
 
     def __call__(self, *event: object) -> "_Invocation":
         if self._trace is not None:
@@ -222,10 +237,32 @@ class _Invocation:
         return self
 
 
+@final
+class _ResumedInvocation(_Invocation):
+    """The number of a generator or coroutine while a tool such as coverage.py is active.
+
+    Each resumption replaces the trace function, whose finalizer then runs in that frame.
+    """
+
+    __slots__ = ("_frame_id",)
+
+    def __init__(self, frame: FrameType, number: int) -> None:
+        super().__init__(frame.f_trace, number)
+        self._frame_id = id(frame)
+
+    def __del__(self) -> None:
+        frame = sys._getframe().f_back  # noqa: SLF001  # documented
+        if frame is not None and id(frame) == self._frame_id:
+            frame.f_trace = _ResumedInvocation(frame, self.number)
+
+
 def _invocation(frame: FrameType) -> int:
     trace = frame.f_trace
     if not isinstance(trace, _Invocation):
-        trace = frame.f_trace = _Invocation(trace)
+        if frame.f_code.co_flags & _RESUMABLE and sys.gettrace() is not None:
+            trace = frame.f_trace = _ResumedInvocation(frame, next(_numbers))
+        else:
+            trace = frame.f_trace = _Invocation(trace, next(_numbers))
     return trace.number
 
 
