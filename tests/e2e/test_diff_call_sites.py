@@ -51,6 +51,7 @@ def poll():
 import asyncio, functools, sys, unittest, weakref
 import django.template, jinja2, pytest
 from asgiref.sync import async_to_sync
+from opentelemetry import baggage, context
 import driver, factories, repository, shop
 
 def test_loop():
@@ -88,6 +89,15 @@ ATTEMPTS = []
 def test_rerun():
     ATTEMPTS.append(1)
     assert shop.COUNT == 1 or len(ATTEMPTS) == 2
+
+@pytest.fixture(scope="module")
+def tenant():
+    token = context.attach(baggage.set_baggage("tenant", "a"))
+    yield
+    context.detach(token)
+@pytest.mark.parametrize("attempt", [1, 2])
+def test_context_of_a_shared_fixture_is_kept(tenant, attempt):
+    assert baggage.get_baggage("tenant") == "a"
 
 def test_debugger_and_variables_are_unaffected():
     lines = []

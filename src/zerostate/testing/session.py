@@ -134,11 +134,13 @@ class TracingSession(SpanProcessor):
         try:
             self._observe()
             with _outside_the_run_span(span):
-                token = context.attach(context.set_value(_TEST_KEY, span))
+                token = context.attach(own := context.set_value(_TEST_KEY, span))
                 try:
                     yield
                 finally:
-                    context.detach(token)
+                    # A shared fixture may have attached a context for later tests.
+                    if context.get_current() is own:
+                        context.detach(token)
         finally:
             self._end_test()
 
