@@ -362,6 +362,32 @@ def test_health_service_follows_the_store(monkeypatch):
     asyncio.run(run())
 
 
+def test_health_checks_do_not_use_the_read_slots_of_exports():
+    async def run():
+        slots = ReadLimiter(0, max_wait_s=0)
+        async with _receiving(Ingest(MemoryStore(), Ledger()), places=slots) as channel:
+            assert await channel.unary_unary("/grpc.health.v1.Health/Check")(b"")
+
+    asyncio.run(run())
+
+
+def test_health_calls_are_limited(monkeypatch):
+    monkeypatch.setattr("zerostate.stack.collector.grpc_health.MAX_CALLS", 1)
+
+    async def run():
+        async with _receiving(Ingest(MemoryStore(), Ledger())) as channel:
+            assert await channel.unary_unary("/grpc.health.v1.Health/Check")(b"")
+            watch = channel.unary_stream("/grpc.health.v1.Health/Watch")
+            first = watch(b"")
+            assert await first.read()
+            with pytest.raises(grpc.aio.AioRpcError) as caught:
+                await watch(b"").read()
+            first.cancel()
+        assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
+
+    asyncio.run(run())
+
+
 def _frame(kind, flags, stream, payload):
     head = len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4)
     return head + payload

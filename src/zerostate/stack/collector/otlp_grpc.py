@@ -129,7 +129,7 @@ class GrpcReceiver:
                     grpc.method_handlers_generic_handler(service, {"Export": handler})
                     for service, handler in handlers.items()
                 ),
-                health_handler(handlers.keys(), problem, self._slots),
+                health_handler(handlers.keys(), problem),
             )
         )
 
