@@ -2,6 +2,7 @@
 
 import itertools
 import json
+from typing import NamedTuple
 
 MS = 10**6
 IDS = itertools.count(1)
@@ -14,6 +15,25 @@ def pairs(values):
     return [{"key": k, "value": {"stringValue": str(v)}} for k, v in values.items()]
 
 
+class Call(NamedTuple):
+    """A call with its frames from the innermost, in a request if `request` is not empty.
+
+    Calls with an equal `request` share a server span, whose name precedes any ``#``.
+    """
+
+    text: str
+    frames: dict[str, int]
+    request: str = ""
+
+
+def _stack(frames):
+    numbers = [{"intValue": str(each)} for each in frames.values()]
+    return [
+        *pairs({"code.stacktrace": "\n".join(frames)}),
+        {"key": "code.invocations", "value": {"arrayValue": {"values": numbers}}},
+    ]
+
+
 def unit(
     name, *calls, fixture=(), status="pass", worker=1, call_ms=1, is_test=True, code=""
 ):
@@ -21,10 +41,23 @@ def unit(
 
     def build(start_ns):
         trace, root = f"{next(IDS):032x}", f"{next(IDS):016x}"
-        spans, now_ns, events = [], start_ns, []
+        spans, now_ns, events, servers = [], start_ns, [], {}
         for phase, event in ((fixture, "test.body.start"), (calls, "test.body.end")):
             for call in phase:
-                text, _, error = call.partition(" !")
+                text, frames, request = (
+                    Call(call, {}) if isinstance(call, str) else call
+                )
+                text, _, error = text.partition(" !")
+                if request and request not in servers:
+                    servers[request] = {
+                        "spanId": f"{next(IDS):016x}",
+                        "parentSpanId": root,
+                        "name": request.partition("#")[0],
+                        "kind": 2,
+                        "startTimeUnixNano": now_ns + 1,
+                    }
+                server = servers.get(request, {"spanId": root})
+                server["endTimeUnixNano"] = now_ns + call_ms * MS
                 attributes = {"db.system": "sqlite", "db.statement": text}
                 if text.startswith("http"):
                     attributes = {"http.method": "GET", "http.url": text}
@@ -33,12 +66,13 @@ def unit(
                 spans.append(
                     {
                         "spanId": f"{next(IDS):016x}",
-                        "parentSpanId": root,
+                        "parentSpanId": server["spanId"],
                         "name": "call",
                         "kind": 3,
                         "startTimeUnixNano": now_ns + 1,
                         "endTimeUnixNano": (now_ns := now_ns + call_ms * MS),
-                        "attributes": pairs(attributes),
+                        "attributes": pairs(attributes)
+                        + (_stack(frames) if frames else []),
                         "status": {"code": 2, "message": error} if error else {},
                     }
                 )
@@ -58,7 +92,7 @@ def unit(
         resource = {
             "attributes": pairs({"service.name": "shop", "process.pid": worker})
         }
-        spans = [span | {"traceId": trace} for span in (*spans, top)]
+        spans = [span | {"traceId": trace} for span in (*spans, *servers.values(), top)]
         return {
             "resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": spans}]}]
         }

@@ -19,7 +19,8 @@ _TEST_FILE: Final = re.compile(
 _FIXTURE: Final = re.compile(
     r"(?i)(?:^|\.)(?:async)?(?:setUp|tearDown)(?:TestData|Class)?$"
 )
-_FACTORY: Final = re.compile(r"(?i)factor(?:y|ies)")
+_FACTORY: Final = re.compile(r"(?:(?<![a-z])f|F)actor(?:y|ies)")
+_TEST_NAME: Final = re.compile(r"(?:^|\.)test")
 
 
 class Frame(NamedTuple):
@@ -53,7 +54,7 @@ class Stack(NamedTuple):
         """Whether ``setUp`` or a factory makes the call, even through the application."""
         tests = list(filter(_is_test, self.frames))
         return any(_FIXTURE.search(each.function) for each in tests) or any(
-            _FACTORY.search(each.text) for each in tests[:1] if each is not tests[-1]
+            _is_factory(each) for each in tests[:1] if each is not tests[-1]
         )
 
     def below_test(self) -> "Stack":
@@ -62,7 +63,10 @@ class Stack(NamedTuple):
         return Stack(frames, self.invocations[: len(frames)])
 
     def without_tests(self) -> "Stack":
-        kept = [at for at, each in enumerate(self.frames) if not _is_test(each)]
+        """Return the frames without test code and its runner, such as ``manage.py``."""
+        tests = [at for at, each in enumerate(self.frames) if _is_test(each)]
+        end = max(tests, default=len(self.frames))
+        kept = [at for at in range(end) if at not in tests]
         return Stack(
             tuple(self.frames[at] for at in kept),
             tuple(self.invocations[at] for at in kept),
@@ -137,6 +141,13 @@ def grown_site(sites: Counter[Site], others: Counter[Site]) -> Site:
 def _parse(text: str) -> tuple[Frame, ...]:
     matches = map(_FRAME.fullmatch, text.split("\n"))
     return tuple(Frame(*match.groups()) for match in matches if match)
+
+
+def _is_factory(frame: Frame) -> bool:
+    """Return whether test code is a factory, and not the test of one."""
+    start = match.start() if (match := _TEST_FILE.search(frame.file)) else 0
+    names = *frame.file[start:].split("/"), frame.function
+    return any(_FACTORY.search(each) and not _TEST_NAME.search(each) for each in names)
 
 
 @lru_cache(maxsize=4_096)
