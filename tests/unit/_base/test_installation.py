@@ -75,7 +75,7 @@ def test_install_command_uses_the_installer_of_the_environment(
         "--python",
         sys.executable,
     ]
-    monkeypatch.setitem(sys.modules, "pip", None)
+    monkeypatch.setattr(sys, "path", [])  # an environment without pip
     assert install(origin)[:-1] == ["pip", "--python", sys.executable, "install"]
     (tmp_path / "pipx_metadata.json").touch()
     assert install(origin, "uv")[:-1] == ["pipx", "runpip", tmp_path.name, "install"]

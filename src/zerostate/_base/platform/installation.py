@@ -42,13 +42,14 @@ def _record() -> tuple[str, dict[str, Any]]:
 
 def _installer(name: str) -> list[str]:
     """Return a command that, unlike a new installation, keeps the other packages."""
-    from importlib.util import find_spec
+    from importlib.machinery import PathFinder
 
     if Path(sys.prefix, "pipx_metadata.json").exists():
         return ["pipx", "runpip", Path(sys.prefix).name, "install"]
     if name == "uv":
         return ["uv", "pip", "install", "--python", sys.executable]
-    if find_spec("pip") is None:
+    # Not `find_spec`: setuptools has a finder that acts on a search for pip.
+    if PathFinder.find_spec("pip") is None:
         return ["pip", "--python", sys.executable, "install"]
     return [sys.executable, "-m", "pip", "install"]
 
