@@ -35,7 +35,7 @@ def _stack(frames):
 
 
 def unit(
-    name, *calls, fixture=(), status="pass", worker=1, call_ms=1, is_test=True, code=""
+    name, *calls, fixture=(), status="pass", worker=1, call_ms=1, is_test=True, code="a"
 ):
     """Return a function that builds the export request of a test or a request."""
 

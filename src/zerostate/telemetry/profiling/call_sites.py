@@ -153,7 +153,8 @@ def _choose_reader(file: str) -> _Reader | None:
 
 def _read_application(frame: FrameType, frames: list[_Frame]) -> bool:
     site = site_of(frame)
-    if site.is_application:
+    # The workers of xdist start in ``<string>``.
+    if site.is_application and not (frames and site.code.co_filename.startswith("<")):
         line, function = site.line, site.code.co_qualname
         if template := frame.f_globals.get("__jinja_template__"):
             line, function = template.get_corresponding_lineno(line), _TEMPLATE

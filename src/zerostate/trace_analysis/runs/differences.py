@@ -88,7 +88,9 @@ class _Base:
         self.families: defaultdict[str, set[str]] = defaultdict(set)
         self._loops: set[tuple[str, object]] = set()
         for summary in run.values():
-            self.ranges |= summary.ranges
+            # Not `|=`, which visits all keys for every operation.
+            for subject, count in summary.ranges.items():
+                self.ranges[subject] = max(self.ranges[subject], count)
             for entry, calls in summary.entries.items():
                 self.families[entry].update(subject.family for subject in calls)
             for subject, sites in summary.sites.items():

@@ -390,12 +390,19 @@ def _error(failed: RunSpan, call: Subject | None, stack: Stack) -> Problem:
     )
     name = THE_TEST if TEST_NAME in span.attributes else stable_text(span.name)
     frames = root_cause(title, "", first_text(details, "exception.stacktrace")).frames
-    raised = [Frame(f.path.rpartition("/")[2], str(f.line), f.function) for f in frames]
+    raised = [Frame(_short_path(f.path), str(f.line), f.function) for f in frames]
     message = first_text(details, "exception.message") or failed.status_message
+    # The function that raises an error stays the same when its route is renamed.
+    family = raised[0].function if raised and name != THE_TEST else name
     return Problem(
         title,
-        call or Subject(name, name),
+        call or Subject(name, family),
         message.partition("\n")[0],
         Site(stack.frames or tuple(raised[:1]), 0),
         is_timed=name != THE_TEST and bool(_TIMEOUT.search(f"{title} {message}")),
     )
+
+
+def _short_path(path: str) -> str:
+    """Return the end of a traceback's path, whose start depends on the machine."""
+    return "/".join(path.split("/")[-2:])

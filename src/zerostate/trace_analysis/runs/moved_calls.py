@@ -3,6 +3,7 @@
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from typing import Final
 
 from zerostate.trace_analysis.runs.executions import Operation
@@ -71,25 +72,24 @@ def moved_calls(
     moved = set(filter(is_moved, gains))
     # One statement may fill a cache for another, such as a lookup by name for one by id.
     cached = {subject.family for subject in moved}
+    is_reordered = cache(lambda test: _lost_predecessor(test, old, old, new))
     return moved | {
         subject
         for subject, own in gains.items()
         if (subject.family in cached or _CACHED_TABLE.search(subject.family))
-        and _is_warm_up(own, old, new)
+        and _is_warm_up(own, new)
+        and all(map(is_reordered, own))
     }
 
 
 def _is_warm_up(
-    gains: Mapping[Operation, int],
-    old: Mapping[Operation, Summary],
-    new: Mapping[Operation, Summary],
+    gains: Mapping[Operation, int], new: Mapping[Operation, Summary]
 ) -> bool:
-    """Return whether few tests gained few calls, and each now lacks a predecessor."""
+    """Return whether few tests gained few calls."""
     tests = Counter(new[gainer].executions[0].process for gainer in gains)
     return (
         max(gains.values()) <= MAX_WARM_UP_CALLS
         and max(tests.values()) <= MAX_WARM_UP_TESTS
-        and all(_lost_predecessor(each, old, old, new) for each in gains)
     )
 
 

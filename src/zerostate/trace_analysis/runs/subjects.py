@@ -67,9 +67,19 @@ def _subject(kind: CallKind, template: str) -> Subject | None:
     elif kind is CallKind.QUERY:
         if _SET_UP.fullmatch(text.rstrip("; ")):
             return None
-        if table := _TABLE.search(text):
+        # The table of the statement itself, and not that of a subquery among its columns.
+        if table := _TABLE.search(_outside_parentheses(text)) or _TABLE.search(text):
             family = f"{text.partition(' ')[0].upper()} {table[1]}"
     return Subject(text, family)
+
+
+def _outside_parentheses(text: str) -> str:
+    kept, depth = [], 0
+    for part in re.split(r"([()])", text):
+        if depth <= 0:
+            kept.append(part)
+        depth += {"(": 1, ")": -1}.get(part, 0)
+    return "".join(kept)
 
 
 @lru_cache(maxsize=256)

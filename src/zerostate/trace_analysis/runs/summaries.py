@@ -53,7 +53,9 @@ class Summary:
 def _is_same_test(later: Execution, earlier: Execution) -> bool:
     # A fixture that only one of them has is shared, and ran for another test.
     functions = later.own_inserts.keys() & earlier.own_inserts.keys()
-    return later.code_hash == earlier.code_hash and all(
+    # Earlier versions recorded no hash.
+    hashes = {later.code_hash, earlier.code_hash} - {""}
+    return len(hashes) <= 1 and all(
         later.own_inserts[each] == earlier.own_inserts[each] for each in functions
     )
 

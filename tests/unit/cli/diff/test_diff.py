@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from kit.recorded_runs import AUTHOR, BOOKS, MS, TYPE, unit, write
+from kit.recorded_runs import AUTHOR, BOOKS, MS, TYPE, pairs, unit, write
 from zerostate.cli.main import main
 
 
@@ -72,6 +72,11 @@ def test_values_that_vary_between_runs_are_no_change(diff, before, after):
         ([], ["PRAGMA query_only=1", "SET search_path TO a", "SELECT 1"] * 12, []),
         ([], ["PRAGMA table_info(a)"], ["new_call!"]),
         ([], ["SET user:1 ?"], ["new_call!"]),
+        (
+            ["SELECT id, (SELECT max(day) FROM sale) FROM book"],
+            [BOOKS],
+            ["changed_call", "removed_call"],
+        ),
         ([AUTHOR], [BOOKS], ["new_call!", "removed_call"]),
         ([], ["http://pay/charges/1"], ["new_call!"]),
         ([AUTHOR], [f"{AUTHOR} !locked"], ["new_error!"]),
@@ -332,3 +337,26 @@ def test_timing_noise_of_a_test_is_not_listed(diff):
 
     assert diff(before, after)[1] == "No regressions; 1 compared, 0 changed\n"
     assert "slower" in kinds(diff, before, after)
+
+
+@pytest.mark.parametrize(("function", "code"), [("roadmap", 0), ("other", 1)])
+def test_error_is_not_new_because_its_route_was_renamed(diff, function, code):
+    def failing(route, function):
+        def build(start_ns):
+            request = unit("t", BOOKS)(start_ns)
+            span = request["resourceSpans"][0]["scopeSpans"][0]["spans"][0]
+            text = (
+                "Traceback (most recent call last):\n"
+                f'  File "/srv/shop/views.py", line 4, in {function}\nHttp404\n'
+            )
+            details = {"exception.type": "Http404", "exception.stacktrace": text}
+            span |= {"name": route, "kind": 2, "status": {"code": 2}, "attributes": []}
+            span["events"] = [{"name": "exception", "attributes": pairs(details)}]
+            return request
+
+        return [build]
+
+    result, output = diff(failing("GET /a", "roadmap"), failing("GET /b", function))
+
+    assert result == code
+    assert ("at shop/views.py:4 in other" in output) is bool(code)

@@ -70,7 +70,7 @@ def test_truncated_stack_is_replaced_by_the_location(regressions):
 
     (cause,) = regressions([unit("t")], [unit("t", call)])
 
-    assert cause["location"] == "views.py:7"
+    assert cause["location"] == "views.py:7 in books"
 
 
 def test_count_is_that_of_the_largest_request(regressions):
@@ -144,3 +144,7 @@ def test_improvement_gets_no_annotation(tmp_path, capfd, monkeypatch):
     assert main(["diff", before, write(tmp_path / "b", [unit("t")]), "--check"]) == 0
 
     assert not capfd.readouterr().err
+
+
+def test_base_without_code_hashes_does_not_make_tests_edited(regressions):
+    assert regressions([unit("t", AUTHOR, code="")], [unit("t", AUTHOR, AUTHOR)])
