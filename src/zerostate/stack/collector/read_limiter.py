@@ -136,8 +136,9 @@ class ReadLimiter:
         if grown_bytes > MAX_EXTRA_BYTES:
             for _ in range(self._extra):
                 self._shorten_oldest_timeout(0)
-        elif could_grow and not self._can_grow():
-            for _ in self._waiting:
+        elif (could_grow or self._is_tight) and self._waiting and not self._can_grow():
+            # While memory is tight, no waiter gets a slot until the extra ones are retired.
+            for _ in range(len(self._waiting) + (self._extra if self._is_tight else 0)):
                 self._shorten_oldest_timeout(self._contended_timeout_s)
 
     def _release(self) -> None:

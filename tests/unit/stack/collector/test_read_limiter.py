@@ -177,3 +177,20 @@ def test_idle_clients_are_evicted_once_no_slot_can_be_added():
         await asyncio.gather(*tasks, return_exceptions=True)
 
     run_jumping(run())
+
+
+def test_idle_holders_of_extra_slots_do_not_block_calls_while_memory_is_tight():
+    async def run():
+        memory = [0]
+        slots = ReadLimiter(
+            4, protected=2, max_extra=99, memory_bytes=lambda: memory[0]
+        )
+        tasks = await _start(*(_hold(slots) for _ in range(50)))
+        await asyncio.sleep(2)
+        memory[0] = MAX_EXTRA_BYTES
+        await asyncio.sleep(1)
+        started_s = asyncio.get_running_loop().time()
+        assert await _hold(slots, 0.01) - started_s < CONTENDED_TIMEOUT_S
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    run_jumping(run())
