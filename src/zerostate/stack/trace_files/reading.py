@@ -291,8 +291,11 @@ def _read_concatenated(text: str) -> Iterator[Portion]:
     is_console = SPAN_START.search(text) is not None
     while position < len(text):
         # The console exporter shares its file with whatever the program prints.
-        if is_console and not SPAN_START.match(text, position):
-            found = SPAN_START.search(text, position)
+        found = SPAN_START.search(text, position + 1) if is_console else None
+        if is_console and (
+            not SPAN_START.match(text, position)
+            or (found and _is_cut_off(text[position : found.start()]))
+        ):
             position = found.start() if found else len(text)
             yield Portion(CONSOLE_JSON, NO_SPANS, 1, "not a span", "fragment")
             continue
@@ -309,6 +312,13 @@ def _read_concatenated(text: str) -> Iterator[Portion]:
             raise TraceFileError(f"invalid JSON: {error}") from error
         yield from read_document(document)
         position = _skip_whitespace(text, position)
+
+
+def _is_cut_off(text: str) -> bool:
+    with suppress(ValueError, RecursionError):
+        _DECODER.raw_decode(text)
+        return False
+    return True
 
 
 def _skip_whitespace(text: str, position: int) -> int:

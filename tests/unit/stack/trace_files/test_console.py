@@ -72,3 +72,12 @@ def test_invalid_timestamp_is_an_error():
 
     with pytest.raises(TraceFileError, match="start_time: invalid timestamp"):
         list(read_trace_file(io.BytesIO(content)))
+
+
+def test_span_that_a_crash_cut_off_is_skipped():
+    text = _printed(_recorded())
+
+    portions = list(read_trace_file(io.BytesIO((text + text[:200] + text).encode())))
+
+    assert len(_spans(each.batch for each in portions)) == 2
+    assert sum(each.left_out for each in portions) == 1
