@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterator
 from configparser import ConfigParser
 from contextlib import contextmanager
@@ -145,6 +146,8 @@ def test_code_blocks_are_valid_in_a_supported_language(path: Path) -> None:
                 yaml.safe_load(block.text)
             case "json":
                 json.loads(block.text)
+            case "toml":
+                tomllib.loads(block.text)
             case "ini":
                 # An environment file has no section header.
                 ConfigParser(interpolation=None).read_string(f"[file]\n{block.text}")

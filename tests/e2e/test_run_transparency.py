@@ -386,7 +386,7 @@ def test_capture(capspans):
 
 
 @pytest.mark.parametrize(
-    ("option", "expected"), [("--help", "  run  Trace"), ("--version", "zerostate 0.")]
+    ("option", "expected"), [("--help", "  run   Trace"), ("--version", "zerostate 0.")]
 )
 def test_help_and_version_work_without_the_cli_extra(option, expected):
     code = (

@@ -28,7 +28,7 @@ def test_diff_runs_compares_two_stored_traces():
     tools = RunTools(partial(stack_client, batch(of_service("shop", *spans))))
     compare = partial(tools.diff_runs, trace_id(1).hex(), trace_id(2).hex())
     text = asyncio.run(compare(service="shop"))
-    assert "GET / (shop)\n! new call, 0 → 1: SELECT a FROM t" in text
+    assert "! new call, 0 → 1: SELECT a FROM t\n      in GET / (shop)" in text
     with pytest.raises(ConfigError, match="no spans"):
         asyncio.run(compare(environment="prod"))
 

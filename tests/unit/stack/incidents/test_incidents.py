@@ -41,8 +41,8 @@ def test_incident_is_the_same_in_every_range_and_after_a_restart():
             assert (await _get(stack, service="worker"))["incidents"] == []
             assert (await _get(stack, environment="prod"))["incidents"] == []
             lines = list(incident_lines(await _get(stack)))
-            assert lines[0] == incident["summary"]
-            assert lines[2] == f"  causes, most likely first: {DATABASE}"
+            assert lines[:2] == [incident["title"], f"  {incident['summary']}"]
+            assert lines[3] == f"  causes, most likely first: {DATABASE}"
             stack.restart()
             assert await _get(stack, suffix=f"/{incident['id']}") == incident
             assert (await _get(stack, suffix="/nonsense"))["error"]["httpCode"] == 404
