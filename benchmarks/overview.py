@@ -4,8 +4,9 @@ Fills DIR, unless it exists, with copies of the shop's recording: 10 million spa
 12 hours (`--millions` changes that). A view's requests are sent concurrently, as a browser
 sends them, without a socket. Process CPU time is the better guide on a busy machine.
 
-By default, each view is loaded once from a newly opened store. With `--live N`, it is then
-refreshed N times. Before each refresh, a simulated clock and the time range advance by 5 s,
+The store is first evaluated like that of a running stack, which takes many minutes the first
+time. By default, each view is then loaded once from a newly opened store. With `--live N`, it
+is also refreshed N times. Before each refresh, a simulated clock and the time range advance by 5 s,
 and the spans that `--shops` shops export in that time are written to a copy of DIR.
 """
 
@@ -13,11 +14,13 @@ import argparse
 import asyncio
 import gc
 import itertools
+import math
 import os
 import shutil
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager
 from hashlib import blake2b
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -29,7 +32,12 @@ import pyarrow as pa
 from starlette.applications import Starlette
 
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.app.incident_evaluator import StoredIncidents
 from zerostate.stack.app.stack import _GC_THRESHOLDS
+from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.incidents.overview import INTERVAL_S
+from zerostate.stack.running import RunningSpans
 from zerostate.stack.server.cpu_limiter import reduce_switch_interval
 from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.segments.format.parquet import to_parquet
@@ -44,6 +52,7 @@ from zerostate.stack.store.segments.write.retention_clock import (
     RetentionClock,
 )
 from zerostate.stack.trace_files import latest_time_ns, read_trace_file, shifted
+from zerostate.stack.triage.store import TriageStore
 
 RECORDING = Path(__file__).parents[1] / "src/zerostate/cli/trace/example/shop.jsonl.gz"
 SEGMENT_COPIES = 6
@@ -174,11 +183,8 @@ async def load(
         return (await client.get(f"/api/{path}")).raise_for_status().json()
 
     async def section(path: str) -> float:
-        is_analysis = path.startswith(("zs/errors", "zs/findings"))
-        body = await fetch(path + "&preview=true" * is_analysis)
+        body = await fetch(path)
         first_s = time.perf_counter()
-        if body.get("preview"):
-            await fetch(path)
         query = 'span:parentID = "" %26%26 kind != client'
         for _ in range(2 if rare_range else 0):
             if len(summaries := body.get("summaries", ())) < 100:
@@ -194,12 +200,40 @@ async def load(
     return [each * 1e3 for each in (*times_s, time.process_time() - cpu_s)]
 
 
-async def measure(path: Path, view: str, length: str, live: int, shops: int) -> None:
+@asynccontextmanager
+async def opened(
+    path: Path,
+) -> AsyncIterator[tuple[DurableStore, StoredIncidents, SimulatedClock]]:
+    """Open a store and its evaluator, at the time of its newest span."""
     # Retention must not delete a store that was filled long ago.
-    store = DurableStore.open(path, StoreBounds(keep_s=10**9))
+    config = StackConfig(data_dir=path, bounds=StoreBounds(keep_s=10**9))
+    store = DurableStore.open(path, config.bounds)
     try:
+        clock = SimulatedClock((await store.reader.start_range())[1])
+        incidents = StoredIncidents(
+            config, store, TriageStore(None), RunningSpans(clock)
+        )
+        try:
+            yield store, incidents, clock
+        finally:
+            incidents.close()
+    finally:
+        await store.aclose()
+
+
+async def evaluate(path: Path) -> None:
+    """Do the work of the background tasks. That for the overview ran half an interval ago."""
+    async with opened(path) as (_, incidents, clock):
+        await incidents.evaluator.catch_up(math.inf)
+        await incidents.errors.history.catch_up(math.inf)
+        await asyncio.to_thread(incidents.evaluator.stored.erase)
+        clock.now_ns -= INTERVAL_S // 2 * 10**9
+        await incidents.overview.analyse()
+
+
+async def measure(path: Path, view: str, length: str, live: int, shops: int) -> None:
+    async with opened(path) as (store, incidents, clock):
         first_ns, last_ns = await store.reader.start_range()
-        clock = SimulatedClock(last_ns)
         length_ns, step = RANGES[length]
         length_ns = length_ns or last_ns - first_ns
 
@@ -219,7 +253,14 @@ async def measure(path: Path, view: str, length: str, live: int, shops: int) -> 
                 for each in VIEWS[view]
             ]
 
-        app = Starlette(routes=query_routes(store.reader, clock, logs=store.logs))
+        routes = query_routes(
+            store.reader,
+            clock,
+            logs=store.logs,
+            errors=incidents.errors,
+            finder=IncidentListing(incidents.evaluator),
+        )
+        app = Starlette(routes=routes)
         async with httpx.AsyncClient(
             transport=httpx.ASGITransport(app), base_url="http://stack"
         ) as client:
@@ -250,8 +291,6 @@ async def measure(path: Path, view: str, length: str, live: int, shops: int) -> 
                 f" refresh {cpu_ms.mean():,.0f} ms, for writes {ingest_s / live * 1e3:,.0f} ms",
                 flush=True,
             )
-    finally:
-        await store.aclose()
 
 
 def _link_or_copy(source: str, target: str) -> None:
@@ -275,6 +314,7 @@ if __name__ == "__main__":
     # As in the server.
     reduce_switch_interval()
     gc.set_threshold(*_GC_THRESHOLDS)
+    asyncio.run(evaluate(directory))
     for each in itertools.product(arguments.views, arguments.ranges):
         with TemporaryDirectory(dir=directory.parent) as temporary:
             copy = Path(temporary, "store")

@@ -12,6 +12,7 @@ from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator, Retention
+from zerostate.stack.incidents.overview import OverviewAnalysis
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import DurableStore, Store
@@ -52,6 +53,9 @@ class StoredIncidents:
         )
         self._resources.callback(self.evaluator.close)
         self.errors: Final = ErrorTriage(store.reader, self.evaluator)
+        self.overview: Final = OverviewAnalysis(
+            store.reader, self.evaluator, self.errors
+        )
 
     def close(self) -> None:
         """Close the database, and then release the lock. Blocks."""

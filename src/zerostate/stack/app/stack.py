@@ -284,7 +284,8 @@ class _Stack:
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
         servers += _otlp_http_servers(listeners, receivers, descriptors)
-        services = pipelines, upkeep, evaluator, errors.history, alerting, deleter
+        analyses = evaluator, errors.history, incidents.overview
+        services = pipelines, upkeep, *analyses, alerting, deleter
         try:
             await _start_grpc(listeners, receivers)
             async with self._in_background(each.run for each in services if each):

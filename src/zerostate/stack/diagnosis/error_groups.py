@@ -4,7 +4,6 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Final, NamedTuple, final
 
 import numpy as np
@@ -18,10 +17,9 @@ from zerostate.stack.diagnosis.schemas import (
     ErrorGroups,
     Precision,
 )
-from zerostate.stack.diagnosis.trace_sample import AnalysisCache, Window
+from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogReader, Reader
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.error_fingerprint import normalise_message
 
 TREND_STEPS: Final = 30
@@ -49,22 +47,17 @@ class Grouping(NamedTuple):
 
 @final
 class ErrorGrouper:
-    """Groups the failed traces and logged exceptions of a window, and caches the results."""
+    """Groups the failed traces and logged exceptions of a window."""
 
     def __init__(self, reader: Reader, logs: LogReader | None, clock: Clock) -> None:
         self.search: Final = FailureSearch(reader, logs, clock)
-        self._cache = AnalysisCache[Grouping](adapt_reader(reader).analysis, clock)
 
     async def groups(self, window: Window) -> Grouping:
-        grouping = await self._cache.get(window, "", partial(self._analyse, window))
-        return grouping._replace(body=grouping.body | {"preview": window.is_preview})
+        failures = await self.search.search(window)
+        return await asyncio.to_thread(_grouping, failures, window)
 
     async def stack_trace(self, grouping: Grouping, group_id: str) -> str:
         return await self.search.stack_trace(grouping.examples[group_id])
-
-    async def _analyse(self, window: Window) -> Grouping:
-        failures = await self.search.search(window)
-        return await asyncio.to_thread(_grouping, failures, window)
 
 
 def _step_ns(window: Window) -> int:
@@ -94,7 +87,7 @@ def _grouping(failures: Failures, window: Window) -> Grouping:
         "stepNano": str(_step_ns(window)),
         "analysedTraces": sum(each.impact != "logged" for each in failures.diagnosed),
         "complete": failures.is_complete,
-        "preview": window.is_preview,
+        "preview": False,
     }
     return Grouping(body, digests, examples)
 

@@ -46,12 +46,9 @@ MAX_EXACT_TRACES: Final = 100
 
 MAX_DIAGNOSED_TRACES: Final = 200
 SHAPE_SAMPLES: Final = 5
-PREVIEW_TRACES: Final = 40
 
 SEARCH_TIMEOUT_S: Final = 15.0
 """Time after which the search ends, having covered the newest part of the window."""
-
-_PREVIEW_TIMEOUT_S: Final = 2.0
 
 _LOG_TIME_RATIO: Final = 0.5
 """The additional time for the search of log records, relative to that for spans."""
@@ -120,13 +117,11 @@ class FailureSearch:
         )
 
     async def search(self, window: Window) -> Failures:
-        timeout_s = _PREVIEW_TIMEOUT_S if window.is_preview else SEARCH_TIMEOUT_S
-        table, is_truncated = SCHEMA.empty_table(), window.is_preview
+        timeout_s = SEARCH_TIMEOUT_S
+        table, is_truncated = SCHEMA.empty_table(), False
         if any(row.status == StatusCode.ERROR for row in window.rows):
             table, is_truncated = await self._analysis.failed_traces(
-                window.spans(_FAILED),
-                PREVIEW_TRACES if window.is_preview else MAX_FAILED_TRACES,
-                timeout_s,
+                window.spans(_FAILED), MAX_FAILED_TRACES, timeout_s
             )
         logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
         if len(logged.table):
@@ -209,18 +204,15 @@ class FailureSearch:
     async def _search_traces(
         self, window: Window, table: pa.Table, logged: Listing, *, is_truncated: bool
     ) -> Failures:
-        if not len(table) and (window.is_preview or not is_truncated):
+        if not len(table) and not is_truncated:
             return _attribute(table, {}, [], is_truncated=is_truncated)
         samples = MAX_EXACT_TRACES if len(table) <= MAX_EXACT_TRACES else SHAPE_SAMPLES
         rows = await asyncio.to_thread(
-            _representatives,
-            table,
-            self._cache.trace_ids(),
-            1 if window.is_preview and is_truncated else samples,
+            _representatives, table, self._cache.trace_ids(), samples
         )
         ids: list[bytes] = table["trace_id"].take(rows).to_pylist()
         extra = []
-        if is_truncated and not window.is_preview:
+        if is_truncated:
             extra = await asyncio.to_thread(_exemplars, window, table)
         results = await self._diagnose(window, ids + extra, logged)
         return await asyncio.to_thread(

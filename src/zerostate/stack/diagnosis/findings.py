@@ -3,8 +3,7 @@
 import asyncio
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
-from functools import partial
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias, final
 
 from zerostate.clock import Clock
@@ -17,11 +16,9 @@ from zerostate.stack.diagnosis.schemas import (
     RankedFindings,
     TraceFindings,
 )
-from zerostate.stack.diagnosis.trace_cache import TraceCache
 from zerostate.stack.diagnosis.trace_findings import AnalysedTrace
 from zerostate.stack.diagnosis.trace_sample import (
     MAX_READ_SPANS,
-    AnalysisCache,
     Window,
     condition_of,
     within_budget,
@@ -29,8 +26,10 @@ from zerostate.stack.diagnosis.trace_sample import (
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, Trace
-from zerostate.stack.store.capabilities.analysis import Sample, TraceSize
-from zerostate.stack.store.context.result_memory import ResultTooLargeError
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.capabilities.analysis import TraceSize
+from zerostate.stack.store.capabilities.stored_results import Result
+from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.finding import FindingKind
@@ -59,13 +58,19 @@ class _Digest(NamedTuple):
     Attributes:
         first_ns: The earliest span start time.
         last_ns: The latest span start time.
-        requests: The number of requests by service and operation.
+        requests: The number of requests of each service and operation.
+        expires_ns: When missing spans become a finding.
     """
 
     first_ns: int
     last_ns: int
-    requests: Counter[tuple[Service, str]]
+    requests: list[tuple[tuple[Service, str], int]]
     findings: list[tuple[Service, Finding]]
+    expires_ns: float
+
+    @property
+    def minutes(self) -> range:
+        return range(self.first_ns // MINUTE_NS, self.last_ns // MINUTE_NS + 1)
 
 
 async def findings_of_trace(
@@ -97,22 +102,14 @@ async def findings_of_trace(
 
 @final
 class FindingRanker:
-    """Ranks the findings of a window, and caches the results."""
+    """Ranks the findings of a window, and adds to its stored results."""
 
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._clock = clock
         self._analysis = adapt_reader(reader).analysis
-        self._cache = AnalysisCache[RankedFindings](self._analysis, clock)
-        self._digests = TraceCache[_Digest](self._analysis, clock)
         self._latency = LatencyAnalyser(self._analysis, clock)
 
     async def findings(self, window: Window, service: str = "") -> RankedFindings:
-        body = await self._cache.get(
-            window, service, partial(self._analyse, window, service)
-        )
-        return body | {"preview": window.is_preview}
-
-    async def _analyse(self, window: Window, service: str) -> RankedFindings:
         services = window.named(service)
         rows = [row for row in window.rows if row.identity in services]
         if not rows:
@@ -125,20 +122,15 @@ class FindingRanker:
             condition_of("kind != client"),
             condition_of(in_service) if service else None,
         )
-        sample, other_ids = Sample([], is_complete=False), []
-        if not window.is_preview:
-            sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
-        known = set(sample.trace_ids)
+        sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
+        known, other_ids = set(sample.trace_ids), []
         if not sample.is_complete:
             newest = await self._analysis.newest_traces(spans, RECENT_TRACES)
             other_ids = [key for key in newest if key not in known]
-        if not window.is_preview:
-            other_ids = _slowest(rows, {*known, *other_ids}) + other_ids
+        other_ids = _slowest(rows, {*known, *other_ids}) + other_ids
         sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
         sampled, others = [
-            await self._digests.results(
-                within_budget(ids, sizes, MAX_READ_SPANS), self._digest
-            )
+            await self._digests(window, within_budget(ids, sizes, MAX_READ_SPANS))
             for ids in (sample.trace_ids, other_ids)
         ]
         # Rollups have whole minutes, and so exceed the window.
@@ -151,28 +143,51 @@ class FindingRanker:
         findings = await asyncio.to_thread(
             _aggregate, window, rows, list(sampled.values()), inside, is_exact=is_exact
         )
-        if not window.is_preview:
-            findings += await self._latency.findings(window, service, rows)
+        findings += await self._latency.findings(window, service, rows)
         findings.sort(
             key=lambda each: (-int(each["totalNano"]), each["service"], each["subject"])
         )
         return {
             "findings": findings[:MAX_FINDINGS],
             "analysedTraces": len(sampled) + len(inside),
-            "preview": window.is_preview,
+            "preview": False,
         }
 
-    async def _digest(
-        self, sizes: dict[bytes, TraceSize]
-    ) -> dict[bytes, tuple[_Digest, float]]:
-        traces, now_ns = await self._analysis.traces(list(sizes)), self._clock.wall_ns()
-        return await asyncio.to_thread(
-            lambda: {key: _digest_of(trace, now_ns) for key, trace in traces.items()}
+    async def _digests(
+        self, window: Window, sizes: Mapping[bytes, TraceSize]
+    ) -> dict[bytes, _Digest]:
+        """Return the digests of traces in their order. A trace that changes gets a new key."""
+        results, now_ns = window.results, self._clock.wall_ns()
+        keys = {
+            trace_id: ("digest", trace_id, *size) for trace_id, size in sizes.items()
+        }
+        stored = (
+            await asyncio.to_thread(results.load, keys.values(), _Digest)
+            if results
+            else {}
         )
+        digests = {
+            trace_id: digest
+            for trace_id, key in keys.items()
+            if (digest := stored.get(key)) and now_ns < digest.expires_ns
+        }
+
+        def analyse(traces: Mapping[bytes, Trace]) -> dict[bytes, _Digest]:
+            new = {key: _digest_of(trace, now_ns) for key, trace in traces.items()}
+            if results:
+                results.save(
+                    {keys[key]: Result(each, each.minutes) for key, each in new.items()}
+                )
+            return new
+
+        if missing := [each for each in sizes if each not in digests]:
+            with attempt(keep=False):
+                traces = await self._analysis.traces(missing)
+                digests |= await asyncio.to_thread(analyse, traces)
+        return {each: digests[each] for each in sizes if each in digests}
 
 
-def _digest_of(trace: Trace, now_ns: int) -> tuple[_Digest, float]:
-    """Analyse a trace. The result expires when missing spans become a finding."""
+def _digest_of(trace: Trace, now_ns: int) -> _Digest:
     with CPU_LIMITER:
         analysed = AnalysedTrace.of(trace)
         findings = analysed.findings(now_ns)
@@ -180,27 +195,25 @@ def _digest_of(trace: Trace, now_ns: int) -> tuple[_Digest, float]:
     entries = analysed.tree.entries
     distinct = {(entries[f.spans[0]], f.kind, f.subject): f for f in reversed(findings)}
     starts = [row.span.start_ns for row in analysed.rows]
-    digest = _Digest(
-        min(starts),
-        max(starts),
-        Counter(
-            (analysed.services[index], analysed.rows[index].span.name)
-            for index in set(entries.values())
-        ),
-        [
-            (
-                analysed.services[entry],
-                analysed.finding_json(finding),
-            )
-            for (entry, _, _), finding in distinct.items()
-        ],
+    requests = Counter(
+        (analysed.services[index], analysed.rows[index].span.name)
+        for index in set(entries.values())
     )
     has_orphans = any(
         parent is None and analysed.rows[index].span.parent_span_id
         for index, parent in analysed.tree.parents.items()
     )
     is_pending = has_orphans and now_ns < analysed.settled_ns
-    return digest, analysed.settled_ns if is_pending else math.inf
+    return _Digest(
+        min(starts),
+        max(starts),
+        list(requests.items()),
+        [
+            (analysed.services[entry], analysed.finding_json(finding))
+            for (entry, _, _), finding in distinct.items()
+        ],
+        float(analysed.settled_ns) if is_pending else math.inf,
+    )
 
 
 def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]:
@@ -239,7 +252,7 @@ def _aggregate(
     times: defaultdict[_Key, list[int]] = defaultdict(list)
     for position, digest in enumerate([*sample, *others]):
         is_sampled = position < len(sample)
-        for entry, count in digest.requests.items():
+        for entry, count in digest.requests:
             requests[*entry, is_sampled] += count
         for service, finding in digest.findings:
             if service in services:

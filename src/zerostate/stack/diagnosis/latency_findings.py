@@ -9,10 +9,9 @@ import asyncio
 import math
 import re
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from typing import Final, NamedTuple, final
 
-from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.stack.diagnosis.attributes.attribute_comparison import MIN_SPANS
 from zerostate.stack.diagnosis.latency_comparison import Comparison, Operation, Suspect
@@ -29,6 +28,7 @@ from zerostate.stack.store import Durations, OperationMetrics
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis
+from zerostate.stack.store.capabilities.stored_results import Result
 from zerostate.stack.store.context.omissions import has_omission
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.scales import Scale
@@ -66,8 +66,6 @@ _RESAMPLE_NS: Final = 5 * MINUTE_NS
 
 _MAX_DRIFT_RATIO: Final = 0.25
 """Change of an operation's `_Modes.shape`, or shift of the range, that renews its sample."""
-
-_CACHE_BYTES: Final = 2 * 10**6
 
 
 class _Modes(NamedTuple):
@@ -110,7 +108,6 @@ class LatencyAnalyser:
     def __init__(self, analysis: Analysis, clock: Clock) -> None:
         self._analysis = analysis
         self._clock = clock
-        self._investigations = LruCache[object, _Investigation](_CACHE_BYTES)
 
     async def findings(
         self, window: Window, service: str, rows: Sequence[OperationMetrics]
@@ -118,7 +115,7 @@ class LatencyAnalyser:
         """Return the findings of `rows`, which are those of `service` unless it is empty."""
         findings, now_ns = [], self._clock.wall_ns()
         scale = (window.end_ns - window.requested_start_ns).bit_length()
-        scope = self._analysis.generation, window.environment, service, scale
+        scope = "investigation", window.environment, service, scale
         explained: set[Operation] = set()
         max_age_ns, ranks = _RESAMPLE_NS, Counter[Operation]()
         for operation, modes in _bimodal(rows)[:MAX_OPERATIONS]:
@@ -127,7 +124,7 @@ class LatencyAnalyser:
                 continue
             key = *scope, operation, ranks[operation]
             finding = explanation = None
-            earlier = self._investigations.get(key)
+            earlier = await asyncio.to_thread(_load, window, key)
             is_valid = False
             if earlier and _is_steady(earlier, window, modes):
                 ages_ns = now_ns - earlier.at_ns, window.end_ns - earlier.end_ns
@@ -146,7 +143,7 @@ class LatencyAnalyser:
                 investigation = _Investigation(
                     now_ns, window.requested_start_ns, window.end_ns, modes, explanation
                 )
-                self._investigations.put(key, investigation)
+                await asyncio.to_thread(_save, window, key, investigation)
             if explanation and finding:
                 findings.append(finding)
                 explained.update(explanation.chain)
@@ -190,6 +187,20 @@ class LatencyAnalyser:
             if finding := await _confirm(self._analysis, window, explanation):
                 return explanation, finding
         return None
+
+
+def _load(window: Window, key: Hashable) -> _Investigation | None:
+    return window.results and window.results.load([key], _Investigation).get(key)
+
+
+def _save(window: Window, key: Hashable, investigation: _Investigation) -> None:
+    """Store an investigation until the minute of its example, or else its range, loses spans."""
+    if results := window.results:
+        minutes = range(window.start_ns // MINUTE_NS, window.end_ns // MINUTE_NS + 1)
+        if explanation := investigation.explanation:
+            minute = explanation.start_ns // MINUTE_NS
+            minutes = range(minute, minute + 1)
+        results.save({key: Result(investigation, minutes)})
 
 
 def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:

@@ -1,4 +1,4 @@
-"""The SQLite file that holds incidents, their summaries, and the history of error groups."""
+"""The SQLite file that holds incidents, their summaries, and the results of other analyses."""
 
 import logging
 import shutil
@@ -20,7 +20,7 @@ from zerostate._base.sqlite import open_store, transaction, translate_errors
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 
 INCIDENTS_FILE: Final = "incidents.db"
-FORMAT_VERSION: Final = 2
+FORMAT_VERSION: Final = 3
 
 _SUFFIXES: Final = ("", "-wal", "-shm")
 
@@ -52,7 +52,14 @@ create table error_periods(
 )
 """
 
-_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES)
+_RESULT_TABLE: Final = """
+create table results(
+    name text primary key, first_minute int, end_minute int, spans int,
+    content blob not null
+)
+"""
+
+_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE)
 
 _PRAGMAS: Final = (
     "PRAGMA auto_vacuum = INCREMENTAL",

@@ -6,6 +6,7 @@ so the decision follows its occurrences to another id.
 """
 
 import asyncio
+import dataclasses
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -23,7 +24,7 @@ from zerostate.stack.diagnosis.schemas import (
     TriageStatus,
 )
 from zerostate.stack.diagnosis.trace_sample import Window
-from zerostate.stack.incidents.error_history import READ_WAIT_S, ErrorHistory
+from zerostate.stack.incidents.error_history import ErrorHistory
 from zerostate.stack.incidents.error_table import Occurrences
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.regressions import is_outdated
@@ -34,8 +35,6 @@ STATES: Final = ("open", "resolved", "ignored")
 """The states that can be set. A resolved group becomes ``regressed`` by recurring."""
 
 _DECISIONS: Final = "errors"
-
-_PREVIEW_WAIT_S: Final = 0.5
 
 _log: Final = logging.getLogger(__name__)
 
@@ -68,11 +67,13 @@ class ErrorTriage:
 
     async def groups(self, window: Window) -> Grouping:
         """Return the groups with their `status` and `history`, and store their regressions."""
-        grouping = await self.grouper.groups(window)
+        results = await self._evaluator.stored.open()
+        grouping = await self.grouper.groups(
+            dataclasses.replace(window, results=results)
+        )
         if not grouping.digests:
             return grouping
-        wait_s = _PREVIEW_WAIT_S if window.is_preview else READ_WAIT_S
-        is_complete = await self.history.catch_up(wait_s)
+        is_complete = await self.history.catch_up()
         try:
             totals = await asyncio.to_thread(
                 self.history.table.totals, grouping.digests

@@ -16,6 +16,7 @@ from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.incidents.database import DamagedError, Database
 from zerostate.stack.incidents.explainer import Explainer
 from zerostate.stack.incidents.presence import Presence
+from zerostate.stack.incidents.result_table import ResultTable
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, Summariser
 from zerostate.stack.incidents.surveys import Surveys
@@ -120,6 +121,7 @@ class Evaluator:
         self.retention = retention or Retention()
         self.presence: Final = Presence(self.database)
         self.surveys: Final = Surveys(self.database, sources.evidence)
+        self.stored: Final = ResultTable(self.database, sources)
         self.results = Results()
         self.is_deleting: Callable[[], bool] = lambda: False
         """Whether spans may be missing through a deletion that `erase_deleted` has yet to see."""
@@ -189,6 +191,7 @@ class Evaluator:
             StoreUnavailableError: A round failed.
         """
         self._erasures += 1
+        await asyncio.to_thread(self.stored.erase)
         if not await self.catch_up(math.inf):
             raise StoreUnavailableError(
                 f"cannot evaluate incidents: {self._health.problem}"
@@ -330,6 +333,8 @@ class Evaluator:
             state.upkeep_s = now_s
             await state.summariser.note_expired_logs(now_s)
             has_changed |= await asyncio.to_thread(self._expire, state, now_s)
+            counts = await self.sources.samples.minute_counts()
+            state.needs_scrub |= await asyncio.to_thread(self.stored.expire, counts)
         accepted = self._accepted()
         if has_changed or accepted != state.accepted or not state.is_explained:
             state.accepted = accepted

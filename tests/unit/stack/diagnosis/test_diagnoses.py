@@ -8,7 +8,7 @@ from kit.stack.cli_client import asked, store_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from kit.stack.traffic import during, traffic
-from zerostate.stack.diagnosis import error_search, latency_findings, trace_sample
+from zerostate.stack.diagnosis import error_search, latency_findings
 from zerostate.stack.otlp import Event, SpanKind
 
 _RANGE = {"start": str(T0_NS), "end": str(T0_NS + 60 * 10**9)}
@@ -125,8 +125,7 @@ def test_incomplete_search_still_lists_every_failing_operation(monkeypatch):
     assert not body["complete"]
 
 
-def test_cached_result_expires_when_errors_arrive(monkeypatch):
-    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
+def test_result_includes_errors_that_have_just_arrived():
 
     async def run():
         async with async_temporary_store() as store, store_client(store) as query:
@@ -138,16 +137,13 @@ def test_cached_result_expires_when_errors_arrive(monkeypatch):
     asyncio.run(run())
 
 
-def test_preview_marks_counts_as_lower_bounds(monkeypatch):
-    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
+def test_request_for_a_preview_gets_the_complete_result():
     spans = [_failure(n, "late") for n in range(1, 60)]
 
     body = _get("errors", of_service("shop", *spans), preview="true")
 
-    assert (body["preview"], body["complete"]) == (True, False)
-    assert [(g["count"], g["precision"]) for g in body["groups"]] == [
-        (40, "lower_bound")
-    ]
+    assert (body["preview"], body["complete"]) == (False, True)
+    assert [(g["count"], g["precision"]) for g in body["groups"]] == [(59, "exact")]
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trac
 from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.api.partial_results import PartialResults
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.diagnosis import error_search, latency_findings, trace_sample
+from zerostate.stack.diagnosis import error_search, latency_findings
 from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
 from zerostate.stack.otlp import SpanKind, TraceBatch
 from zerostate.stack.store import DurableStore, LogQuery, StoreBounds
@@ -109,7 +109,6 @@ def test_errors_follow_late_spans_the_range_compaction_and_retention(
 
 
 def test_traces_are_loaded_again_only_after_a_change_or_deletion(tmp_path, monkeypatch):
-    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
     loaded, load = [], SqlAnalysis.traces
 
     def record(analysis, trace_ids):
@@ -134,8 +133,7 @@ def test_traces_are_loaded_again_only_after_a_change_or_deletion(tmp_path, monke
             assert await loads() == [2, 2]
             store.reader.invalidate()
             loaded.clear()
-            # Not even the preview may use the complete result.
-            await _get(app, "errors", preview="true")
+            await _get(app, "errors")
             assert sorted(loaded) == [1, 2]
 
     asyncio.run(run())
@@ -227,8 +225,7 @@ def test_trace_counts_in_each_range_that_has_one_of_its_failed_spans():
     assert list(map(_counts, bodies)) == [[("web", 1)], [("web", 1)], [], [("web", 1)]]
 
 
-def test_complete_result_of_a_large_range_includes_the_newest_span(monkeypatch):
-    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
+def test_complete_result_of_a_large_range_includes_the_newest_span():
     many = (span(n, 1, "order", start_ms=n, error=True) for n in range(2, 202))
 
     bodies = _responses(
@@ -236,22 +233,6 @@ def test_complete_result_of_a_large_range_includes_the_newest_span(monkeypatch):
     )
 
     assert list(map(_counts, bodies)) == [[("web", 200)], [("web", 201)]]
-
-
-def test_complete_result_is_reused_while_its_range_slides(tmp_path, monkeypatch):
-    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
-
-    async def run():
-        clock = FakeClock()
-        async with _stack(tmp_path, clock) as (store, app):
-            await store.write(_callers([1, 2, 3]))
-            body = await _get(app, "errors", 12_000, end=T0_NS + 40_000 * MS_NS)
-            clock.advance(5)
-            end_ns = T0_NS + 45_000 * MS_NS
-            preview = await _get(app, "errors", 17_000, end=end_ns, preview="true")
-            assert preview == body | {"preview": True}
-
-    asyncio.run(run())
 
 
 def test_range_without_slow_requests_does_not_hide_those_of_the_next():
@@ -299,7 +280,6 @@ def test_requests_without_the_attribute_are_the_others():
 
 
 def test_timeout_is_reported_and_not_cached_as_no_finding(tmp_path, monkeypatch):
-    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
 
     async def run():
         async with _stack(tmp_path, FakeClock()) as (store, app):
@@ -308,10 +288,8 @@ def test_timeout_is_reported_and_not_cached_as_no_finding(tmp_path, monkeypatch)
             with monkeypatch.context() as patch:
                 patch.setattr(analysis, "DEFAULT_TIMEOUT_S", -1)
                 body = await _get(PartialResults(app, dict), "findings")
-            cached = await _get(PartialResults(app, dict), "findings", preview="true")
             assert len((await _get(app, "findings"))["findings"]) == 1
             assert (body["findings"], body["partial"]) == ([], True)
-            assert cached["partial"]
 
     asyncio.run(run())
 
@@ -375,7 +353,6 @@ def test_late_logged_exception_changes_a_cached_diagnosis_at_once(tmp_path):
 
 
 def test_diagnosis_that_races_with_a_deletion_is_not_reused(tmp_path, monkeypatch):
-    monkeypatch.setattr(trace_sample, "LARGE_SPANS", 1)
     diagnose = ErrorDiagnoser.diagnose_loaded
     exception = [{"key": "exception.message", "value": {"string_value": "alice"}}]
     ids = {"trace_id": trace_id(1), "span_id": span_id(1)}
@@ -396,7 +373,7 @@ def test_diagnosis_that_races_with_a_deletion_is_not_reused(tmp_path, monkeypatc
             with monkeypatch.context() as patch:
                 patch.setattr(ErrorDiagnoser, "diagnose_loaded", diagnose_then_delete)
                 assert "alice" in str(await _get(app, "errors"))
-            assert "alice" not in str(await _get(app, "errors", preview="true"))
+            assert "alice" not in str(await _get(app, "errors"))
 
     asyncio.run(run())
 

@@ -138,7 +138,8 @@ def test_database_of_format_1_gains_the_history(with_stack, tmp_path):
         stack.listing.evaluator.close()
         with closing(sqlite3.connect(tmp_path / "incidents.db")) as db:
             db.executescript(
-                "drop table errors; drop table error_periods; pragma user_version=1"
+                "drop table errors; drop table error_periods; drop table results;"
+                "pragma user_version=1"
             )
         stack.restart()
         assert (await stack.groups())[0]["firstVersion"] == "1.0-old"

@@ -1,5 +1,6 @@
 """Findings endpoints: those of one trace, and those of a time range, ranked."""
 
+from dataclasses import replace
 from typing import final
 
 from starlette.requests import Request
@@ -63,9 +64,10 @@ class FindingsApi:
     async def _ranked(self, request: Request) -> Response:
         params = request.query_params
         window = await parse_window(params, self._reader, self._clock.wall_ns())
+        window = replace(window, results=await self._finder.evaluator.stored.open())
         body = await self._ranker.findings(window, params.get("service", ""))
         param = get_param(params, "incidents")
-        if param and parse_bool(*param) and not window.is_preview:
+        if param and parse_bool(*param):
             times = window.start_ns, window.end_ns
             found = await self._finder.incidents(times, "", window.environment)
             body["findings"] = [

@@ -2,16 +2,14 @@
 
 from starlette.datastructures import QueryParams
 
-from zerostate.stack.api.params import get_param, parse_bool
+from zerostate.stack.api.params import get_param
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.store import Reader
 
 
 async def parse_window(params: QueryParams, reader: Reader, now_ns: int) -> Window:
-    """Parse the time range, ``environment`` and ``preview``."""
+    """Parse the time range and ``environment``."""
     times = range_ns(params, now_ns)
     environment = (get_param(params, "environment") or ("", ""))[1]
-    preview = get_param(params, "preview")
-    wants_preview = bool(preview and parse_bool(*preview))
-    return await Window.load(reader, times, environment, wants_preview=wants_preview)
+    return await Window.load(reader, times, environment)

@@ -8,7 +8,8 @@ parts of a trace can be summed to a shape of the whole. Each level refines the o
   the error classes in a program's standard error.
 - ``by_message``: also the message and the URL of a call, without their variable parts.
 
-Hashes are comparable only within one backend and process.
+Hashes are comparable only within one backend and release, and those of `failed_traces_of` only
+within one process.
 """
 
 import re

@@ -14,6 +14,7 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.aggregates.failure_shapes import SCHEMA, merge_failed_traces
 from zerostate.stack.store.aggregates.span_metrics import (
     BUCKETS_PER_OCTAVE,
+    MINUTE_NS,
     nearest_rank,
 )
 from zerostate.stack.store.capabilities.analysis import (
@@ -33,6 +34,7 @@ from zerostate.stack.store.queries.backend import (
 )
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.failed_spans import failed_traces_query
+from zerostate.stack.store.queries.period_tables import period_tables
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
 from zerostate.stack.store.queries.titles import find_titles
@@ -56,9 +58,10 @@ _HISTOGRAMS: Final = f"""
         sum(span_weight * (start_ns % {{step_ns}}))
     FROM {SPANS} GROUP BY is_met, bucket, step"""  # noqa: S608  # our own names
 _HISTOGRAM_NAMES: Final = ("is_met", "bucket", "step", "weight", "total", "offsets")
+_HISTOGRAM_SCHEMA: Final = pa.schema(dict.fromkeys(_HISTOGRAM_NAMES, pa.float64()))
 
-_TIME_BITS: Final = 10
-"""Histograms resolve a time range to this many bits, so that they can be cut to size."""
+_MIN_STEPS: Final = 512
+"""Histograms divide a time range into this many steps, so that they can be cut to size."""
 
 
 class _Run(Protocol):
@@ -135,17 +138,44 @@ def _sizes(
     return {key: TraceSize(count, total_ns) for key, count, total_ns in rows}
 
 
+class _TruncatedError(Exception):
+    """The failed traces of a range exceed a limit. `table` has the newest."""
+
+    def __init__(self, parts: Sequence[pa.Table]) -> None:
+        self.table: Final = merge_failed_traces(parts)
+
+
 def _failed_traces(
     spans: SpanRange, limit: int, timeout_s: float, snapshot: BackendSnapshot
 ) -> FailedTraces:
+    snapshot = snapshot.with_deadline(monotonic() + timeout_s)
+    compute = partial(_all_failed_traces, snapshot, limit)
+    parts: list[pa.Table] = []
+    try:
+        for part in period_tables(spans, "failed", compute):
+            parts.append(_since(part, spans.first_ns))
+            if sum(map(len, parts)) > limit:
+                return merge_failed_traces(parts)[:limit], True
+    except _TruncatedError as error:
+        parts.append(_since(error.table, spans.first_ns))
+        return merge_failed_traces(parts)[:limit], True
+    return merge_failed_traces(parts), False
+
+
+def _since(table: pa.Table, first_ns: int) -> pa.Table:
+    return table.filter(table["last_ns"].to_numpy() >= first_ns)
+
+
+def _all_failed_traces(
+    snapshot: BackendSnapshot, limit: int, spans: SpanRange
+) -> pa.Table:
     def shapes(part: BackendSelection) -> pa.Table:
         query = partial(failed_traces_query, snapshot.dialect, MAX_FAILED_TRACES + 1)
         with suppress(TooManySpansError):
             return part.table(*query(grouped=True), SCHEMA)
         return part.table(*query(grouped=False), SCHEMA)
 
-    snapshot = snapshot.with_deadline(monotonic() + timeout_s)
-    parts, count, is_truncated = [], 0, False
+    parts: list[pa.Table] = []
     try:
         for part in snapshot.partial_results(spans, "failed", shapes):
             if (inside := _inside(part, spans)) is None:
@@ -153,17 +183,18 @@ def _failed_traces(
                     spans.first_ns, spans.last_ns, spans.condition
                 )
                 parts = [shapes(exact)]
-                is_truncated = len(parts[0]) > limit
                 break
             parts.append(inside)
-            count += len(parts[-1])
             # The statement's own limit may have cut off traces in the range.
-            is_cut = len(part) > MAX_FAILED_TRACES
-            if is_truncated := count > limit or is_cut:
+            if len(part) > MAX_FAILED_TRACES:
+                raise _TruncatedError(parts)
+            if sum(map(len, parts)) > limit:
                 break
-    except (QueryDeadlineError, TooManySpansError):
-        is_truncated = True
-    return merge_failed_traces(parts)[:limit], is_truncated
+    except (QueryDeadlineError, TooManySpansError) as error:
+        raise _TruncatedError(parts) from error
+    if sum(map(len, parts)) > limit:
+        raise _TruncatedError(parts)
+    return pa.concat_tables([SCHEMA.empty_table(), *parts])
 
 
 def _inside(part: pa.Table, spans: SpanRange) -> pa.Table | None:
@@ -187,7 +218,7 @@ def _split(
         "lasted": Column(Field(Intrinsic.DURATION), Type.NUMBER),
         "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
     }
-    step_ns = 1 << max(0, (spans.last_ns - spans.first_ns).bit_length() - _TIME_BITS)
+    step_ns = _step_ns(spans)
     text = _HISTOGRAMS.format(step_ns=step_ns)
     statement = parse_one(text, dialect="duckdb", into=exp.Select)
 
@@ -196,22 +227,45 @@ def _split(
         values = rows.reshape(-1, len(_HISTOGRAM_NAMES)).T
         return pa.table(list(values), _HISTOGRAM_NAMES)
 
+    def of_range(period: SpanRange) -> pa.Table:
+        parts = snapshot.partial_results(period, (by, step_ns), histograms)
+        return _steps_inside(list(parts), period)
+
     snapshot = snapshot.with_deadline(monotonic() + DEFAULT_TIMEOUT_S)
-    if not (parts := list(snapshot.partial_results(spans, (by, step_ns), histograms))):
-        return Population(), Population()
+    table = _steps_inside(list(period_tables(spans, (by, step_ns), of_range)), spans)
     is_met, buckets, steps, weights, totals_ns, offsets_ns = (
-        column.to_numpy() for column in pa.concat_tables(parts).columns
+        column.to_numpy() for column in table.columns
+    )
+    starts_ns = steps + offsets_ns / weights
+    met, others = (
+        _population(*(each[mask] for each in (buckets, weights, totals_ns, starts_ns)))
+        for mask in (is_met != 0, is_met == 0)
+    )
+    return met, others
+
+
+def _step_ns(spans: SpanRange) -> int:
+    """Return a step that, in a range long enough to have periods, never crosses their ends."""
+    most_ns, step_ns = (spans.last_ns - spans.first_ns) // _MIN_STEPS, 5 * MINUTE_NS
+    while step_ns > max(1, most_ns):
+        step_ns //= 2
+    return step_ns
+
+
+def _steps_inside(parts: Sequence[pa.Table], spans: SpanRange) -> pa.Table:
+    """Return the rows of histograms whose mean start lies in a range."""
+    table = pa.concat_tables([_HISTOGRAM_SCHEMA.empty_table(), *parts])
+    steps, weights, offsets_ns = (
+        table[name].to_numpy() for name in ("step", "weight", "offsets")
     )
     starts_ns = steps + offsets_ns / weights
     # Times as floats are rounded to a microsecond.
     is_inside = (starts_ns >= spans.first_ns - NS_PER_US) & (
         starts_ns <= spans.last_ns + NS_PER_US
     )
-    met, others = (
-        _population(*(each[mask] for each in (buckets, weights, totals_ns, starts_ns)))
-        for mask in (is_inside & (is_met != 0), is_inside & (is_met == 0))
-    )
-    return met, others
+    # That tolerance must not admit the first step of the next period.
+    is_inside &= steps < spans.last_ns - NS_PER_US
+    return table.filter(is_inside)
 
 
 def _population(

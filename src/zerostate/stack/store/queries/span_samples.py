@@ -130,7 +130,9 @@ class SqlSamples(ABC):
             f" ORDER BY {_BUCKET}, trace_id, span_id LIMIT {limit}"
         )
         return await self._query(
-            lambda each: each.select_range(*spans[1:], spans.condition).rows(statement)
+            lambda each: each.select_range(
+                spans.first_ns, spans.last_ns, spans.condition
+            ).rows(statement)
         )
 
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:

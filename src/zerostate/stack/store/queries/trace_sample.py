@@ -13,12 +13,16 @@ from zerostate.stack.store.queries.backend import (
     BackendSelection,
     BackendSnapshot,
 )
+from zerostate.stack.store.queries.period_tables import period_tables
 
 _TIMEOUT_S: Final = 10
 """After a timeout, the next request continues from the parts that are cached."""
 
 _SURPLUS: Final = 3
 """A part's sample is this many times as large, because the part may exceed the range."""
+
+_ALL_RANKS: Final = 2**32
+_CUT: Final = b"cut"
 
 _SCHEMA: Final = pa.schema(
     {
@@ -41,24 +45,41 @@ def sample_of(spans: SpanRange, limit: int, snapshot: BackendSnapshot) -> Sample
     def lowest(part: BackendSelection) -> pa.Table:
         return part.table(_statement(snapshot.dialect, size), {}, _SCHEMA)
 
-    parts = list(snapshot.partial_results(spans, ("sample", size), lowest))
-    sample = _merged(parts, spans, size)
-    if not sample.is_complete and len(sample.trace_ids) < limit:
-        exact = snapshot.select_range(spans.first_ns, spans.last_ns, spans.condition)
-        sample = _merged([lowest(exact)], spans, size)
-    ids = sample.trace_ids
-    return Sample(ids[:limit], sample.is_complete and len(ids) <= limit)
+    def sufficient(parts: list[pa.Table], period: SpanRange) -> pa.Table:
+        table = _merged(parts, period, size)
+        if _cut(table, size) < _ALL_RANKS and len(table["trace_id"].unique()) < limit:
+            exact = snapshot.select_range(
+                period.first_ns, period.last_ns, period.condition
+            )
+            return _merged([lowest(exact)], period, size)
+        return table
+
+    def of_range(period: SpanRange) -> pa.Table:
+        parts = snapshot.partial_results(period, ("sample", size), lowest)
+        return sufficient(list(parts), period)
+
+    parts = list(period_tables(spans, ("sample", size), of_range))
+    table = sufficient(parts, spans) if len(parts) > 1 else parts[0]
+    ids = list(dict.fromkeys(table["trace_id"].to_pylist()))
+    return Sample(ids[:limit], _cut(table, size) == _ALL_RANKS and len(ids) <= limit)
 
 
-def _merged(parts: list[pa.Table], spans: SpanRange, size: int) -> Sample:
+def _cut(table: pa.Table, size: int) -> int:
+    """Return the rank up to which a sample has every trace of its range."""
+    if len(table) >= size:
+        return int(table["sample_rank"][-1].as_py())
+    return int((table.schema.metadata or {}).get(_CUT, _ALL_RANKS))
+
+
+def _merged(parts: list[pa.Table], spans: SpanRange, size: int) -> pa.Table:
     """Return the traces in the range, up to the rank to which every part is complete."""
-    cuts = [part["sample_rank"][-1].as_py() for part in parts if len(part) == size]
+    cut = min((_cut(part, size) for part in parts), default=_ALL_RANKS)
     table = pa.concat_tables([_SCHEMA.empty_table(), *parts])
     ranks, first_ns, last_ns = (table[name].to_numpy() for name in _SCHEMA.names[1:])
     is_inside = (first_ns <= spans.last_ns) & (last_ns >= spans.first_ns)
-    table = table.filter(is_inside & (ranks <= min(cuts, default=2**32)))
+    table = table.filter(is_inside & (ranks <= cut))
     table = table.sort_by([("sample_rank", "ascending"), ("trace_id", "ascending")])
-    return Sample(list(dict.fromkeys(table["trace_id"].to_pylist())), not cuts)
+    return table[:size].replace_schema_metadata({_CUT: str(cut)})
 
 
 @cache

@@ -8,9 +8,9 @@ import { sparkline } from "../base/chart.js";
 import { h, notice, untrustedText } from "../base/dom.js";
 import { ago, dateTime, number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
-import { setTitle } from "../base/page.js";
+import { asyncSection, setTitle } from "../base/page.js";
 import { rangePicker } from "../base/timerange.js";
-import { analysisLoader, refinedSection } from "../findings/refine.js";
+import { getAnalysis } from "../findings/refine.js";
 import { environmentPicker } from "../services/environment.js";
 import { readView, withParams } from "../services/urls.js";
 import { groupDetails } from "./details.js";
@@ -47,17 +47,17 @@ export function show(page) {
     shown = result.groups;
     drawList();
     const linked = currentListing().group;
-    if (linked && !result.preview && !shown.some(({ id }) => id === linked)) return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
+    if (linked && !shown.some(({ id }) => id === linked)) return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
     if (!shown.length) return [notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")), ...incompleteNotice(result)];
     const isEstimated = shown.some(({ precision }) => precision === "estimated");
     const hint = h("p", { class: "hint" }, "Each failed trace counts once, at the origin of its error. Counts refer to this time range; the first and last occurrence do not.", isEstimated && " ≈ marks an estimate.");
     return [list, hint, ...incompleteNotice(result)];
   };
-  const content = refinedSection(page, analysisLoader("errors", range, page.signal, service), draw);
+  const content = asyncSection(page, getAnalysis("errors", range, page.signal, service), draw);
   /** @param {Page} refreshing */
   const reload = async (refreshing) => {
     const current = readView(page.url.searchParams);
-    const result = await analysisLoader("errors", current, refreshing.signal, service)(false);
+    const result = await getAnalysis("errors", current, refreshing.signal, service);
     return contentUpdate(content, summarise(result.groups) !== summarise(shown), () => {
       range = current;
       return draw(result);

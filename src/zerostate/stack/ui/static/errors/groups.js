@@ -39,8 +39,8 @@ export function statusMark({ status = "open" }) {
  * @param {ErrorGroups} result
  * @returns {HTMLElement[]} A notice if the search for groups reached its limits.
  */
-export function incompleteNotice({ complete, preview, analysedTraces }) {
-  return complete || preview ? [] : [h("p", { class: "hint" }, `The search stopped after ${plural(analysedTraces, "trace")}; older errors may be missing. Narrow the time range.`)];
+export function incompleteNotice({ complete, analysedTraces }) {
+  return complete ? [] : [h("p", { class: "hint" }, `The search stopped after ${plural(analysedTraces, "trace")}; older errors may be missing. Narrow the time range.`)];
 }
 
 /**

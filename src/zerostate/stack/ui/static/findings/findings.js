@@ -7,9 +7,10 @@
 import { getJson } from "../base/api.js";
 import { afterPaint, h, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
+import { asyncSection } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
 import { PREFIXES } from "../errors/groups.js";
-import { analysisLoader, refinedSection } from "./refine.js";
+import { getAnalysis } from "./refine.js";
 
 const MAX_RANKED = 6;
 
@@ -22,20 +23,18 @@ const MAX_IN_TRACE = 2;
  * @param {Page} page
  * @param {TimeRange} range
  * @param {string} [service]
- * @returns {{element: HTMLElement, all: Promise<RankedFinding[]>}} `all` is the complete result, and never rejects.
+ * @returns {{element: HTMLElement, all: Promise<RankedFinding[]>}} `all` never rejects.
  */
 export function rankedFindings(page, range, service) {
   /** @param {RankedFindings} result */
-  const draw = ({ findings, analysedTraces, preview }) => {
+  const draw = ({ findings, analysedTraces }) => {
     const sample = `a sample of ${plural(analysedTraces, "trace")}`;
     const own = findings.filter(({ incidentId }) => !incidentId);
     if (!own.length) return [h("p", { class: "nothing" }, `No findings${findings.length ? " besides those of the incidents," : ""} in ${sample}.`)];
-    return [...findingList(own, MAX_RANKED), ...(preview ? [] : [h("p", { class: "hint" }, `Ranked by estimated total time, from ${sample}.`)])];
+    return [...findingList(own, MAX_RANKED), h("p", { class: "hint" }, `Ranked by estimated total time, from ${sample}.`)];
   };
-  const load = analysisLoader("findings", range, page.signal, service);
-  const first = load(true);
-  const complete = first.then((result) => (result.preview ? load(false) : result));
-  return { element: refinedSection(page, (preview) => (preview ? first : complete), draw), all: complete.then(({ findings }) => findings, () => []) };
+  const result = getAnalysis("findings", range, page.signal, service);
+  return { element: asyncSection(page, result, draw), all: result.then(({ findings }) => findings, () => []) };
 }
 
 /**

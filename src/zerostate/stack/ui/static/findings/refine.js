@@ -1,5 +1,5 @@
 // @ts-check
-// Analyses that return a preview first if the time range has many spans.
+// Requests for the analyses of a time range, and sections that show a preliminary result first.
 
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -42,9 +42,9 @@ export function refinedSection(page, load, draw) {
  * @param {TimeRange} range
  * @param {AbortSignal} signal
  * @param {string} [service]
- * @returns {(preview: boolean) => Promise<any>} The loader for `refinedSection`.
+ * @returns {Promise<any>}
  */
-export function analysisLoader(analysis, { startMs, endMs, environment }, signal, service) {
+export function getAnalysis(analysis, { startMs, endMs, environment }, signal, service) {
   const params = { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, service, incidents: analysis === "findings" ? "true" : "" };
-  return (preview) => getJson(buildUrl(`/api/zs/${analysis}`, { ...params, preview: String(preview) }), signal);
+  return getJson(buildUrl(`/api/zs/${analysis}`, params), signal);
 }

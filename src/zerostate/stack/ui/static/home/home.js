@@ -15,7 +15,7 @@ import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
 import { checkHealth } from "../base/warnings.js";
 import { drawErrorSummary } from "../errors/groups.js";
 import { rankedFindings } from "../findings/findings.js";
-import { analysisLoader, refinedSection } from "../findings/refine.js";
+import { getAnalysis, refinedSection } from "../findings/refine.js";
 import { getIncidents, incidentList } from "../incidents/list.js";
 import { samplingNotice } from "../services/sampling.js";
 import { environmentPicker } from "../services/environment.js";
@@ -102,8 +102,7 @@ function columns(page, services, recent, onEnvironments) {
   // Only the first card reports a failure of the incident analysis.
   const events = found.catch(() => null);
   const findings = rankedFindings(page, range);
-  // A preview does not wait for the incidents, which take longer.
-  const loadErrors = (/** @type {boolean} */ preview) => analysisLoader("errors", range, signal)(preview).then(async (result) => (result.preview ? result : { ...result, incidents: (await events)?.incidents }));
+  const errors = getAnalysis("errors", range, signal).then(async (result) => ({ ...result, incidents: (await events)?.incidents }));
   /** @type {(result: Incidents, metrics: ServiceMetrics, isOngoing: boolean) => Node[]} */
   const list = ({ incidents }, { environments = [] }, isOngoing) =>
     incidentList(incidents.filter(({ status }) => (status === "ongoing") === isOngoing), findings.all, !range.environment && environments.length > 1);
@@ -129,7 +128,7 @@ function columns(page, services, recent, onEnvironments) {
     [statusCard, alertCard, timeline, pastCard],
     [card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable), card("Findings", null, findings.element), taskCard],
     [
-      card("Errors", allLink(buildUrl("/errors", viewParams(range))), refinedSection(page, loadErrors, (result) => drawErrorSummary(result, range))),
+      card("Errors", allLink(buildUrl("/errors", viewParams(range))), asyncSection(page, errors, (result) => drawErrorSummary(result, range))),
       card(
         "Recent traces",
         allLink(inEnvironment ? tracesWith(range, inEnvironment) : buildUrl("/search", rangeParams(range))),
