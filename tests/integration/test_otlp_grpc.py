@@ -26,8 +26,8 @@ from kit.stack.spans import batch, of_service, span
 from kit.stack.stores import with_store
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
-from zerostate.stack.collector.memory_budget import MemoryBudget
 from zerostate.stack.collector.read_limiter import ReadLimiter
+from zerostate.stack.server.memory_budget import Pool
 from zerostate.stack.store import MemoryStore
 from zerostate.stack.store.writing import group_commit
 
@@ -65,7 +65,7 @@ class _SignallingCounter(Counter):
 def test_memory_budget_is_shared_by_http_and_grpc_receivers():
     async def run():
         store, ledger = _SlowStore(), Ledger()
-        budget = MemoryBudget(2 * len(_BODY) - 1)
+        budget = Pool(2 * len(_BODY) - 1)
         ingest = Ingest(store, ledger, budget)
         receiver = GrpcReceiver(ingest)
         port = await receiver.start("127.0.0.1", 0)
@@ -93,7 +93,7 @@ def test_memory_budget_is_shared_by_http_and_grpc_receivers():
         assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
         assert caught.value.details() == "too many spans in flight; retry later"
         assert ledger.refused_requests == {"busy": 1}
-        assert budget.total_bytes == 0
+        assert budget.reserved_bytes == 0
 
     asyncio.run(run())
 
@@ -292,7 +292,7 @@ def test_rejected_bodies_are_freed_without_garbage_collection(
     compressed = gzip.compress(body[:-1] if problem == "malformed" else body, 1)
     if problem == "queue":
         monkeypatch.setattr(group_commit, "MAX_QUEUED_BYTES", 1)
-    budget = MemoryBudget(1) if problem == "budget" else None
+    budget = Pool(1) if problem == "budget" else None
     message = body if problem == "budget" else compressed
     coding = "identity" if problem == "budget" else "gzip"
     headers = {"content-type": "application/x-protobuf", "content-encoding": coding}

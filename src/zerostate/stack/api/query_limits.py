@@ -12,8 +12,9 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from zerostate._base.platform.memory import used_bytes
 from zerostate.stack.api.responses import UNAVAILABLE
+from zerostate.stack.server.allocator import set_eager_release
 from zerostate.stack.server.cancel_on_disconnect import is_query
-from zerostate.stack.server.memory_use import make_room, set_eager_release
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.context.cancellation import MAX_QUEUED_S
 from zerostate.stack.store.context.result_memory import ResultMemory
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
@@ -44,7 +45,7 @@ class QueryLimits:
         deadline_s: float = DEADLINE_S,
     ) -> None:
         self._app = app
-        self._memory = memory or ResultMemory()
+        self._memory = memory or ResultMemory(pool=MEMORY.results)
         self._deadline_s = deadline_s
         self._lowest_bytes = used_bytes()
         self._checked_s = -inf
@@ -122,5 +123,5 @@ class QueryLimits:
             asyncio.get_running_loop().run_in_executor(None, self._trim)
 
     def _trim(self) -> None:
-        make_room()
+        MEMORY.make_room()
         self._lowest_bytes = used_bytes()

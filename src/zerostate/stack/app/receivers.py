@@ -125,7 +125,8 @@ class Receivers:
         )
 
     def _ingest_for(self, port: ReceiverPort) -> Ingest:
-        self._ingest.held.allow(port.max_bytes or 0)
+        # A body is held both compressed and decompressed.
+        self._ingest.held.enlarge(2 * (port.max_bytes or 0))
         return self._ingest.leading_to(self._entry(port.receiver), port.receiver)
 
     def _other_signals(self, port: ReceiverPort) -> OtherSignals:

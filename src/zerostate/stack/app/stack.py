@@ -61,12 +61,12 @@ from zerostate.stack.running import (
     RunningIntake,
     RunningSpans,
 )
+from zerostate.stack.server.allocator import trim_allocators
 from zerostate.stack.server.cancel_on_disconnect import CancelOnDisconnect
 from zerostate.stack.server.cpu_limiter import reduce_switch_interval
 from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.event_loop import on_stop_signal, run_loop
 from zerostate.stack.server.http_server import WebServer
-from zerostate.stack.server.memory_use import trim_allocators
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.server.request_limit import RequestLimit
 from zerostate.stack.server.reverse_proxy import BehindProxy

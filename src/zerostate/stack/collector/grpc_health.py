@@ -8,8 +8,8 @@ import grpc.aio  # type: ignore[import-untyped]  # grpcio ships no types
 from google.protobuf.message import DecodeError
 from google.protobuf.wrappers_pb2 import Int32Value, StringValue
 
-from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.read_limiter import ReadLimiter
+from zerostate.stack.collector.reservation import BusyError
 
 # grpcio is untyped.
 # ruff: noqa: ANN401

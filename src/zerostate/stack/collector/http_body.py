@@ -13,7 +13,7 @@ from zerostate.stack.collector.content_coding import (
 )
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.collector.ledger import RefusalReason
-from zerostate.stack.collector.memory_budget import Reservation
+from zerostate.stack.collector.reservation import Reservation
 from zerostate.stack.server.drain_body import IS_RECEIVED
 
 MAX_BODY_BYTES: Final = 8 * 1024 * 1024

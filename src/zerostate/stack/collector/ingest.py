@@ -16,7 +16,7 @@ from zerostate.stack.collector.content_coding import (
 )
 from zerostate.stack.collector.ledger import DropReason, Ledger, Transport
 from zerostate.stack.collector.loop_scheduler import LoopScheduler
-from zerostate.stack.collector.memory_budget import MemoryBudget, Reservation
+from zerostate.stack.collector.reservation import Reservation
 from zerostate.stack.collector.serial_executor import SerialExecutor
 from zerostate.stack.otlp import (
     DecodedRequest,
@@ -25,6 +25,7 @@ from zerostate.stack.otlp import (
     decode_protobuf,
 )
 from zerostate.stack.otlp.json_codec.json_transcode import transcode_json
+from zerostate.stack.server.memory_budget import MEMORY, Pool
 from zerostate.stack.store import Accepted, ProtobufWriter, Writer
 from zerostate.stack.store.capabilities.erasure import REJECTION
 from zerostate.stack.store.writing.request_dedup import RequestCache
@@ -55,10 +56,10 @@ class Ingest:
     """
 
     def __init__(
-        self, writer: Writer, ledger: Ledger, held: MemoryBudget | None = None
+        self, writer: Writer, ledger: Ledger, held: Pool | None = None
     ) -> None:
         self.ledger: Final = ledger
-        self.held: Final = held or MemoryBudget()
+        self.held: Final = held or MEMORY.bodies
         self.inflating: Final = SerialExecutor()
         self.decoding: Final = SerialExecutor()
         self.auth_failures: Final = AuthFailureLog()

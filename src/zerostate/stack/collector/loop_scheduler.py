@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, TypeVar, final
 
-from zerostate.stack.collector.memory_budget import BusyError
+from zerostate.stack.collector.reservation import BusyError
 from zerostate.stack.collector.serial_executor import BUSY, MAX_WAIT_S, MAX_WAITING
 
 MIN_SLICE_S: Final = 0.001

@@ -27,17 +27,17 @@ from zerostate.stack.collector.content_coding import MalformedBodyError, TooLarg
 from zerostate.stack.collector.grpc_health import health_handler
 from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
 from zerostate.stack.collector.ingest import Ingest
-from zerostate.stack.collector.memory_budget import BusyError, Reservation
 from zerostate.stack.collector.other_signals import OtherSignals
 from zerostate.stack.collector.otlp_http import RETRY_AFTER_S
 from zerostate.stack.collector.read_limiter import SLOT_TIMEOUT_S, ReadLimiter
+from zerostate.stack.collector.reservation import BusyError, Reservation
 from zerostate.stack.otlp import (
     OTHER_SIGNALS,
     Signal,
     decode_protobuf,
     export_response_protobuf,
 )
-from zerostate.stack.server.memory_use import trim_for_request
+from zerostate.stack.server.memory_budget import MEMORY
 
 MAX_MESSAGE_BYTES: Final = MAX_DECODED_BYTES
 """Maximum decompressed message size; larger ones are rejected with RESOURCE_EXHAUSTED.
@@ -50,7 +50,7 @@ MAX_CONCURRENT_READS: Final = 4
 """Maximum number of messages read concurrently. Other calls wait.
 
 grpcio buffers a message before it can be charged to the memory budget, so usage can
-exceed `MAX_BUFFERED_BYTES` by a message per read.
+exceed it by a message per read.
 """
 
 MAX_SLOW_READS: Final = 256
@@ -205,7 +205,7 @@ class GrpcReceiver:
             self._ingest.auth_failures.record(context.peer(), denial.message)
             await _abort(context, _STATUSES[denial.rpc_code], denial.message)
         try:
-            with self._ingest.held.share() as share:
+            with Reservation(self._ingest.held) as share:
                 # Not in a variable, because grpcio keeps the frame of an aborted call.
                 return await accept(await self._read(context, share))
         except TooLargeError:
@@ -244,7 +244,7 @@ class GrpcReceiver:
             # grpcio does not say whether it rejected the message or the client left.
             self._ingest.ledger.refuse("too_large_or_disconnected")
             raise OtlpDecodeError("call ended without a request message")
-        trim_for_request(len(body))
+        MEMORY.make_room_for_request(len(body))
         share.hold(len(body))
         coding = _CODINGS.get(body[:1], "identity")
         return await self._ingest.inflate(body, coding, self._max_message_bytes, share)

@@ -31,8 +31,8 @@ from zerostate.stack.collector.http_body import (
     read_body,
 )
 from zerostate.stack.collector.ingest import Ingest
-from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.other_signals import OtherSignals
+from zerostate.stack.collector.reservation import BusyError, Reservation
 from zerostate.stack.otlp import (
     OTHER_SIGNALS,
     DecodedRequest,
@@ -313,7 +313,7 @@ class _Receiver:
             if self._gate:
                 self._authenticate(request, self._gate)
             coding = coding or content_coding(request)
-            with ingest.held.share() as share:
+            with Reservation(ingest.held) as share:
                 if raw is None:
                     timeout_s = self._read_timeout_s
                     raw = await read_body(request, share, timeout_s, bounds.as_sent)

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Final, final
 
 from zerostate._base.platform.memory import used_bytes
-from zerostate.stack.collector.memory_budget import BusyError
+from zerostate.stack.collector.reservation import BusyError
 from zerostate.stack.collector.serial_executor import MAX_WAIT_S
 
 SLOT_TIMEOUT_S: Final = 30.0

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, TypeVar, final
 
-from zerostate.stack.collector.memory_budget import BusyError
+from zerostate.stack.collector.reservation import BusyError
 
 MAX_WAIT_S: Final = 5.0
 """Maximum time in the queue: half the default exporter timeout, so that clients get a

@@ -16,7 +16,7 @@ from opentelemetry.proto.trace.v1 import trace_pb2
 from zerostate.stack.otlp.fields import PADDING, Numbers
 from zerostate.stack.otlp.model import ResourceSpans, ScopeSpans, Status
 from zerostate.stack.otlp.protobuf_decode import resource_of, scope_of
-from zerostate.stack.server.memory_use import trim_allocators
+from zerostate.stack.server.allocator import trim_allocators
 
 _TRIM_BYTES: Final = 32 * 10**6
 """Size of a concatenation from which the memory of its parts is released immediately. It is

@@ -62,14 +62,14 @@ def get_both(store, monkeypatch):
     monkeypatch.setattr(large_traces, "_PAGE_BYTES", 8000)
     app = Starlette(routes=[*query_routes(store.reader), *tempo_routes(store.reader)])
     memory = ResultMemory(20_000)
-    free_bytes = memory.free_bytes
+    free_bytes = memory.pool.free_bytes
 
     def get(path, **options):
         whole = AppClient(app).get(path, **options)
         paged = AppClient(QueryLimits(app, memory)).get(path, **options)
         assert (whole.status_code, paged.status_code) == (200, 200)
         assert "content-length" not in paged.headers
-        assert memory.free_bytes == free_bytes
+        assert memory.pool.free_bytes == free_bytes
         return whole, paged
 
     return get

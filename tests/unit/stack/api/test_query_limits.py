@@ -46,13 +46,13 @@ def _get_all(path, *urls):
 
     async def run():
         store, memory = DurableStore.open(path), ResultMemory(150_000)
-        free_bytes = memory.free_bytes
+        free_bytes = memory.pool.free_bytes
         try:
             await store.write_protobuf(body)
             app = QueryLimits(Starlette(routes=query_routes(store.reader)), memory)
             async with _client(app) as client:
                 results = [await client.get(url) for url in urls]
-            assert memory.free_bytes == free_bytes
+            assert memory.pool.free_bytes == free_bytes
             return results
         finally:
             await store.aclose()
@@ -95,7 +95,7 @@ def test_request_is_rejected_while_others_hold_the_memory():
         reserve(memory.request_bytes)
         with memory.request():
             reserve(10**6)
-            with pytest.raises(StoreUnavailableError, match="other queries"):
+            with pytest.raises(StoreUnavailableError, match="other requests"):
                 reserve(memory.request_bytes // 2)
 
 
@@ -153,7 +153,7 @@ def test_query_is_retried_when_other_requests_release_the_memory():
 
     async def request(threads, on_attempt):
         def query():
-            attempts.append(memory.free_bytes)
+            attempts.append(memory.pool.free_bytes)
             try:
                 reserve(10**6)
                 reserve(memory.request_bytes // 2)
@@ -175,7 +175,10 @@ def test_query_is_retried_when_other_requests_release_the_memory():
 
     with ThreadPoolExecutor(1) as threads:
         asyncio.run(run(threads))
-    assert attempts == [memory.free_bytes - memory.request_bytes, memory.free_bytes]
+    assert attempts == [
+        memory.pool.free_bytes - memory.request_bytes,
+        memory.pool.free_bytes,
+    ]
 
 
 def test_error_of_a_query_does_not_keep_its_variables():
@@ -215,7 +218,7 @@ def test_variables_of_a_fallback_are_freed_without_garbage_collection():
 @pytest.mark.parametrize("kind", ["query", "response"])
 def test_cancelled_request_holds_its_memory_until_its_thread_ends(kind):
     memory, started, release = ResultMemory(), Event(), Event()
-    free_bytes = memory.free_bytes
+    free_bytes = memory.pool.free_bytes
 
     def work():
         started.set()
@@ -237,10 +240,10 @@ def test_cancelled_request_holds_its_memory_until_its_thread_ends(kind):
         await asyncio.to_thread(started.wait)
         task.cancel()
         await asyncio.wait([task])
-        held_bytes = free_bytes - memory.free_bytes
+        held_bytes = free_bytes - memory.pool.free_bytes
         release.set()
         return held_bytes
 
     with ThreadPoolExecutor(1) as threads:
         assert asyncio.run(run(threads)) == 10**6
-    assert memory.free_bytes == free_bytes
+    assert memory.pool.free_bytes == free_bytes

@@ -11,7 +11,7 @@ from zerostate.stack.collector.loop_scheduler import (
     MIN_SLICE_S,
     LoopScheduler,
 )
-from zerostate.stack.collector.memory_budget import BusyError
+from zerostate.stack.collector.reservation import BusyError
 
 _JOB_S = 1 / 64
 """A power of two, so that sums are exact."""

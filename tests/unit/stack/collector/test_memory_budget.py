@@ -10,8 +10,9 @@ import pytest
 
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.content_coding import decode_body, max_decoded_bytes
-from zerostate.stack.collector.memory_budget import BusyError, MemoryBudget
+from zerostate.stack.collector.reservation import BusyError, Reservation
 from zerostate.stack.otlp import decode_json
+from zerostate.stack.server.memory_budget import Pool
 from zerostate.stack.store import MemoryStore
 
 _JSON = {"content-type": "application/json"}
@@ -51,14 +52,14 @@ async def _first_responses(tasks, count):
 def test_decompressed_size_is_charged_and_excess_gets_503():
     async def run():
         store, ledger = _SlowStore(), Ledger()
-        budget = MemoryBudget(4 * _DECODED_BYTES + _DECODED_BYTES // 2)
+        budget = Pool(4 * _DECODED_BYTES + _DECODED_BYTES // 2)
         ingest = Ingest(store, ledger, budget)
         async with _client(ingest) as client:
             posts = [_post(client, _BOMB, _GZIPPED) for _ in range(20)]
             rejected = await _first_responses(posts, 16)
             health = await client.get("/healthz")
             assert health.status_code == 200
-            assert budget.total_bytes == 4 * _DECODED_BYTES
+            assert budget.reserved_bytes == 4 * _DECODED_BYTES
             store.released.set()
             responses = await asyncio.gather(*posts)
             again = await _post(client, _BOMB, _GZIPPED)
@@ -72,7 +73,7 @@ def test_decompressed_size_is_charged_and_excess_gets_503():
         }
         assert ledger.refused_requests == {"busy": 16}
         assert again.status_code == 200
-        assert budget.total_bytes == 0
+        assert budget.reserved_bytes == 0
 
     asyncio.run(run())
 
@@ -83,7 +84,7 @@ def test_queued_bodies_are_not_charged_worst_case_size():
     longest_bytes = max_decoded_bytes(body, "gzip", _DECODED_BYTES)
 
     async def run():
-        budget = MemoryBudget(2 * longest_bytes + 20 * len(body))
+        budget = Pool(2 * longest_bytes + 20 * len(body))
         async with _client(Ingest(MemoryStore(), Ledger(), budget)) as client:
             posts = [_post(client, body, _GZIPPED) for _ in range(20)]
             return await asyncio.gather(*posts)
@@ -95,7 +96,7 @@ def test_body_is_rejected_if_worst_case_size_exceeds_budget():
     body = gzip.compress(b"{}")
 
     async def run():
-        budget = MemoryBudget(max_decoded_bytes(body, "gzip", _DECODED_BYTES))
+        budget = Pool(max_decoded_bytes(body, "gzip", _DECODED_BYTES))
         async with _client(Ingest(MemoryStore(), Ledger(), budget)) as client:
             return await _post(client, body, _GZIPPED)
 
@@ -105,7 +106,7 @@ def test_body_is_rejected_if_worst_case_size_exceeds_budget():
 def test_body_is_charged_while_it_is_received():
     async def run():
         ledger = Ledger()
-        async with _client(Ingest(MemoryStore(), ledger, MemoryBudget(100))) as client:
+        async with _client(Ingest(MemoryStore(), ledger, Pool(100))) as client:
             reply = await _post(client, b"{}".ljust(101), _JSON)
         assert reply.status_code == 503
         assert ledger.refused_requests == {"busy": 1}
@@ -170,14 +171,14 @@ def test_small_bodies_yield_to_event_loop_between_decodes():
 
 
 def test_reservations_are_released_on_error():
-    budget = MemoryBudget(10)
+    budget = Pool(10)
     with pytest.raises(BusyError):
-        with budget.share() as first, budget.share() as second:
+        with Reservation(budget) as first, Reservation(budget) as second:
             first.hold(6)
             second.hold(4)
             first.hold(5)
             second.hold(6)
-    assert budget.total_bytes == 0
+    assert budget.reserved_bytes == 0
 
 
 @pytest.mark.parametrize("text", [b"", b"x", b"spans " * 99, bytes(3_000_000)])
@@ -188,11 +189,11 @@ def test_decoded_size_never_exceeds_reserved_size(text):
 
 
 def test_budget_grows_to_fit_a_raised_size_limit_and_never_shrinks():
-    budget = MemoryBudget(100)
-    budget.allow(10)
-    with budget.share() as share:
+    budget = Pool(100)
+    budget.enlarge(20)
+    with Reservation(budget) as share:
         share.hold(100)
-        budget.allow(80)
+        budget.enlarge(160)
         share.hold(160)
         with pytest.raises(BusyError):
             share.hold(161)

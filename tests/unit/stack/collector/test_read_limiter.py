@@ -3,13 +3,13 @@ import asyncio
 import pytest
 
 from kit.stack.virtual_time import run_jumping
-from zerostate.stack.collector.memory_budget import BusyError
 from zerostate.stack.collector.read_limiter import (
     CONTENDED_TIMEOUT_S,
     MAX_EXTRA_BYTES,
     SLOT_TIMEOUT_S,
     ReadLimiter,
 )
+from zerostate.stack.collector.reservation import BusyError
 
 
 async def _hold(slots, seconds=None):

@@ -3,7 +3,7 @@ import threading
 
 import pytest
 
-from zerostate.stack.collector.memory_budget import BusyError
+from zerostate.stack.collector.reservation import BusyError
 from zerostate.stack.collector.serial_executor import SerialExecutor
 
 _TIMEOUT_S = 30.0

@@ -10,7 +10,6 @@ from zerostate.stack.pipelines.processors.memory_limiter import (
     MemoryLimiter,
     MemoryLimiterSettings,
 )
-from zerostate.stack.server.memory_use import release_unused
 
 MIB = 1 << 20
 SPANS = batch(Span(b"\1" * 16, b"\2" * 8))
@@ -85,5 +84,4 @@ def test_invalid_memory_limiter_settings_are_rejected(settings, problem) -> None
 
 
 def test_used_bytes_is_plausible() -> None:
-    release_unused()
     assert 10 * MIB < used_bytes() < total_bytes()

@@ -11,7 +11,7 @@ from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
 from zerostate.stack.pipelines.log_batch import Batch
 from zerostate.stack.pipelines.settings import Duration
-from zerostate.stack.server.memory_use import release_unused
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.units import NS_PER_S
 
@@ -23,6 +23,9 @@ _DEFAULT_SPIKE_DIVISOR: Final = 5
 
 _RELEASE_INTERVAL_S: Final = 10.0
 """Minimum interval between attempts to release memory, which are expensive."""
+
+_TARGET_RATIO: Final = 0.9
+"""Share of the soft limit down to which caches give way before data is refused."""
 
 _UNSET: Final = Duration(0)
 
@@ -94,6 +97,7 @@ class MemoryLimiter:
         self._used = used
         self._interval_s = settings.check_interval / NS_PER_S
         self._soft_limit_bytes = settings.soft_limit_bytes(total_bytes())
+        self._target_bytes = int(self._soft_limit_bytes * _TARGET_RATIO)
         self._is_refusing = False
         self._next_release_s = 0.0
         if used() >= self._soft_limit_bytes:
@@ -118,7 +122,7 @@ class MemoryLimiter:
         now_s = asyncio.get_running_loop().time()
         if self._used() >= self._soft_limit_bytes and now_s >= self._next_release_s:
             self._next_release_s = now_s + _RELEASE_INTERVAL_S
-            await asyncio.to_thread(release_unused)
+            await asyncio.to_thread(MEMORY.reduce_to, self._target_bytes)
         is_refusing = self._used() >= self._soft_limit_bytes
         if is_refusing != self._is_refusing:
             _log.warning(

@@ -1,4 +1,4 @@
-"""A memory budget for the spans and log records that queries load as Python objects."""
+"""The reservations of memory for the spans and log records that queries load as Python objects."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -8,12 +8,13 @@ from threading import Lock
 from typing import Final, final
 
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.server.memory_budget import Pool
 
 MAX_RESULT_BYTES: Final = 128 * 10**6
 """Limit per request: about 64,000 spans with 25 attributes, or 145,000 with none."""
 
 _HEADROOM_BYTES: Final = 32 * 10**6
-"""Additional budget of all requests, so that a large query does not lock out small ones."""
+"""A pool exceeds the limit of a request by this much, so that one query cannot lock out others."""
 
 _CLAMP_RATIO: Final = 0.8
 """Share of the limit that clamped reservations fill; the rest is for further queries."""
@@ -35,11 +36,13 @@ class MemoryContendedError(StoreUnavailableError):
 
 @final
 class ResultMemory:
-    """The budget shared by the requests of one server. Thread-safe."""
+    """The reservations of the requests that share a pool. Thread-safe."""
 
-    def __init__(self, request_bytes: int = MAX_RESULT_BYTES) -> None:
+    def __init__(
+        self, request_bytes: int = MAX_RESULT_BYTES, pool: Pool | None = None
+    ) -> None:
         self.request_bytes: Final = request_bytes
-        self.free_bytes = request_bytes + _HEADROOM_BYTES
+        self.pool: Final = pool or Pool(request_bytes + _HEADROOM_BYTES)
         self.lock: Final = Lock()
         self.retry_lock: Final = asyncio.Lock()
 
@@ -79,16 +82,18 @@ class _Reservation:
                     "MB; lower the limit of the search, or page through /api/zs/spans"
                 )
             missing_bytes = max(0, self.held_bytes + delta_bytes - self._charged_bytes)
-            if missing_bytes > memory.free_bytes:
+            if not memory.pool.change(missing_bytes):
                 raise MemoryContendedError(
-                    "other queries are using the memory for results; try again later"
+                    "other requests are using the memory for results; try again later"
                 )
             self.held_bytes += delta_bytes
             self._charged_bytes += missing_bytes
-            memory.free_bytes -= missing_bytes
 
     def can_reserve_limit(self) -> bool:
-        return self.memory.free_bytes + self._charged_bytes >= self.memory.request_bytes
+        return (
+            self.memory.pool.free_bytes + self._charged_bytes
+            >= self.memory.request_bytes
+        )
 
     def shrink(self, held_bytes: int) -> None:
         with self.memory.lock:
@@ -102,7 +107,7 @@ class _Reservation:
 
     def _release(self) -> None:
         if not self._workers:
-            self.memory.free_bytes += self._charged_bytes - self.held_bytes
+            self.memory.pool.change(self.held_bytes - self._charged_bytes)
             self._charged_bytes = self.held_bytes
 
     def close(self) -> None:

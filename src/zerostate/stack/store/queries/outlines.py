@@ -10,7 +10,7 @@ from sqlglot import exp, parse_one
 
 from zerostate.semconv.attributes import REPORTED_CLOCK_OFFSET_NS
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.server.memory_use import make_room
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.context.result_memory import reserve
 from zerostate.stack.store.model.dedup import MAX_CORRECTION_NS
 from zerostate.stack.store.model.outlines import (
@@ -158,7 +158,7 @@ def _sorted_table(
     reserve(len(table) * OUTLINE_BYTES, clamp=True)
     if len(table) == _HUGE_SPANS:
         del table
-        make_room(MAX_OUTLINES * OUTLINE_BYTES)
+        MEMORY.make_room(MAX_OUTLINES * OUTLINE_BYTES)
         limited = statement.limit(MAX_OUTLINES + 1)
         parts = spans.table(limited, columns, schema).to_batches()
         # Copied, because the columns of a received batch can only be freed together.

@@ -15,9 +15,8 @@ import pyarrow.parquet as pq
 from typing_extensions import override
 
 from zerostate._base.caches import Cache
-from zerostate._base.platform.memory import used_bytes
 from zerostate.errors import StoreCorruptError
-from zerostate.stack.server.memory_use import BUSY_BYTES
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.segments.engine import UnreadableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -116,7 +115,7 @@ class SegmentCache(Cache):
         spare_bytes = min(self._max_bytes, 2 * self._max_bytes - total_bytes)
         limit_bytes = max(spare_bytes, self._max_bytes * _LARGE_STORE_RATIO)
         # Without room in the process, it stays as `shrink` left it, or it would thrash.
-        room_bytes = max(0, BUSY_BYTES - used_bytes())
+        room_bytes = max(0, MEMORY.spare_bytes())
         limit_bytes = min(limit_bytes, max(_MIN_BYTES, self.used_bytes + room_bytes))
         admitted = {each for each, size in running_bytes.items() if size <= limit_bytes}
         for segment in set(self._tables) - admitted:

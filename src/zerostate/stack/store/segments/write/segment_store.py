@@ -14,7 +14,7 @@ from zerostate.clock import Clock
 from zerostate.errors import StoreError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import validate_requests
-from zerostate.stack.server.memory_use import trim_for_request
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -277,7 +277,7 @@ class SegmentStore:
 
     def _commit(self, bodies: list[bytes]) -> Sequence[Outcome]:
         memtable = self._active_memtable()
-        trim_for_request(len(bodies[0]))
+        MEMORY.make_room_for_request(len(bodies[0]))
         if not memtable.span_count:
             self._first_write_ns = self._time.now().store_ns
         if self._window:

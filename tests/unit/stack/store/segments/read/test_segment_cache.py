@@ -35,13 +35,13 @@ def test_shrunk_cache_keeps_the_newest_segment_until_there_is_room(stored, monke
     def cached():
         return [cache.table(each, segments, files) is not None for each in segments]
 
-    monkeypatch.setattr(segment_cache, "BUSY_BYTES", 10**12)
+    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 10**12)
     assert cached() == [True, True, True]
 
     monkeypatch.setattr(segment_cache, "_MIN_BYTES", cache.used_bytes // 3)
-    monkeypatch.setattr(segment_cache, "BUSY_BYTES", 0)
+    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 0)
     cache.shrink(0)
     assert cached() == [False, False, True]
 
-    monkeypatch.setattr(segment_cache, "BUSY_BYTES", 10**12)
+    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 10**12)
     assert cached() == [True, True, True]

@@ -1,16 +1,8 @@
 """Returning the free memory of the native allocator to the operating system."""
 
-import gc
 from typing import Final
 
-from zerostate._base.caches import shrink_caches
-from zerostate._base.platform.memory import c_function, used_bytes
-
-BUSY_BYTES: Final = 450 * 10**6
-"""Resident size above which caches give way, to leave room for the peak of a heavy query."""
-
-_MIN_CACHED_BYTES: Final = 64 * 10**6
-"""Size of all caches that mere growth does not evict, so that live views stay incremental."""
+from zerostate._base.platform.memory import c_function
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
@@ -29,26 +21,6 @@ def set_eager_release(*, enabled: bool) -> None:
         threshold_bytes = _EAGER_MMAP_BYTES if enabled else _LAZY_MMAP_BYTES
         mallopt(_M_MMAP_THRESHOLD, threshold_bytes)
         mallopt(_M_TRIM_THRESHOLD, 2 * threshold_bytes)
-
-
-def release_unused() -> None:
-    """Return unused memory to the operating system. May take a few hundred milliseconds."""
-    gc.collect()
-    trim_allocators()
-
-
-def make_room(needed_bytes: int = 0) -> None:
-    """Release free memory and then cached data, until `needed_bytes` fit in `BUSY_BYTES`."""
-    trim_allocators()
-    if (excess_bytes := used_bytes() + needed_bytes - BUSY_BYTES) > 0:
-        shrink_caches(excess_bytes, 0 if needed_bytes else _MIN_CACHED_BYTES)
-        trim_allocators()
-
-
-def trim_for_request(size_bytes: int) -> None:
-    """Make room for a large request, because those fragment the allocator's heaps."""
-    if size_bytes > 2 * 1024 * 1024 and used_bytes() > BUSY_BYTES:
-        make_room()
 
 
 def trim_allocators() -> None:

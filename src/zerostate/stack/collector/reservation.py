@@ -1,14 +1,11 @@
-"""Memory budget for in-flight request bodies."""
+"""The memory that one request reserves for its body."""
 
 from asyncio import CancelledError
 from typing import Final, Self, final
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.collector.content_coding import MalformedBodyError, TooLargeError
-
-MAX_BUFFERED_BYTES: Final = 80 * 1024 * 1024
-"""Memory budget for request bodies, shared by both receivers: five maximum-size bodies.
-"""
+from zerostate.stack.server.memory_budget import Pool
 
 
 class BusyError(Exception):
@@ -20,39 +17,12 @@ _REJECTIONS: Final = (*_INVALID, BusyError, CancelledError, StoreUnavailableErro
 
 
 @final
-class MemoryBudget:
-    """Byte budget shared by all requests on one event loop."""
-
-    def __init__(self, max_bytes: int = MAX_BUFFERED_BYTES) -> None:
-        self.total_bytes = 0
-        self._max_bytes = max_bytes
-
-    def share(self) -> "Reservation":
-        """Return an empty reservation for one request, to be used as a context manager."""
-        return Reservation(self)
-
-    def allow(self, body_bytes: int) -> None:
-        """Enlarge the budget, if necessary, to decompress a body of `body_bytes`."""
-        self._max_bytes = max(self._max_bytes, 2 * body_bytes)
-
-    def change(self, delta_bytes: int) -> None:
-        """Add `delta_bytes`, which may be negative, to the total.
-
-        Raises:
-            BusyError: The total would exceed the budget. It is left unchanged.
-        """
-        if delta_bytes > 0 and self.total_bytes + delta_bytes > self._max_bytes:
-            raise BusyError("too many spans in flight; retry later")
-        self.total_bytes += delta_bytes
-
-
-@final
 class Reservation:
     """Memory reserved for one request's compressed body, decompressed body, or briefly both."""
 
-    def __init__(self, budget: MemoryBudget) -> None:
+    def __init__(self, pool: Pool) -> None:
         self.count_bytes = 0
-        self._budget = budget
+        self._pool = pool
 
     def __enter__(self) -> Self:
         return self
@@ -72,5 +42,6 @@ class Reservation:
         Raises:
             BusyError: The budget is exhausted. The reservation is unchanged.
         """
-        self._budget.change(count_bytes - self.count_bytes)
+        if not self._pool.change(count_bytes - self.count_bytes):
+            raise BusyError("too many spans in flight; retry later")
         self.count_bytes = count_bytes

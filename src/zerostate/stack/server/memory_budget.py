@@ -1,0 +1,99 @@
+"""The memory budget of the stack's process.
+
+Request bodies and query results reserve their memory, and are rejected if it is not free.
+Ingestion has priority over queries. Caches use what is left, and shrink when the process
+grows. The other consumers, such as memtables, have fixed limits.
+"""
+
+import gc
+from threading import Lock
+from typing import Final, final
+
+from zerostate._base.caches import shrink_caches
+from zerostate._base.platform.memory import used_bytes
+from zerostate.stack.server.allocator import trim_allocators
+
+TOTAL_BYTES: Final = 600 * 10**6
+
+MAX_BODY_BYTES: Final = 80 * 1024 * 1024
+"""The share of request bodies, for all receivers: five of the maximum size."""
+
+MAX_RESULT_BYTES: Final = 160 * 10**6
+"""The share of query results."""
+
+_MAX_RESERVED_BYTES: Final = 200 * 10**6
+"""Both shares together. During a burst of exports, queries get less than theirs."""
+
+_PEAK_BYTES: Final = 150 * 10**6
+"""Room that the caches leave for a heavy query or a burst of exports."""
+
+_MIN_CACHED_BYTES: Final = 64 * 10**6
+"""Size of all caches that mere growth does not evict, so that live views stay incremental."""
+
+_LARGE_REQUEST_BYTES: Final = 2 * 1024 * 1024
+
+
+@final
+class Pool:
+    """Memory that requests reserve. Thread-safe."""
+
+    def __init__(self, max_bytes: int, *, after: "Pool | None" = None) -> None:
+        """The reservations of `after` have priority within `_MAX_RESERVED_BYTES`."""
+        self.reserved_bytes = 0
+        self._max_bytes = max_bytes
+        self._after = after
+        self._lock = Lock()
+
+    @property
+    def free_bytes(self) -> int:
+        max_bytes = self._max_bytes
+        if self._after:
+            max_bytes = min(max_bytes, _MAX_RESERVED_BYTES - self._after.reserved_bytes)
+        return max(0, max_bytes - self.reserved_bytes)
+
+    def enlarge(self, max_bytes: int) -> None:
+        self._max_bytes = max(self._max_bytes, max_bytes)
+
+    def change(self, delta_bytes: int) -> bool:
+        """Reserve memory and return whether it was free. Releasing some always succeeds."""
+        with self._lock:
+            if delta_bytes > self.free_bytes:
+                return False
+            self.reserved_bytes += delta_bytes
+            return True
+
+
+@final
+class MemoryBudget:
+    def __init__(self) -> None:
+        self.total_bytes = TOTAL_BYTES
+        self.bodies: Final = Pool(MAX_BODY_BYTES)
+        self.results: Final = Pool(MAX_RESULT_BYTES, after=self.bodies)
+
+    def spare_bytes(self) -> int:
+        """Return how much the caches may grow. If that is negative, they should shrink."""
+        return self.total_bytes - _PEAK_BYTES - used_bytes()
+
+    def make_room(self, needed_bytes: int = 0) -> None:
+        """Release free memory and then cached data, until `needed_bytes` are spare. Blocks."""
+        trim_allocators()
+        if (excess_bytes := needed_bytes - self.spare_bytes()) > 0:
+            shrink_caches(excess_bytes, 0 if needed_bytes else _MIN_CACHED_BYTES)
+            trim_allocators()
+
+    def make_room_for_request(self, size_bytes: int) -> None:
+        """Make room if a request is large, because those fragment the allocator's heaps."""
+        if size_bytes > _LARGE_REQUEST_BYTES and self.spare_bytes() < 0:
+            self.make_room()
+
+    def reduce_to(self, limit_bytes: int) -> None:
+        """Release garbage and any cached data above a limit. Blocks for up to a second."""
+        gc.collect()
+        trim_allocators()
+        if (excess_bytes := used_bytes() - limit_bytes) > 0:
+            shrink_caches(excess_bytes, 0)
+            trim_allocators()
+
+
+MEMORY: Final = MemoryBudget()
+"""The budget of this process, which runs one stack."""

@@ -1,0 +1,75 @@
+"""The shares of the memory budget, and the order in which they give way."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from zerostate._base import caches
+from zerostate._base.caches import LruCache
+from zerostate.stack.pipelines.processors.memory_limiter import (
+    MemoryLimiter,
+    MemoryLimiterSettings,
+)
+from zerostate.stack.server import memory_budget
+from zerostate.stack.server.memory_budget import MemoryBudget
+from zerostate.stack.store.context.result_memory import (
+    MemoryContendedError,
+    ResultMemory,
+    reserve,
+)
+
+MB = 10**6
+
+
+@pytest.fixture
+def cache(monkeypatch):
+    """Return the only cache, with 200 MB, of a process that uses 300 MB besides."""
+    monkeypatch.setattr(caches, "_caches", set())
+    cache = LruCache(10**9)
+    for key in range(200):
+        cache.put(key, None, MB - caches._ENTRY_BYTES)
+    monkeypatch.setattr(
+        memory_budget, "used_bytes", lambda: 300 * MB + cache.used_bytes
+    )
+    return cache
+
+
+def test_queries_get_less_during_a_burst_of_exports():
+    budget = MemoryBudget()
+    memory = ResultMemory(pool=budget.results)
+    assert budget.bodies.change(80 * MB)
+    with memory.request():
+        reserve(120 * MB)
+        with pytest.raises(MemoryContendedError):
+            reserve(1)
+        budget.bodies.change(-80 * MB)
+        reserve(1)
+    assert budget.results.free_bytes == 160 * MB
+
+
+def test_queries_never_take_the_share_of_exports():
+    budget = MemoryBudget()
+    assert budget.results.change(160 * MB)
+    assert budget.bodies.change(80 * MB)
+    assert budget.results.change(-MB)
+    assert budget.results.free_bytes == 0
+
+
+@pytest.mark.parametrize(("needed_mb", "cached_mb"), [(0, 150), (120, 30)])
+def test_caches_leave_room_for_a_peak(cache, needed_mb, cached_mb):
+    MemoryBudget().make_room(needed_mb * MB)
+
+    assert cache.used_bytes == cached_mb * MB
+
+
+def test_memory_limiter_evicts_caches_before_it_refuses_data(cache):
+    settings = MemoryLimiterSettings(check_interval=1, limit_mib=500)
+    used = Mock(return_value=0)
+    limiter = MemoryLimiter("limiter", settings, None, None, used)
+    used.side_effect = memory_budget.used_bytes
+
+    asyncio.run(limiter.check())
+
+    assert 0 < cache.used_bytes < 100 * MB
+    assert not limiter._is_refusing
