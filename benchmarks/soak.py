@@ -5,7 +5,9 @@ The disk limits are so low that retention deletes segments after a few minutes. 
 rule runs, and each viewer requests the data of every view of the UI every 5 seconds.
 
 Prints one line per minute. Exits with 1 if a request failed, if the resident memory
-exceeded `MAX_MEMORY_MB`, or if it grew in the second half of the run.
+exceeded `MAX_MEMORY_MB`, or if it grew in the second half of the run. From 25 minutes on,
+it also compares the last ten with minutes 5 to 15, and exits with 1 if the CPU time or the
+time of a refresh has grown by more than `MAX_COST_RATIO`.
 
 `--viewer-cost` instead takes under four minutes to measure the idle memory, the CPU time
 without a viewer, and what polling findings, errors and the service graph adds to it. It
@@ -37,6 +39,9 @@ from workloads import SERVICES, TRACE_SPANS, Workload, protobuf_request, protobu
 MAX_MEMORY_MB = 600
 MAX_GROWTH_RATIO = 1.05
 """Limit for the median memory of the last quarter, relative to that of the third."""
+
+MAX_COST_RATIO = 1.3
+EARLY_MINUTES, LATE_MINUTES = slice(5, 15), slice(-10, None)
 
 WORKLOAD = Workload(is_wide=True, request_spans=50, pods=200)
 SPANS_PER_S = 3_000
@@ -125,7 +130,8 @@ class Run:
     spans: int = 0
     trace_id: str = ""
     """A trace whose spans have been sent."""
-    view_times_s: list[float] = field(default_factory=list)
+    view_times_s: list[tuple[str, float]] = field(default_factory=list)
+    """The path and the response time of each request."""
     failures: list[str] = field(default_factory=list)
 
 
@@ -213,7 +219,7 @@ def refresh(run: Run, server: Server, paths: list[str]) -> None:
         start_s = time.perf_counter()
         target = "/api/" + path.format(search=search, trace=run.trace_id)
         _request(run, connection, target, None, {})
-        run.view_times_s.append(time.perf_counter() - start_s)
+        run.view_times_s.append((path, time.perf_counter() - start_s))
     connection.close()
 
 
@@ -294,25 +300,64 @@ def memory_mb(pid: int, name: str = "VmRSS") -> float:
     return int(status.partition(f"{name}:")[2].split()[0]) * 1024 / 10**6
 
 
-def observe(run: Run, minutes: int) -> list[float]:
-    """Print one line per minute, and return the resident memory of each second."""
-    pid, samples_mb = run.servers[0].pid, []
+class Minute(NamedTuple):
+    cpu_share: float
+    memory_mb: list[float]
+    view_times_s: list[tuple[str, float]]
+
+
+def observe(run: Run, count: int) -> list[Minute]:
+    """Print one line per minute."""
+    pid, minutes = run.servers[0].pid, []
     print("minute  spans/s  CPU  memory: median  max  views: median      max")
-    for minute in range(1, minutes + 1):
+    for number in range(1, count + 1):
         start_s, before_s, before_spans = time.monotonic(), cpu_s(pid), run.spans
+        samples_mb = []
         for _ in range(60):
             time.sleep(1)
             samples_mb.append(memory_mb(pid))
         elapsed_s = time.monotonic() - start_s
-        times_s, run.view_times_s = run.view_times_s or [0.0], []
+        minute = Minute(
+            (cpu_s(pid) - before_s) / elapsed_s, samples_mb, run.view_times_s
+        )
+        minutes.append(minute)
+        run.view_times_s = []
+        times_s = [time_s for _, time_s in minute.view_times_s] or [0.0]
         print(
-            f"{minute:6}  {(run.spans - before_spans) / elapsed_s:7,.0f}"
-            f" {(cpu_s(pid) - before_s) / elapsed_s:4.0%}"
-            f" {statistics.median(samples_mb[-60:]):12.0f} MB {max(samples_mb[-60:]):4.0f}"
+            f"{number:6}  {(run.spans - before_spans) / elapsed_s:7,.0f}"
+            f" {minute.cpu_share:4.0%}"
+            f" {statistics.median(samples_mb):12.0f} MB {max(samples_mb):4.0f}"
             f" {statistics.median(times_s) * 1e3:11,.0f} ms {max(times_s) * 1e3:8,.0f}",
             flush=True,
         )
-    return samples_mb
+    return minutes
+
+
+def costs(minutes: list[Minute]) -> dict[str, float]:
+    """Return the mean milliseconds of each request and of a refresh, and the CPU percentage."""
+    times_ms = defaultdict(list)
+    for minute in minutes:
+        for path, time_s in minute.view_times_s:
+            times_ms[path].append(time_s * 1e3)
+    means_ms = {path: statistics.mean(each) for path, each in times_ms.items()}
+    return means_ms | {
+        "refresh": sum(means_ms.values()),
+        "CPU": 100 * statistics.mean(each.cpu_share for each in minutes),
+    }
+
+
+def has_flat_cost(minutes: list[Minute]) -> bool:
+    """Print the early and the late costs, and return whether their totals are alike."""
+    if len(minutes) < EARLY_MINUTES.stop - LATE_MINUTES.start:
+        return True
+    early, late = costs(minutes[EARLY_MINUTES]), costs(minutes[LATE_MINUTES])
+    for name, cost in early.items():
+        print(
+            f"{name[:40]:40} {cost:7,.0f} {late[name]:7,.0f} {late[name] / cost:5.2f}"
+        )
+    return all(
+        late[each] <= early[each] * MAX_COST_RATIO for each in ("refresh", "CPU")
+    )
 
 
 def viewer_cost(against: Path | None, phase_s: int, backlog_s: int) -> int:
@@ -329,12 +374,11 @@ def viewer_cost(against: Path | None, phase_s: int, backlog_s: int) -> int:
             time.sleep(phase_s * phase.length_ratio)
         elapsed_s = time.monotonic() - start_s
         rate = (run.spans - before_spans) / elapsed_s
+        times_s = [time_s for _, time_s in run.view_times_s]
         for each in servers:
             used_s = cpu_s(each.pid) - before_s[each]
             if each is server:
-                results[each].append(
-                    (phase.label, used_s / elapsed_s, run.view_times_s, rate)
-                )
+                results[each].append((phase.label, used_s / elapsed_s, times_s, rate))
             else:
                 unwatched[each].append((used_s, elapsed_s))
 
@@ -386,15 +430,19 @@ def main() -> int:
     with stacks([None]) as servers:
         run = Run(servers)
         with traffic(run), viewers(run, servers[0], paths, arguments.viewers):
-            samples_mb = observe(run, arguments.minutes)
+            minutes = observe(run, arguments.minutes)
         peak_mb = memory_mb(servers[0].pid, "VmHWM")
+    is_flat = has_flat_cost(minutes)
+    samples_mb = [each for minute in minutes for each in minute.memory_mb]
     quarter = len(samples_mb) // 4
     third_mb = statistics.median(samples_mb[-2 * quarter : -quarter])
     last_mb = statistics.median(samples_mb[-quarter:])
     print(f"peak {peak_mb:.0f} MB; last two quarters {third_mb:.0f}, {last_mb:.0f} MB")
     print(f"{len(run.failures)} failed requests", *run.failures[:10], sep="\n")
     has_grown = last_mb > third_mb * MAX_GROWTH_RATIO
-    return int(bool(run.failures) or peak_mb > MAX_MEMORY_MB or has_grown)
+    return int(
+        bool(run.failures) or peak_mb > MAX_MEMORY_MB or has_grown or not is_flat
+    )
 
 
 if __name__ == "__main__":
