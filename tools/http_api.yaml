@@ -71,7 +71,7 @@ parameters:
   query.namespaces: "`true` qualifies service names that collide with their namespace"
   tag: attribute name
   maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`
-  preview: "`true` accepts a quicker, partial result"
+  preview: has no effect; results are never preliminary
   incidents: "`true` links findings to the incidents that explain them"
   start: start of the time range
   end: end of the time range
@@ -328,11 +328,11 @@ sections:
       summary: Ends an open incident by accepting its behaviour as normal, and returns it. This cannot be undone. 400 if it has ended. Needs the triage permission.
       returns: Incident
     /api/zs/findings:
-      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `preview=true`, a range of 100,000 spans or more yields a quicker, partial result. With `incidents=true`, a finding that an incident explains has its `incidentId`, except in a partial result.
+      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `incidents=true`, a finding that an incident explains has its `incidentId`.
       query: start end since service environment preview incidents maxAge
       returns: RankedFindings
     /api/zs/errors:
-      summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing. For `preview`, see `/api/zs/findings`.
+      summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing.
       query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge
       returns: ErrorGroups
     /api/zs/errors/{group_id}/history:
