@@ -1,4 +1,4 @@
-"""Compute the test vectors of docs/reference/protocol.md from the inputs listed there.
+"""Compute the test vectors in docs/reference/protocol-vectors.json from the inputs listed there.
 
     python tools/generate_protocol_vectors.py            update the document
     python tools/generate_protocol_vectors.py --check    exit 1 if it is stale
@@ -9,7 +9,6 @@ message, ``body_of``. A channel state's inputs are both parties' seeds and keys,
 """
 
 import json
-import re
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -48,11 +47,10 @@ from zerostate.telemetry import TraceCarrier
 from zerostate.units import Minor
 
 ROOT = Path(__file__).resolve().parent.parent
-DOCUMENT = ROOT / "docs" / "reference" / "protocol.md"
+DOCUMENT = ROOT / "docs" / "reference" / "protocol-vectors.json"
 BODIES = (_guild, _node, _spans, _payment)
 """Imported to register their messages in the protobuf descriptor pool."""
 
-_BLOCK = re.compile(r'(?<=```json\n)\{\n  "limits".*?\n\}\n(?=```)', re.DOTALL)
 _BYTES = ("in_reply_to", "cancels")
 _NUMBERS = ("sent_unix_ns", "expires_unix_ns", "sequence")
 
@@ -60,19 +58,18 @@ _NUMBERS = ("sent_unix_ns", "expires_unix_ns", "sequence")
 def main() -> int:
     """Write the vectors, or with ``--check`` verify that they are current."""
     text = DOCUMENT.read_text()
-    (block,) = _BLOCK.findall(text)
-    content = json.loads(block)
+    content = json.loads(text)
     content["vectors"] = [message(given) for given in content["vectors"]]
     content["records"] = [record(given) for given in content["records"]]
     content["states"] = [state(given) for given in content["states"]]
-    updated = text.replace(block, json.dumps(content, indent=2) + "\n")
+    updated = json.dumps(content, indent=2) + "\n"
     if "--check" not in sys.argv[1:]:
         DOCUMENT.write_text(updated)
         return 0
     if updated == text:
         return 0
     print(
-        "docs/reference/protocol.md: the test vectors do not match their inputs; if the protocol "
+        f"{DOCUMENT.name}: the test vectors do not match their inputs; if the protocol "
         "change is intentional, run python tools/generate_protocol_vectors.py",
         file=sys.stderr,
     )

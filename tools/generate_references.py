@@ -14,7 +14,8 @@ import json
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from importlib import import_module
 from pathlib import Path
 from pkgutil import resolve_name
@@ -34,6 +35,9 @@ DOCS = ROOT / "docs"
 UI = ROOT / "src" / "zerostate" / "stack" / "ui"
 SOURCE = yaml.safe_load(Path(__file__).with_name("references.yaml").read_text())
 """The parts of the references that cannot be derived from the code."""
+
+MIN_COMMON_USES = 3
+"""An option that this many commands have is described only once."""
 
 Command = Any
 Parameter = Any
@@ -163,6 +167,13 @@ def cli_page() -> Iterator[str]:
         if path.count(" ") == 1
     ]
     yield table(("command", "purpose"), summaries)
+    head = "option", "variable", "default", "description"
+    rows_of = {
+        path: [parameter_row(each) for each in command.params if not each.hidden]
+        for path, command in by_path.items()
+    }
+    common = common_options(row for rows in rows_of.values() for row in rows)
+    yield from ("## Common options", table(head, common))
     for path, command in by_path.items():
         pieces = command.collect_usage_pieces(typer.Context(command))
         usage = " ".join(
@@ -170,8 +181,19 @@ def cli_page() -> Iterator[str]:
         )
         yield f"{'###' if path.count(' ') > 1 else '##'} {path}"
         yield from (f"`{usage}`", *paragraphs(command))
-        if rows := [parameter_row(p) for p in command.params if not p.hidden]:
-            yield table(("option", "variable", "default", "description"), rows)
+        if own := [row for row in rows_of[path] if row not in common]:
+            yield table(head, own)
+        if shared := [row[0] for row in rows_of[path] if row in common]:
+            yield f"[Common options](#common-options): {', '.join(shared)}"
+
+
+def common_options(rows: Iterable[tuple[str, ...]]) -> list[tuple[str, ...]]:
+    """Return the frequent rows. Of those with the same syntax, only one can be common."""
+    by_syntax: dict[str, tuple[str, ...]] = {}
+    for row, count in Counter(rows).most_common():
+        if count >= MIN_COMMON_USES and row[0].startswith("`-"):
+            by_syntax.setdefault(row[0], row)
+    return sorted(by_syntax.values())
 
 
 def paragraphs(command: Command) -> list[str]:
@@ -255,7 +277,10 @@ def api_entries(module: str) -> Iterator[str]:
     for name, node in names.items():
         if node is None:
             continue
-        yield from (f"#### `{name}`", f"`{signature(node)}`", markdown(summary(node)))
+        yield f"#### `{name}`"
+        if signature(node) != f"class {name}":
+            yield f"`{signature(node)}`"
+        yield markdown(summary(node))
         if name in settings:
             yield f"See its [settings](config.md#{name.lower()})."
         elif isinstance(node, ast.ClassDef):

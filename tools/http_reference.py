@@ -2,6 +2,7 @@
 
 import re
 import sys
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from functools import cache
 from pathlib import Path
@@ -32,6 +33,9 @@ from zerostate.stack.ui import ui_routes
 
 SOURCE = yaml.safe_load(Path(__file__).with_name("http_api.yaml").read_text())
 SERVERS = {"UI": "http://127.0.0.1:16686", "OTLP/HTTP": "http://127.0.0.1:4318"}
+MIN_COMMON_USES = 3
+"""A parameter that this many routes have is described only once."""
+
 ERROR = {
     "type": "object",
     "required": ["httpCode", "message"],
@@ -182,6 +186,9 @@ def http_page() -> Iterator[str]:
         yield from (f"## {section}", SOURCE["introductions"][section])
         entries = {path: endpoints()[path] for path in paths}
         if section == "Native API":
+            yield "### Common parameters"
+            rows = [(f"`{name}`", text) for name, text in common_parameters().items()]
+            yield table(("parameter", "description"), rows)
             for path, entry in entries.items():
                 yield from route_section(path, entry)
             continue
@@ -200,34 +207,50 @@ def http_page() -> Iterator[str]:
         yield from type_section(name)
 
 
+@cache
+def common_parameters() -> dict[str, str]:
+    """Return the descriptions of the frequent parameters, by name."""
+    counts = Counter(
+        (item["name"], item["description"])
+        for path, entry in endpoints().items()
+        for item in parameters(path, entry)
+    )
+    common: dict[str, str] = {}
+    for (name, description), count in counts.most_common():
+        if count >= MIN_COMMON_USES:
+            common.setdefault(name, description)
+    return common
+
+
 def route_section(path: str, entry: Json) -> Iterator[str]:
     yield f"### `{entry['method']} {path}`"
     returns = f" Returns {type_text(returned(entry))}." if "returns" in entry else ""
     yield entry["summary"] + returns
-    rows = [
-        (f"`{item['name']}`" + " (required)" * item["required"], item["description"])
-        for item in parameters(path, entry)
-    ]
-    if rows:
-        yield table(("parameter", "description"), rows)
+    own, shared = [], []
+    for item in parameters(path, entry):
+        name = f"`{item['name']}`" + (" (required)" if item["required"] else "")
+        if common_parameters().get(item["name"]) == item["description"]:
+            shared.append(name)
+        else:
+            own.append((name, item["description"]))
+    if own:
+        yield table(("parameter", "description"), own)
+    if shared:
+        yield f"[Common parameters](#common-parameters): {', '.join(shared)}"
 
 
 def type_section(name: str) -> Iterator[str]:
     described = schemas()[name]
-    rows = [
-        (
-            f"`{field}`" + " (optional)" * (field not in described["required"]),
-            type_text(value),
-            value.get("description", ""),
-        )
-        for field, value in described["properties"].items()
-        if field in own_fields(name)
-    ]
+    lines = []
+    for field in own_fields(name):
+        value = described["properties"][field]
+        optional = "" if field in described["required"] else ", optional"
+        description = f": {value['description']}" if "description" in value else ""
+        lines.append(f"- `{field}` ({type_text(value)}{optional}){description}")
     yield f"### {name}"
     if bases := " and ".join(map(type_link, bases_of(name))):
-        yield f"The fields of {bases}" + (", and:" if rows else ".")
-    if rows:
-        yield table(("field", "type", "description"), rows)
+        yield f"The fields of {bases}" + (", and:" if lines else ".")
+    yield "\n".join(lines)
 
 
 def type_text(value: Json) -> str:  # noqa: PLR0911  # one case per kind of schema

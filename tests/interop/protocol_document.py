@@ -5,20 +5,12 @@ import re
 from pathlib import Path
 from typing import Any, Final
 
-from architecture.markdown import blocks
-
 DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "reference" / "protocol.md"
 
 
 def machine_readable() -> dict[str, Any]:
     """Return the document's limits and test vectors."""
-    vectors: dict[str, Any]
-    (vectors,) = [
-        parsed
-        for block in blocks(DOCUMENT)
-        if block.language == "json" and "vectors" in (parsed := json.loads(block.text))
-    ]
-    return vectors
+    return json.loads(DOCUMENT.with_name("protocol-vectors.json").read_text())
 
 
 def section(heading: str) -> str:
