@@ -219,7 +219,7 @@ class Explainer:
             if old is not None and self._archive.version(*old.window_s) < old.version:
                 result[key] = old
                 continue
-            is_same = old is not None and is_settled and old[:4] == new[:4]
+            is_same = old is not None and old[:4] == new[:4]
             is_due = not is_settled or monotonic() < self._deadline_s
             volume = (0, 0)
             if is_same or is_due:
