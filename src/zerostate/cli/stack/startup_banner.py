@@ -40,7 +40,13 @@ def report_ready(
     shows_token = sys.stdout.isatty() and not json_logs
     access_lines = [
         *_sign_on_lines(settings),
-        *exposure_lines(urls, named_dir, shows_token=shows_token),
+        *exposure_lines(
+            urls,
+            named_dir,
+            shows_token=shows_token,
+            in_container=settings.in_container,
+            open_all=settings.open_all,
+        ),
     ]
     public_url = settings.public_url.rstrip("/")
     storage = settings.store or settings.data_dir
@@ -107,7 +113,12 @@ def ready_lines(
 
 
 def exposure_lines(
-    urls: StackUrls, data_dir: Path | None, *, shows_token: bool
+    urls: StackUrls,
+    data_dir: Path | None,
+    *,
+    shows_token: bool,
+    in_container: bool = False,
+    open_all: bool = False,
 ) -> list[str]:
     """Return the banner lines about exposed ports and tokens.
 
@@ -120,11 +131,22 @@ def exposure_lines(
         host = urlsplit(urls.ui).hostname
         lines.append("Exposed to the network")
         lines += [f"  {line}" for line in columns(map(_row, exposed))]
-        if host in {"127.0.0.1", "::1"}:
+        if in_container:
+            lines.append(
+                f"  From other containers, replace {host} with this container's name. "
+                "From its host, use the published ports."
+            )
+        elif host in {"127.0.0.1", "::1"}:
             lines.append(
                 f"  From other machines, replace {host} with this machine's name or address."
             )
-    return [*lines, *_advice(urls, exposed, data_dir, shows_token=shows_token)]
+    return [
+        *lines,
+        *_token_lines(
+            urls, data_dir, shows_token=shows_token, in_container=in_container
+        ),
+        *_warnings(exposed, open_all=open_all),
+    ]
 
 
 def _sign_on_lines(settings: StackConfig) -> Iterator[str]:
@@ -179,17 +201,30 @@ def _row(port: Port) -> tuple[str, ...]:
     return port.purpose, f"{address}:{port.number}", auth, encrypted
 
 
-def _advice(
-    urls: StackUrls, exposed: list[Port], data_dir: Path | None, *, shows_token: bool
+def _token_lines(
+    urls: StackUrls, data_dir: Path | None, *, shows_token: bool, in_container: bool
 ) -> Iterator[str]:
     if urls.token is not None and shows_token:
         yield f"Token            {urls.token}"
         yield "                 Grants read and write access until the stack stops."
     if urls.token is not None and not urls.has_lasting_tokens:
         option = f" --data {quote(str(data_dir))}" if data_dir else ""
-        yield f"Create tokens    zerostate token add NAME --read{option}"
-        yield f"                 zerostate token add NAME --write{option}"
+        command = "docker exec CONTAINER " * in_container + "zerostate token add NAME"
+        yield f"Create tokens    {command} --read{option}"
+        yield f"                 {command} --write{option}"
+        if in_container:
+            yield "Use tokens       Sign in to the web UI with the first. Send the second with"
+            yield f"                 OTEL_EXPORTER_OTLP_HEADERS=Authorization=Bearer%20{PLACEHOLDER}"
+            yield "Without tokens   Set ZEROSTATE_OPEN_ALL=1, and publish the ports on 127.0.0.1 only."
+
+
+def _warnings(exposed: list[Port], *, open_all: bool) -> Iterator[str]:
     if any(port.protection == "none" for port in exposed):
-        yield "Open ports accept spans from any client. Remove --open-otlp to require a token."
+        yield (
+            "Open ports serve any client that reaches them. Publish them on 127.0.0.1 "
+            "only, or remove --open-all (ZEROSTATE_OPEN_ALL) to require tokens."
+            if open_all
+            else "Open ports accept spans from any client. Remove --open-otlp to require a token."
+        )
     if any(port.tls is None for port in exposed):
         yield "Tokens and traces are sent in plaintext. Use --tls-cert and --tls-key for TLS."

@@ -15,6 +15,7 @@ from zerostate.cli.stack.commands import StackDataDir
 from zerostate.errors import ConfigError
 from zerostate.stack.access.variables import (
     AUDIT_LOG_VARIABLE,
+    OPEN_ALL_VARIABLE,
     OPEN_OTLP_VARIABLE,
     REQUIRE_TOKENS_VARIABLE,
     TLS_CERT_VARIABLE,
@@ -85,6 +86,23 @@ OpenOtlp = Annotated[
         envvar=OPEN_OTLP_VARIABLE,
     ),
 ]
+OpenAll = Annotated[
+    bool,
+    option(
+        "--open-all",
+        "Like --open-otlp, but for the web UI and APIs too. Requires --host auto in a"
+        " container; publish its ports on loopback only.",
+        envvar=OPEN_ALL_VARIABLE,
+    ),
+]
+HealthSocket = Annotated[
+    bool,
+    option(
+        "--health-socket",
+        "Answer the container image's health check on a Unix socket.",
+        envvar="ZEROSTATE_HEALTH_SOCKET",
+    ),
+]
 PublicUrl = Annotated[
     str,
     option(
@@ -139,7 +157,8 @@ def up(
         str,
         option(
             "ADDRESS",
-            "Address to listen on. By default, also ::1.",
+            "Address to listen on. By default, also ::1. 'auto' is 0.0.0.0 in a container"
+            " with its own network, and the default elsewhere.",
             envvar="ZEROSTATE_HOST",
         ),
     ] = "127.0.0.1",
@@ -249,11 +268,13 @@ def up(
     tls_client_ca: TlsClientCa = None,
     require_tokens: RequireTokens = False,
     open_otlp: OpenOtlp = False,
+    open_all: OpenAll = False,
     public_url: PublicUrl = "",
     trusted_proxy: TrustedProxies = None,
     user_header: UserHeader = "",
     triage_user: TriageUsers = None,
     audit_log: AuditLog = None,
+    health_socket: HealthSocket = False,
     json_logs: Annotated[
         bool,
         option(

@@ -12,6 +12,7 @@ from starlette.types import ASGIApp
 
 from zerostate.errors import PortInUseError
 from zerostate.stack.access.certificates import Certificates
+from zerostate.stack.app.health_socket import open_health_socket
 from zerostate.stack.app.ports import (
     HealthPort,
     ReceiverPort,
@@ -22,7 +23,10 @@ from zerostate.stack.app.ports import (
 )
 from zerostate.stack.config.settings import PORT_OPTIONS, StackConfig, StackUrls
 from zerostate.stack.pipelines import Configuration
-from zerostate.stack.pipelines.extensions.health_check import health_check_app
+from zerostate.stack.pipelines.extensions.health_check import (
+    HealthCheckSettings,
+    health_check_app,
+)
 from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.port_info import Port
@@ -84,6 +88,7 @@ class Listeners:
     receivers: Sequence[Listener[ReceiverPort]]
     sampling: Listener[Port] | None
     health: Sequence[Listener[HealthPort]] = ()
+    health_socket: socket.socket | None = None
 
     @property
     def ports(self) -> tuple[Port, ...]:
@@ -101,6 +106,9 @@ class Listeners:
         for probe in self.health:
             app = health_check_app(probe.port.settings, problem)
             yield probe.web_server(app, drain_s, descriptors)
+        if self.health_socket:
+            app = health_check_app(HealthCheckSettings(), problem)
+            yield WebServer(app, self.health_socket, drain_s, descriptors)
 
     def urls(self) -> StackUrls:
         """Return a `StackUrls` with only the addresses filled in."""
@@ -171,6 +179,9 @@ def open_listeners(
             [listener(port) for port in receivers],
             listener(sampling) if sampling else None,
             [listener(port) for port in health],
+            opened.enter_context(open_health_socket())
+            if config.health_socket
+            else None,
         )
 
 

@@ -88,11 +88,12 @@ def ui_port_settings(config: StackConfig, receivers: tuple[ReceiverPort, ...]) -
     The port uses TLS if any other port does, with a receiver's certificate if
     necessary.
     """
-    hosts = (config.host, urlsplit(config.public_url).hostname or config.host)
+    public_host = urlsplit(config.public_url).hostname
     needs_token = (
         config.requires_tokens
         or bool(config.user_header)
-        or not all(map(is_loopback, hosts))
+        or not (config.open_all or is_loopback(config.host))
+        or not (public_host is None or is_loopback(public_host))
     )
     tls = config.tls or next((port.tls for port in receivers if port.tls), None)
     return Port(
@@ -255,7 +256,8 @@ def _protection(config: StackConfig, host: str, tls: TlsFiles | None) -> Protect
         return "token"
     if tls and tls.client_ca_file:
         return "certificate"
-    return "none" if config.open_otlp or is_loopback(host) else "token"
+    is_open = config.open_otlp or config.open_all
+    return "none" if is_open or is_loopback(host) else "token"
 
 
 def _authenticator(

@@ -325,6 +325,7 @@ class _Stack:
             tokens=tokens if listeners.page.port.protection == "token" else None,
             audit=self._audit,
             triage_users=self._config.triage_users,
+            is_open=self._config.open_all,
         )
         config = self._config
         return BehindProxy(

@@ -1,12 +1,18 @@
 """The options of a stack as a user gives them, and their conversion to a `StackConfig`."""
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
+from zerostate._base.loopback import is_loopback
 from zerostate.stack.access.tls_files import tls_files
+from zerostate.stack.config.container import has_own_network
 from zerostate.stack.config.retention import store_bounds
 from zerostate.stack.config.settings import (
+    AUTO_HOST,
+    DEFAULT_HOST,
     StackConfig,
     default_data_dir,
     explicit_retention,
@@ -14,6 +20,8 @@ from zerostate.stack.config.settings import (
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.server.cors import split_origins
 from zerostate.stack.server.public_url import split_proxies
+
+_log: Final = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,13 +49,19 @@ class StackOptions:
     tls_client_ca: Path | None
     require_tokens: bool
     open_otlp: bool
+    open_all: bool
+    health_socket: bool
     public_url: str
     trusted_proxy: Sequence[str] | None
     user_header: str
     triage_user: Sequence[str] | None
     audit_log: Path | None
 
-    def to_config(self, chosen: frozenset[str] = frozenset()) -> StackConfig:
+    def to_config(
+        self,
+        chosen: frozenset[str] = frozenset(),
+        is_isolated: Callable[[], bool] = has_own_network,
+    ) -> StackConfig:
         """Validate the options, or raise `ConfigError`. See `StackConfig.chosen`."""
         data_dir = (self.data or default_data_dir()).absolute()
         retention = explicit_retention(
@@ -60,10 +74,18 @@ class StackOptions:
         )
         if "".join(self.trusted_proxy or ()).strip(", \t\n"):
             chosen |= {"trusted_proxies"}
+        host, in_container = self.host, False
+        if host == AUTO_HOST:
+            in_container = is_isolated()
+            host = "0.0.0.0" if in_container else DEFAULT_HOST  # noqa: S104  # the engine decides what is published
+            chosen -= {"host"}
+        elif self.open_all and not is_loopback(host):
+            # A Compose override that sets the host inherits --open-all, but expects tokens.
+            _log.warning("--open-all is ignored, because it requires --host auto")
         triage_users = ",".join(self.triage_user or ()).split(",")
         return StackConfig(
             data_dir=data_dir,
-            host=self.host,
+            host=host,
             otlp_http_port=self.otlp_http,
             otlp_grpc_port=self.otlp_grpc,
             ui_port=self.ui,
@@ -77,6 +99,9 @@ class StackOptions:
             tls=tls_files(self.tls_cert, self.tls_key, self.tls_client_ca),
             requires_tokens=self.require_tokens,
             open_otlp=self.open_otlp,
+            open_all=self.open_all and in_container,
+            in_container=in_container,
+            health_socket=self.health_socket,
             public_url=self.public_url.strip(),
             trusted_proxies=split_proxies(self.trusted_proxy or ()),
             user_header=self.user_header.strip(),

@@ -28,6 +28,10 @@ MAX_PORT: Final = 65_535
 DEFAULT_HOST: Final = "127.0.0.1"
 """Loopback, so that remote access is opt-in."""
 
+AUTO_HOST: Final = "auto"
+"""The value of ``--host`` that means all interfaces in a container with its own network,
+and `DEFAULT_HOST` elsewhere."""
+
 PORT_OPTIONS: Final = {
     "otlp_http_port": "--otlp-http",
     "otlp_grpc_port": "--otlp-grpc",
@@ -92,6 +96,16 @@ class StackConfig:
 
     open_otlp: bool = False
     """Accept spans from remote hosts without a token."""
+
+    open_all: bool = False
+    """Require no more tokens than on loopback, whatever the address of a port. Deletion is
+    then limited to clients on loopback. `requires_tokens` takes precedence."""
+
+    in_container: bool = False
+    """Whether ``--host auto`` found a container, so that advice refers to its engine."""
+
+    health_socket: bool = False
+    """Answer the container image's health check on a Unix socket."""
 
     public_url: str = ""
     """The URL of the web UI at a reverse proxy, such as ``https://example.com/traces``.

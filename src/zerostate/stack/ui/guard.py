@@ -1,5 +1,6 @@
 """ASGI middleware for access control of the web UI and the query API."""
 
+import ipaddress
 from collections.abc import Collection
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -45,10 +46,18 @@ _FORBIDDEN_HOST: Final = (
     "Invalid Host header. Use localhost, 127.0.0.1 or [::1], or start the server with "
     "--host to allow remote access (with a token).\n"
 )
+_FORBIDDEN_OPEN_HOST: Final = (
+    "Invalid Host header. Without tokens, use localhost, an IP address or a name without "
+    "dots, such as the container's. For other names, remove --open-all and use a token.\n"
+)
 _FORBIDDEN_ORIGIN: Final = "Cross-origin requests are not allowed.\n"
 _FORBIDDEN_DELETION: Final = (
     "Deleting through a proxy requires a token. Run the command on the stack's host, or "
     "start the stack with --require-tokens and run `zerostate token add NAME --delete`.\n"
+)
+_FORBIDDEN_REMOTE_DELETION: Final = (
+    "Without tokens, only clients in the stack's container may delete. Run the command "
+    "there, for example with `docker exec`.\n"
 )
 _UNAUTHORIZED: Final = (
     "A token is required in the header `Authorization: Bearer TOKEN`; the CLI reads it "
@@ -83,6 +92,7 @@ class AccessGuard:
         permission: Permission | None = None,
         audit: AuditLog | None = None,
         triage_users: Collection[str] = (),
+        is_open: bool = False,
     ) -> None:
         """Wrap `app`.
 
@@ -94,14 +104,15 @@ class AccessGuard:
             permission: The required permission, or None to derive it from the route.
             audit: Records sign-ins, failures and API requests.
             triage_users: The signed-in users who may triage; ``*`` stands for all.
+            is_open: Without tokens, also serve other hosts, but let only loopback delete.
 
         Raises:
-            ValueError: `host` is not a loopback address and no token is set. This
-                prevents exposing an unauthenticated UI by accident.
+            ValueError: `host` is not a loopback address and no token is set, unless
+                `is_open`. This prevents exposing an unauthenticated UI by accident.
         """
         if token and tokens is None:
             tokens = Tokens(None, [full_access_token(token)])
-        if tokens is None and not is_loopback(host):
+        if tokens is None and not (is_open or is_loopback(host)):
             raise ValueError(
                 f"host {host!r} is not a loopback address, so a token is required"
             )
@@ -110,6 +121,7 @@ class AccessGuard:
         self._permission = permission
         self._audit = audit
         self._triage_users = frozenset(triage_users)
+        self._is_open = is_open
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
@@ -126,19 +138,33 @@ class AccessGuard:
         hosts = headers.getlist("host")
         host = hosts[0] if len(hosts) == 1 else ""
         if self._tokens is None and not is_loopback(host_name(host)):
-            return PlainTextResponse(_FORBIDDEN_HOST, 403)
+            if not self._is_open:
+                return PlainTextResponse(_FORBIDDEN_HOST, 403)
+            if not _is_outside_public_dns(host_name(host)):
+                return PlainTextResponse(_FORBIDDEN_OPEN_HOST, 403)
         origin = headers.get("origin")
         own_hosts = (host, *public_hosts(request.scope))
         if origin is not None and not any(_same_host(origin, own) for own in own_hosts):
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         if self._tokens is None:
-            is_proxied = any(name.startswith(_PROXY_HEADERS) for name in headers)
-            if is_proxied and self._needed(request) == "delete":
-                self._record_failure(request, "no delete permission")
-                return PlainTextResponse(_FORBIDDEN_DELETION, 403)
-            self._admit(request, {})
-            return None
+            return self._authorize_anonymous(request)
         return await self._authenticate(self._tokens, request, host)
+
+    def _authorize_anonymous(self, request: Request) -> Response | None:
+        if self._needed(request) == "delete":
+            peer = request.client.host if request.client else ""
+            is_remote = self._is_open and not is_loopback(peer)
+            is_proxied = any(
+                name.startswith(_PROXY_HEADERS) for name in request.headers
+            )
+            if is_remote or is_proxied:
+                self._record_failure(request, "no delete permission")
+                message = (
+                    _FORBIDDEN_REMOTE_DELETION if is_remote else _FORBIDDEN_DELETION
+                )
+                return PlainTextResponse(message, 403)
+        self._admit(request, {})
+        return None
 
     async def _authenticate(
         self, tokens: Tokens, request: Request, host: str
@@ -257,6 +283,15 @@ class AccessGuard:
     def _record_failure(self, request: Request, reason: str, **identity: str) -> None:
         if self._audit:
             self._audit.failure(_actor(request, **identity), reason)
+
+
+def _is_outside_public_dns(name: str) -> bool:
+    """Return whether `name` is an IP address or a single label, which no website can rebind."""
+    try:
+        ipaddress.ip_address(name)
+    except ValueError:
+        return bool(name) and "." not in name
+    return True
 
 
 def _actor(request: Request, **identity: str) -> dict[str, str]:

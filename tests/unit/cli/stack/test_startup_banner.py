@@ -130,3 +130,22 @@ def test_banner_shows_public_url_before_local_url():
     lines = ready_lines(urls(), Path("/data"), public_url="https://ops.example/traces")
     assert lines[0] == "Web UI           https://ops.example/traces/"
     assert lines[1].strip() == f"{urls().ui} (without the proxy)"
+
+
+def test_container_advice_shows_how_to_get_in():
+    stack_urls = urls(ports=(port("page and APIs", 16686),), token="s3cret")
+    text = "\n".join(
+        exposure_lines(stack_urls, None, shows_token=False, in_container=True)
+    )
+
+    assert "docker exec CONTAINER zerostate token add NAME --read\n" in text
+    assert "ZEROSTATE_OPEN_ALL=1" in text
+    assert "s3cret" not in text
+
+
+def test_open_all_warning_names_its_own_option():
+    stack_urls = urls(ports=(port("page and APIs", 16686, protection="none"),))
+    text = "".join(exposure_lines(stack_urls, None, shows_token=False, open_all=True))
+
+    assert "remove --open-all" in text
+    assert "--open-otlp" not in text

@@ -274,3 +274,41 @@ def test_unspecified_address_is_not_loopback() -> None:
     assert not is_loopback("0.0.0.0")
     assert not is_loopback("::")
     assert is_loopback("::1")
+
+
+def open_client(peer: str = "192.0.2.1") -> httpx.AsyncClient:
+    guard = AccessGuard(PlainTextResponse("let in"), host="0.0.0.0", is_open=True)
+    transport = httpx.ASGITransport(app=guard, client=(peer, 1))
+    return httpx.AsyncClient(transport=transport, base_url="http://localhost")
+
+
+@pytest.mark.parametrize(
+    ("host", "status"),
+    [
+        ("localhost:16686", 200),
+        ("zerostate:16686", 200),
+        ("192.0.2.2:16686", 200),
+        ("[2001:db8::2]", 200),
+        ("traces.example", 403),
+        ("192.0.2.2.example", 403),
+        ("example.", 403),
+        ("", 403),
+    ],
+)
+async def test_open_guard_rejects_names_that_can_be_rebound(
+    host: str, status: int
+) -> None:
+    async with open_client() as http:
+        assert (await http.get("/", headers={"host": host})).status_code == status
+
+
+async def test_open_guard_rejects_cross_origin_requests() -> None:
+    async with open_client() as http:
+        response = await http.get("/", headers={"origin": "https://other.example"})
+    assert response.status_code == 403
+
+
+@pytest.mark.parametrize(("peer", "status"), [("127.0.0.1", 200), ("192.0.2.1", 403)])
+async def test_open_guard_lets_only_loopback_delete(peer: str, status: int) -> None:
+    async with open_client(peer) as http:
+        assert (await http.post("/api/zs/delete")).status_code == status
