@@ -18,7 +18,7 @@ RUNTIME := $(VENV)/.installed-runtime
 FULL := $(VENV)/.installed
 SETUP_SCRIPTS := tools/setup_venv.sh tools/check_prerequisites.sh
 
-.PHONY: help setup demo test test-slow test-collector test-versions test-windows compile lint lint-platforms fmt bench docs docs-site proto lock tasks release
+.PHONY: help setup demo test test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt bench docs docs-site proto lock tasks release
 
 help: ## Show these targets
 	@echo "ZeroState: one task across real processes, one trace."
@@ -79,6 +79,10 @@ test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which
 	@PYTHONPATH=tests $(VENV)/bin/python -m interop.collector_program
 	@ZEROSTATE_REQUIRE=collector $(VENV)/bin/pytest -m "collector and not slow" \
 	    $(or $(ARGS),tests/interop)
+
+# It needs only the standard library, so it does not wait for .venv.
+test-container: ## Build and run the container images, with Docker or else buildah
+	@$(or $(PYTHON),python3) tools/test_container.py $(ARGS)
 
 test-versions: $(FULL) ## Test the oldest and newest OpenTelemetry, and the newest Python
 	@tools/test_versions.sh $(ARGS)

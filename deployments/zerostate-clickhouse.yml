@@ -4,7 +4,7 @@ services:
   zerostate:
     # Compose merges `environment` across files, but replaces `command`.
     environment:
-      ZEROSTATE_STORE: clickhouse://127.0.0.1:8123/default
+      ZEROSTATE_STORE: clickhouse://clickhouse:8123/default
       <<: &user
         CLICKHOUSE_USER: zerostate
         CLICKHOUSE_PASSWORD: ${CLICKHOUSE_PASSWORD:?choose one}

@@ -1,4 +1,4 @@
-# `zerostate up` in a container on the host network, listening on loopback only.
+# `zerostate up` in a container, without tokens, for this machine and the other services.
 #   docker compose -f zerostate.yml up -d
 name: zerostate-up
 
@@ -9,8 +9,15 @@ services:
       dockerfile: deployments/Dockerfile
     image: zerostate:0.4.0
     container_name: zs-zerostate
-    network_mode: host
-    environment: [ZEROSTATE_KEEP, ZEROSTATE_MAX_DISK]
+    environment:
+      ZEROSTATE_KEEP:
+      ZEROSTATE_MAX_DISK:
+      # Remove this before you publish a port on another address.
+      ZEROSTATE_OPEN_ALL: "1"
+    ports:
+      - "127.0.0.1:4317:4317"
+      - "127.0.0.1:4318:4318"
+      - "127.0.0.1:16686:16686"
     volumes:
       - zerostate-data:/data
     restart: unless-stopped
@@ -21,6 +28,7 @@ services:
     image: zerostate:0.4.0
     container_name: zs-peers
     profiles: [peers]
+    # The demo's stack listens only on loopback, so its web UI needs the host's network.
     network_mode: host
     command: [demo, --settle]
 

@@ -1,14 +1,15 @@
-"""Derive requirements-runtime.lock from requirements.lock.
+"""Derive requirements-runtime.lock and requirements-stack.lock from requirements.lock.
 
 The runtime lock contains the dependencies of ``make demo``: the closure of
-``zerostate[all]`` and the build backend, without test and lint tools. Versions and
-hashes are copied from requirements.lock, so the two files cannot disagree.
+``zerostate[all]`` and the build backend, without test and lint tools. The stack lock
+contains those of the image's target ``stack``: the closure of ``zerostate[stack,clickhouse]``.
+Versions and hashes are copied from requirements.lock, so the files cannot disagree.
 
 Run it in an environment installed from requirements.lock: the closure is computed from
 the installed packages' metadata.
 
-    python tools/derive_runtime_lock.py            write the file
-    python tools/derive_runtime_lock.py --check    exit 1 if it is stale
+    python tools/derive_runtime_lock.py            write the files
+    python tools/derive_runtime_lock.py --check    exit 1 if one is stale
 """
 
 import re
@@ -22,37 +23,45 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).resolve().parent.parent
 FULL_LOCK = ROOT / "requirements.lock"
-RUNTIME_LOCK = ROOT / "requirements-runtime.lock"
 HEADER = """\
-# Dependencies of `make demo`: the subset of requirements.lock that zerostate[all] requires.
+# Dependencies of {}: the subset of requirements.lock that zerostate[{}] requires.
 # Derived by tools/derive_runtime_lock.py (`make lock`); do not edit.
 """
 
 
 def main() -> int:
-    text = render(FULL_LOCK.read_text(), declared_requirements())
-    if "--check" not in sys.argv[1:]:
-        RUNTIME_LOCK.write_text(text)
-        return 0
-    if RUNTIME_LOCK.read_text() == text:
-        return 0
-    print("requirements-runtime.lock is stale: run `make lock`", file=sys.stderr)
-    return 1
+    full_lock = FULL_LOCK.read_text()
+    stack = ("stack", "clickhouse", "cli")
+    runtime = declared_requirements((*stack, "node", "mcp"), with_build=True)
+    locks = {
+        "requirements-runtime.lock": HEADER.format("`make demo`", "all")
+        + render(full_lock, runtime),
+        "requirements-stack.lock": HEADER.format(
+            "the stack's image", "stack,clickhouse"
+        )
+        + render(full_lock, declared_requirements(stack, with_build=False)),
+    }
+    status = 0
+    for name, text in locks.items():
+        if "--check" not in sys.argv[1:]:
+            (ROOT / name).write_text(text)
+        elif (ROOT / name).read_text() != text:
+            print(f"{name} is stale: run `make lock`", file=sys.stderr)
+            status = 1
+    return status
 
 
-def declared_requirements() -> list[Requirement]:
-    """Return the runtime and build requirements in pyproject.toml."""
+def declared_requirements(
+    names: tuple[str, ...], *, with_build: bool
+) -> list[Requirement]:
+    """Return the requirements in pyproject.toml of the project and the extras `names`."""
     pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
     project = pyproject["project"]
     extras = project["optional-dependencies"]
     declared = [
-        *pyproject["build-system"]["requires"],
+        *(pyproject["build-system"]["requires"] if with_build else ()),
         *project["dependencies"],
-        *(
-            line
-            for extra in ("node", "stack", "clickhouse", "cli", "mcp")
-            for line in extras[extra]
-        ),
+        *(line for name in names for line in extras[name]),
     ]
     requirements = [Requirement(line) for line in declared]
     # An extra may include another by requiring the project itself.
@@ -74,7 +83,7 @@ def render(full_lock: str, roots: list[Requirement]) -> str:
     needed = closure(roots)
     if absent := sorted(needed - entries.keys()):
         raise SystemExit(f"not in requirements.lock: {', '.join(absent)}")
-    return HEADER + "".join(entries[name] for name in sorted(needed))
+    return "".join(entries[name] for name in sorted(needed))
 
 
 def parse_lock(text: str) -> dict[str, str]:

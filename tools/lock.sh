@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Resolves requirements.lock from pyproject.toml, with hashes and without URLs, derives
-# requirements-runtime.lock from it, and updates the newest versions that the library is
-# tested with and the wheels for macOS and Windows. Takes several minutes, because the resolver downloads packages to read their
-# metadata.
+# requirements-runtime.lock and requirements-stack.lock from it, and updates the newest
+# versions that the library is tested with and the wheels for macOS and Windows. Takes
+# several minutes, because the resolver downloads packages to read their metadata.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

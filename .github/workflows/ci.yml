@@ -44,6 +44,14 @@ jobs:
       - run: python -m pip install --no-deps --no-build-isolation .
       - run: python -m pytest --override-ini pythonpath=tests -m "not (slow or collector)" @.ci/portable-tests.txt
 
+  # Both images with `docker run`, and then the Compose file.
+  container:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: make test-container ARGS=--compose
+
   # Beside the others: when its version or components change, the Collector is built for minutes.
   collector:
     runs-on: ubuntu-latest

@@ -115,6 +115,12 @@ def _docker(words: list[str]) -> None:
         case ["build", "-f", file, *_]:
             assert (ROOT / file).is_file()
             return
+        case ["run", *_, image]:
+            assert f"-t {image} " in (ROOT / "deployments/README.md").read_text()
+            return
+        case ["exec", _, "zerostate", *command]:
+            _zerostate(command)
+            return
         case ["logs", container]:
             text = (ROOT / "deployments/docker-compose.yml").read_text()
             assert f"container_name: {container}\n" in text
@@ -129,7 +135,8 @@ def _docker(words: list[str]) -> None:
     assert rest[0] in {"up", "down", "ps", "logs", "stop"}, rest
     named = {word for word in rest[1:] if not word.startswith("-")}
     for file in files or ["docker-compose.yml"]:
-        compose = yaml.safe_load((ROOT / "deployments" / file).read_text())
+        # Unlike `safe_load`, this accepts Compose's own tags.
+        compose = yaml.load((ROOT / "deployments" / file).read_text(), yaml.BaseLoader)
         named -= set(compose["services"])
     assert not named, named
 

@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -13,8 +14,13 @@ from zerostate.stack.config.settings import StackConfig
 DEPLOYMENTS = ROOT / "deployments"
 
 
+def without_merge_tags(name: str) -> str:
+    """Return a file without Compose's own YAML tag, which other parsers reject."""
+    return (DEPLOYMENTS / name).read_text().replace(": !override", ":")
+
+
 def load(name: str) -> dict[str, Any]:
-    return yaml.safe_load((DEPLOYMENTS / name).read_text())
+    return yaml.safe_load(without_merge_tags(name))
 
 
 COMPOSE = load("docker-compose.yml")
@@ -53,11 +59,13 @@ COMPOSE_FILES = [
 SERVICES = {
     name: spec
     for path in reversed(COMPOSE_FILES)
-    for name, spec in yaml.safe_load(path.read_text())["services"].items()
+    for name, spec in load(path.name)["services"].items()
 }
 
 
-def test_compose_files_match_compose_schema() -> None:
+def test_compose_files_match_compose_schema(tmp_path: Path) -> None:
+    for path in COMPOSE_FILES:
+        (tmp_path / path.name).write_text(without_merge_tags(path.name))
     result = subprocess.run(
         [
             sys.executable,
@@ -65,7 +73,7 @@ def test_compose_files_match_compose_schema() -> None:
             "check_jsonschema",
             "--builtin-schema",
             "vendor.compose-spec",
-            *map(str, COMPOSE_FILES),
+            *map(str, tmp_path.iterdir()),
         ],
         capture_output=True,
         text=True,

@@ -10,7 +10,10 @@ from packaging.utils import canonicalize_name
 from architecture.repository import ROOT
 
 
-@pytest.mark.parametrize("lock", ["requirements.lock", "requirements-runtime.lock"])
+@pytest.mark.parametrize(
+    "lock",
+    ["requirements.lock", "requirements-runtime.lock", "requirements-stack.lock"],
+)
 @pytest.mark.parametrize("python", ["3.11.0", "3.11.2", "3.11.99"])
 def test_lock_includes_all_transitive_dependencies(lock, python):
     names = re.findall(r"^([\w.-]+)==", (ROOT / lock).read_text(), re.MULTILINE)

@@ -64,17 +64,17 @@ def test_image_tag_matches_project_version() -> None:
 def test_build_context_includes_required_files() -> None:
     lines = (DEPLOYMENTS / "Dockerfile.dockerignore").read_text().splitlines()
     included = {line[1:] for line in lines if line.startswith("!")}
-    committed = {path.relative_to(ROOT).parts[0] for path in committed_files()}
+    committed = {path.relative_to(ROOT).as_posix() for path in committed_files()} | {
+        "src"
+    }
 
     assert included <= committed
     assert {"pyproject.toml", "setup.py", "src", "README.md", "LICENSE"} <= included
-    assert (
-        set(re.findall(r"^COPY (requirements\S+)", DOCKERFILE, re.MULTILINE)) < included
-    )
+    assert set(re.findall(r"^COPY (\w\S+)", DOCKERFILE, re.MULTILINE)) < included
 
 
 def test_image_and_manifests_agree_on_user_and_data_directory() -> None:
-    [user] = re.findall(r"^USER (\d+):", DOCKERFILE, re.MULTILINE)
+    [user] = set(re.findall(r"^USER (\d+):", DOCKERFILE, re.MULTILINE))
     [data] = re.findall(r"^VOLUME (\S+)", DOCKERFILE, re.MULTILINE)
     [container] = pod_containers()
     security = load_all("kubernetes/zerostate.yaml")["StatefulSet"]["spec"]["template"]
@@ -83,6 +83,24 @@ def test_image_and_manifests_agree_on_user_and_data_directory() -> None:
     assert service("zerostate.yml")["volumes"] == [f"zerostate-data:{data}"]
     assert container["volumeMounts"] == [{"name": "data", "mountPath": data}]
     assert security["spec"]["securityContext"]["runAsUser"] == int(user)
+
+
+def test_image_targets_are_unprivileged_and_default_to_full() -> None:
+    stages = dict(
+        re.findall(r"^FROM runtime AS (\w+)\n((?:.+\n)+)", DOCKERFILE, re.MULTILINE)
+    )
+
+    assert list(stages) == ["stack", "full"]
+    assert DOCKERFILE.endswith(stages["full"])
+    assert all(stage.endswith("USER 10001:10001\n") for stage in stages.values())
+
+
+def test_image_exposes_default_ports_with_tokens() -> None:
+    [exposed] = re.findall(r"^EXPOSE (.*)", DOCKERFILE, re.MULTILINE)
+
+    assert set(map(int, exposed.split())) == PORTS
+    assert "ZEROSTATE_HOST=auto" in DOCKERFILE
+    assert "ZEROSTATE_OPEN" not in DOCKERFILE
 
 
 def load_all(name: str) -> dict[str, Any]:

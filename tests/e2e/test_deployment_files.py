@@ -102,12 +102,13 @@ def test_compose_combination_keeps_the_settings_of_every_file(options):
     if not options:
         assert {"otel-collector", "jaeger", "prometheus"} <= services.keys()
         return
-    expected = {"ZEROSTATE_KEEP": "30d"}
+    expected = {"ZEROSTATE_KEEP": "30d", "ZEROSTATE_OPEN_ALL": "1"}
     mounts = {"/data"}
     if "tls" in options:
         mounts.add("/tls")
         expected |= {
             "ZEROSTATE_HOST": "0.0.0.0",
+            "ZEROSTATE_OPEN_ALL": "0",
             "ZEROSTATE_TLS_CERT": "/tls/cert.pem",
             "ZEROSTATE_TLS_KEY": "/tls/key.pem",
         }
@@ -115,7 +116,7 @@ def test_compose_combination_keeps_the_settings_of_every_file(options):
         credentials = {"CLICKHOUSE_USER": "zerostate", "CLICKHOUSE_PASSWORD": "secret"}
         assert services["clickhouse"]["environment"] == credentials
         expected |= credentials | {
-            "ZEROSTATE_STORE": "clickhouse://127.0.0.1:8123/default"
+            "ZEROSTATE_STORE": "clickhouse://clickhouse:8123/default"
         }
     stack = services["zerostate"]
     assert {
@@ -126,6 +127,12 @@ def test_compose_combination_keeps_the_settings_of_every_file(options):
     } <= KNOWN_VARIABLES
     assert {volume["target"] for volume in stack["volumes"]} == mounts
     assert not stack.get("command")
+    assert "network_mode" not in stack
+    address = None if "tls" in options else "127.0.0.1"
+    assert [
+        (port.get("host_ip"), int(port["published"]), port["target"])
+        for port in stack["ports"]
+    ] == [(address, number, number) for number in (4317, 4318, 16686)]
 
 
 def test_systemd_unit_takes_address_and_tls_from_variables(tmp_path):
