@@ -9,8 +9,11 @@ size of every response is checked. Neither server caches responses.
 Each query starts from a random span of the entire store: its trace, the newest traces of
 its service, or those of its service with one of its string attributes. In a recording,
 that attribute is random, and every copy repeats its value; in the generated workload, it
-occurs in one trace. A time is the median of `ROUNDS` queries, until the last byte of the
-response, and `CPU` is the mean of the server's CPU time. The table has the median of the runs.
+occurs in one trace. A search by duration asks for spans of that service that last at least
+as long as the span, or between that and twice as long, or at least a percentile of the service.
+
+A time is the median of `ROUNDS` queries, until the last byte of the response, and `CPU` is the
+mean of the server's CPU time. The table has the median of the runs.
 """
 
 import argparse
@@ -26,6 +29,7 @@ from http.client import HTTPConnection
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
+import numpy as np
 from ingest import WIDE, add_recording_option, chosen_recording
 from senders import HttpSender, send_all
 from servers import Server, cpu_when_idle_s, running_jaeger, running_stack
@@ -39,6 +43,7 @@ SEARCH_TRACES = 20
 DAY_US = 24 * 3600 * 10**6
 MAX_VALUE_CHARS = 200
 RARE_KEY = "request.id"
+PERCENTILES = (90, 99, 99.9)
 
 
 class Query(NamedTuple):
@@ -46,6 +51,12 @@ class Query(NamedTuple):
     traces: range
     """The number of traces in a correct response."""
     spans: int | None = None
+
+
+class Contents(NamedTuple):
+    trace_sizes: Counter[bytes]
+    percentiles_ns: dict[str, list[int]]
+    """The `PERCENTILES` of the span durations of each service."""
 
 
 def random_spans(bodies: list[bytes], rng: random.Random) -> Iterator[tuple[str, Span]]:
@@ -61,16 +72,23 @@ def random_spans(bodies: list[bytes], rng: random.Random) -> Iterator[tuple[str,
         )
 
 
-def trace_sizes(bodies: list[bytes]) -> Counter[bytes]:
+def contents_of(bodies: list[bytes]) -> Contents:
     sizes: Counter[bytes] = Counter()
+    durations_ns = defaultdict(list)
     for first in range(0, len(bodies), 100):
         table = SPANS.segment(SPANS.decode(bodies[first : first + 100])[0]).table
         sizes.update(table["trace_id"].to_pylist())
-    return sizes
+        for row in table.select(["service", "duration_ns"]).to_pylist():
+            durations_ns[row["service"]].append(max(0, row["duration_ns"]))
+    percentiles_ns = {
+        service: np.percentile(values, PERCENTILES, method="higher").tolist()
+        for service, values in durations_ns.items()
+    }
+    return Contents(sizes, percentiles_ns)
 
 
 def queries(
-    spans: Iterator[tuple[str, Span]], sizes: Counter[bytes], rng: random.Random
+    spans: Iterator[tuple[str, Span]], contents: Contents, rng: random.Random
 ) -> dict[str, list[Query]]:
     now_us = time.time_ns() // 1000
 
@@ -79,23 +97,33 @@ def queries(
         params = {"service": service, "limit": SEARCH_TRACES, **times, **more}
         return Query(f"/api/traces?{urlencode(params)}", range(1, SEARCH_TRACES + 1))
 
-    rows = defaultdict(list)
-    while len(rows["by attribute"]) < ROUNDS:
+    rows: defaultdict[str, list[Query]] = defaultdict(list)
+    while len(rows["by id"]) < ROUNDS:
         service, span = next(spans)
         tags = {
             key: value
             for key, value in span.attributes
             if isinstance(value, str) and 0 < len(value) <= MAX_VALUE_CHARS
         }
-        if tags:
-            key = RARE_KEY if RARE_KEY in tags else rng.choice(list(tags))
-            path = f"/api/traces/{span.trace_id.hex()}"
-            rows["by id"].append(Query(path, range(1, 2), sizes[span.trace_id]))
-            rows["newest 20"].append(search(service))
-            rows["by attribute"].append(
-                search(service, tags=json.dumps({key: tags[key]}))
-            )
-    return {row: rows[row] for row in ("by id", "newest 20", "by attribute")}
+        if not tags:
+            continue
+        key = RARE_KEY if RARE_KEY in tags else rng.choice(list(tags))
+        size = contents.trace_sizes[span.trace_id]
+        shortest, longest = f"{span.duration_ns}ns", f"{2 * span.duration_ns}ns"
+        by_row = {
+            "by id": Query(f"/api/traces/{span.trace_id.hex()}", range(1, 2), size),
+            "newest 20": search(service),
+            "by attribute": search(service, tags=json.dumps({key: tags[key]})),
+            "by duration": search(service, minDuration=shortest),
+            "duration range": search(
+                service, minDuration=shortest, maxDuration=longest
+            ),
+        }
+        for rank, ns in zip(PERCENTILES, contents.percentiles_ns[service], strict=True):
+            by_row[f"duration p{rank}"] = search(service, minDuration=f"{ns}ns")
+        for row, query in by_row.items():
+            rows[row].append(query)
+    return rows
 
 
 def time_ms(connection: HTTPConnection, query: Query) -> tuple[float, int]:
@@ -127,10 +155,10 @@ def measure(server: Server, batch: list[Query]) -> dict[str, float]:
 
 
 def report(servers: Mapping[str, Server], bodies: list[bytes], runs: int) -> None:
-    rng, sizes = random.Random(len(bodies)), trace_sizes(bodies)
+    rng, contents = random.Random(len(bodies)), contents_of(bodies)
     results = defaultdict(list)
     for _ in range(runs):
-        for row, batch in queries(random_spans(bodies, rng), sizes, rng).items():
+        for row, batch in queries(random_spans(bodies, rng), contents, rng).items():
             results[row].append({n: measure(s, batch) for n, s in servers.items()})
     for row, by_run in results.items():
         for unit in by_run[0]["stack"]:
@@ -142,7 +170,7 @@ def report(servers: Mapping[str, Server], bodies: list[bytes], runs: int) -> Non
                 ratios = [run["stack"][unit] / run["Jaeger"][unit] for run in by_run]
                 each = ", ".join(f"{ratio:.2f}" for ratio in ratios)
                 cells.append(f"ratio {statistics.median(ratios):.2f} ({each})")
-            print(f"  {row:<14}{unit:<8}", *cells, sep="   ", flush=True)
+            print(f"  {row:<16}{unit:<8}", *cells, sep="   ", flush=True)
 
 
 def compare(workload: Workload | Recording, options: argparse.Namespace) -> None:
