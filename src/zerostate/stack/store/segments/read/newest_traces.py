@@ -1,6 +1,7 @@
-"""The most common search, by service, operation, tags, kind and time, on decoded segments.
+"""The most common search, on decoded segments.
 
-NumPy evaluates it in a fraction of the time that DuckDB needs to plan it.
+It filters by service, operation, tags, kind, duration and time. NumPy evaluates it in
+a fraction of the time that DuckDB needs to plan it.
 """
 
 from collections.abc import Mapping
@@ -13,6 +14,7 @@ import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.evaluation.matching import SERVICE_NAME
+from zerostate.stack.store.evaluation.values import COMPARISONS
 from zerostate.stack.store.model.records import TraceQuery
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.segment_cache import among, trace_index
@@ -45,27 +47,38 @@ class SimpleFilter:
 
     excludes_clients: bool
     tags: tuple[TagFilter, ...]
+    durations_ns: tuple[tuple[str, int], ...] = ()
+    """Comparison operators, and the values that they compare the duration with."""
+
+    end_min_ns: int = 0
 
     @classmethod
     def of(
         cls, query: TraceQuery, condition: Expression | None
     ) -> "SimpleFilter | None":
         """Return the equivalent of `condition` and the time range, if there is one."""
-        equal, tags, excludes_clients = [], [], False
+        equal, tags, durations_ns, excludes_clients = [], [], [], False
         for term in operands(condition, "&&") if condition else ():
             match term:
                 case Binary("=", field, Literal(value=str(text))) if field in _COLUMNS:
                     equal.append((_COLUMNS[field], text))
                 case Binary("!=", Field(Intrinsic.KIND), Literal(SpanKind.CLIENT)):
                     excludes_clients = True
+                case Binary(sign, Field(Intrinsic.DURATION), Literal(int(value_ns))):
+                    durations_ns.append((sign, value_ns))
                 case TagCondition():
                     tags.append(TagFilter(term))
                 case _:
                     return None
-        if query.end_min_ns:
-            return None
-        times_ns = query.start_min_ns, query.start_max_ns
-        return cls(*times_ns, tuple(equal), excludes_clients, tuple(tags))
+        return cls(
+            query.start_min_ns,
+            query.start_max_ns,
+            tuple(equal),
+            excludes_clients,
+            tuple(tags),
+            tuple(durations_ns),
+            query.end_min_ns,
+        )
 
     def newest(
         self, tables: Mapping[Segment, pa.Table], limit: int
@@ -94,10 +107,23 @@ class SimpleFilter:
         if self.excludes_clients:
             mask &= table["kind"].to_numpy() != SpanKind.CLIENT
         rows = mask.nonzero()[0]
+        if self.durations_ns or self.end_min_ns:
+            stored_ns = table["duration_ns"].to_numpy()[rows]
+            rows = rows[self._duration_mask(starts[rows], stored_ns)]
         for tag in self.tags:
             rows = rows[tag.mask(segment, table, rows)]
         ids, hashes = trace_index(table)
         return ids.take(rows, axis=0), hashes[rows], starts[rows]
+
+    def _duration_mask(self, starts: np.ndarray, stored_ns: np.ndarray) -> np.ndarray:
+        """Return which spans meet the conditions on their duration and their end."""
+        # The stored duration is a signed difference that may have overflowed, which the
+        # unsigned sum reverses. A span that ends before it starts has no duration.
+        ends = np.maximum(starts, starts + stored_ns.astype(np.uint64))
+        mask: np.ndarray = ends >= self.end_min_ns
+        for sign, value_ns in self.durations_ns:
+            mask &= COMPARISONS[sign](ends - starts, value_ns)
+        return mask
 
 
 def _newest(ids: np.ndarray, starts: np.ndarray, limit: int) -> list[tuple[bytes, int]]:
