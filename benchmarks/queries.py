@@ -26,7 +26,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import numpy as np
@@ -76,7 +76,8 @@ def contents_of(bodies: list[bytes]) -> Contents:
     sizes: Counter[bytes] = Counter()
     durations_ns = defaultdict(list)
     for first in range(0, len(bodies), 100):
-        table = SPANS.segment(SPANS.decode(bodies[first : first + 100])[0]).table
+        segment = SPANS.segment(SPANS.decode(bodies[first : first + 100])[0])
+        table: Any = segment.table
         sizes.update(table["trace_id"].to_pylist())
         for row in table.select(["service", "duration_ns"]).to_pylist():
             durations_ns[row["service"]].append(max(0, row["duration_ns"]))
@@ -195,7 +196,7 @@ def main() -> None:
     add_recording_option(parser)
     options = parser.parse_args()
     recording = chosen_recording(options)
-    workloads = {"recorded": recording, "wide": WIDE}
+    workloads: dict[str, Workload | Recording] = {"recorded": recording, "wide": WIDE}
     if unknown := set(options.workloads) - set(workloads):
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}")
     for name in options.workloads or workloads:
