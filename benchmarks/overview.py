@@ -5,8 +5,9 @@ Fills DIR, unless it exists, with copies of the shop's recording: 10 million spa
 sends them, without a socket. Process CPU time is the better guide on a busy machine.
 
 The store is first evaluated like that of a running stack, which takes many minutes the first
-time. By default, each view is then loaded once from a newly opened store. With `--live N`, it
-is also refreshed N times. Before each refresh, a simulated clock and the time range advance by 5 s,
+time. Each view is then loaded once from a newly opened store, and once from one whose
+background tasks have been running, without a viewer. With `--live N`, it is then refreshed N
+times. Before each refresh, a simulated clock and the time range advance by 5 s,
 and the spans that `--shops` shops export in that time are written to a copy of DIR.
 """
 
@@ -20,6 +21,7 @@ import shutil
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import asynccontextmanager
 from hashlib import blake2b
 from pathlib import Path
@@ -35,6 +37,7 @@ from zerostate.stack.api.routes import query_routes
 from zerostate.stack.app.incident_evaluator import StoredIncidents
 from zerostate.stack.app.stack import _GC_THRESHOLDS
 from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.incidents.evaluator import INTERVAL_S as EVALUATION_INTERVAL_S
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.incidents.overview import INTERVAL_S
 from zerostate.stack.running import RunningSpans
@@ -83,6 +86,7 @@ VIEWS = {
     "findings": (FINDINGS,),
     "incidents": (INCIDENTS,),
 }
+STARTS = ("restarted", "running")
 RANGES = {"1h": (HOUR_NS, "1m"), "all": (None, "10m")}
 """The length of each time range, and the step that the UI chooses for it."""
 
@@ -231,11 +235,33 @@ async def evaluate(path: Path) -> None:
         await incidents.overview.analyse()
 
 
-async def measure(path: Path, view: str, length: str, live: int, shops: int) -> None:
+def evaluate_in_process(path: Path) -> None:
+    asyncio.run(evaluate(path))
+
+
+async def run_unwatched(
+    store: DurableStore, incidents: StoredIncidents, traffic: Iterator[list[bytes]]
+) -> None:
+    """Receive spans and run the background tasks, for half an interval of the overview's."""
+    await incidents.overview.analyse()
+    for elapsed_ns in range(0, INTERVAL_S // 2 * 10**9, REFRESH_NS):
+        if elapsed_ns % (EVALUATION_INTERVAL_S * 10**9) == 0:
+            await incidents.evaluator.catch_up(math.inf)
+            await incidents.errors.history.catch_up(math.inf)
+        await asyncio.gather(*map(store.write_protobuf, next(traffic)))
+        incidents.evaluator.clock.now_ns += REFRESH_NS
+
+
+async def measure(
+    path: Path, view: str, length: str, start: str, *, live: int, shops: int
+) -> None:
     async with opened(path) as (store, incidents, clock):
         first_ns, last_ns = await store.reader.start_range()
         length_ns, step = RANGES[length]
         length_ns = length_ns or last_ns - first_ns
+        traffic = exports(last_ns, shops)
+        if start == "running":
+            await run_unwatched(store, incidents, traffic)
 
         def search(lookback_ns: int) -> str:
             return "&".join(
@@ -266,12 +292,12 @@ async def measure(path: Path, view: str, length: str, live: int, shops: int) -> 
         ) as client:
             first, complete, cpu = await load(client, paths(), search(length_ns))
             print(
-                f"{view}, {length}, cold: first results {first:,.0f} ms,"
+                f"{view}, {length}, first view, {start}: first results {first:,.0f} ms,"
                 f" complete {complete:,.0f} ms, CPU {cpu:,.0f} ms",
                 flush=True,
             )
             samples, spans, ingest_s = [], 0, 0.0
-            for bodies in itertools.islice(exports(last_ns, shops), live):
+            for bodies in itertools.islice(traffic, live if start == "running" else 0):
                 cpu_s = time.process_time()
                 for accepted in await asyncio.gather(
                     *map(store.write_protobuf, bodies)
@@ -314,9 +340,13 @@ if __name__ == "__main__":
     # As in the server.
     reduce_switch_interval()
     gc.set_threshold(*_GC_THRESHOLDS)
-    asyncio.run(evaluate(directory))
-    for each in itertools.product(arguments.views, arguments.ranges):
+    # In another process, so that the first view still has to load DuckDB.
+    with ProcessPoolExecutor(1) as pool:
+        pool.submit(evaluate_in_process, directory).result()
+    for each in itertools.product(arguments.views, arguments.ranges, STARTS):
         with TemporaryDirectory(dir=directory.parent) as temporary:
             copy = Path(temporary, "store")
             shutil.copytree(directory, copy, copy_function=_link_or_copy)
-            asyncio.run(measure(copy, *each, arguments.live, arguments.shops))
+            asyncio.run(
+                measure(copy, *each, live=arguments.live, shops=arguments.shops)
+            )

@@ -28,8 +28,8 @@ class OverviewAnalysis:
         self._ranker = FindingRanker(reader, evaluator.clock)
 
     async def run(self) -> None:
-        """Analyse until cancelled. The results from before a restart serve at first."""
-        await PERIODIC.repeat("overview", self.analyse, INTERVAL_S, delay_s=INTERVAL_S)
+        """Analyse until cancelled."""
+        await PERIODIC.repeat("overview", self.analyse, INTERVAL_S)
 
     async def analyse(self) -> None:
         now_ns = self._evaluator.clock.wall_ns()

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple, Protocol, Self
 
+from zerostate._base.caches import memoise
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.summaries import Summary
 from zerostate.trace_analysis.changes.tracks import Track
@@ -15,6 +16,9 @@ IGNORED: Final = 255
 
 CHECKPOINT_STEPS: Final = 60
 """The distance of checkpoints. It is below `LOOKBACK_STEPS`, so a replay has their cells."""
+
+_DIGEST_BYTES: Final = 4 * 10**6
+"""Enough for the digests of 4,000 tracks, which every round needs several times."""
 
 
 class Status(StrEnum):
@@ -177,6 +181,7 @@ class Change:
         return replace(self, checkpoints=kept) if kept else None
 
 
+@memoise(_DIGEST_BYTES)
 def digest_of(track: Track) -> str:
     """Return a name for a track that reveals nothing of its text."""
     text = "\0".join((*track.series, track.effect, str(track.is_pooled)))
