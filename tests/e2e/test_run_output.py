@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from kit.systems import needs_module
 from zerostate.cli.run.launcher import main
 
 pytestmark = pytest.mark.e2e
@@ -67,3 +68,46 @@ def test_output_does_not_replace_a_file_that_is_not_a_run(tmp_path, capfd):
     assert main(["--output", str(script), str(script)]) == 2
     assert "job.py exists and is not a recorded run" in capfd.readouterr().err
     assert script.read_text() == "print()"
+
+
+SITE = """\
+import django
+from django.conf import settings
+from django.http import HttpResponse
+from django.test import Client
+from django.urls import path
+
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["testserver"], MIDDLEWARE=[])
+django.setup()
+urlpatterns = [path("<name>", lambda request, name: HttpResponse(ascii(name)))]
+for url, extra in [
+    ("/\\u4e16", {}),
+    ("/host", {"HTTP_HOST": "unknown.test"}),
+    ("/host", {"HTTP_HOST": "unknown.test"}),
+    ("/port", {"HTTP_HOST": "testserver", "SERVER_PORT": "none"}),
+]:
+    print(Client().get(url, **extra).content.decode())
+"""
+
+
+@needs_module("opentelemetry.instrumentation.django")
+def test_request_that_an_instrumentation_cannot_describe_is_served(tmp_path):
+    (tmp_path / "shop.py").write_text(SITE)
+    environ = {k: v for k, v in os.environ.items() if not k.startswith("OTEL_")}
+    run = [sys.executable, "-m", "zerostate.run", "--output", "run.jsonl"]
+    result = subprocess.run(
+        [*run, "shop.py"],
+        cwd=tmp_path,
+        env=environ,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert result.stdout.split() == [r"'\u4e16'", "'host'", "'host'", "'port'"]
+    assert [line for line in result.stderr.splitlines() if "raised" in line] == [
+        f"zerostate: a request is not fully traced: OpenTelemetry raised {name}"
+        for name in ("DisallowedHost", "ValueError")
+    ]
+    recording = (tmp_path / "run.jsonl").read_text()
+    assert "http://testserver/%E4%B8%96" in recording
+    assert recording.count('"name":"GET <name>"') == 2

@@ -11,6 +11,7 @@ from importlib import import_module, metadata
 from importlib.machinery import PathFinder
 from typing import Any, Final, final
 
+from zerostate.telemetry.program.request_guards import guard_requests
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
@@ -108,6 +109,7 @@ def activate_instrumentations(
     skipped = disabled_instrumentations()
     if "*" in skipped:
         return
+    guard_requests(note, is_automatic)
     activator = _Activator(note, guard, options)
     groups = metadata.entry_points()
     entries = groups.select(group="opentelemetry_instrumentor")

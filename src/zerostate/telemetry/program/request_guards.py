@@ -1,0 +1,100 @@
+"""Guards that keep an error in a web instrumentation from failing the program's request."""
+
+# ruff: noqa: ANN401  # the instrumentations are optional, and have no public hooks
+
+import functools
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from zerostate.telemetry.runtime.import_hooks import when_imported
+
+_WSGI: Final = "opentelemetry.instrumentation.wsgi"
+"""It also describes the requests of Django, Falcon, Flask and Pyramid."""
+
+_DJANGO: Final = "opentelemetry.instrumentation.django"
+_DJANGO_HOOKS: Final = (
+    "process_request",
+    "process_view",
+    "process_exception",
+    "process_response",
+)
+
+_Report = Callable[[Exception], None]
+
+
+def guard_requests(
+    note: Callable[[str], None], is_automatic: Callable[[str], bool]
+) -> None:
+    """Guard the web instrumentations when they are imported.
+
+    Args:
+        note: Receives the first error of each type.
+        is_automatic: Whether the program leaves an instrumentation to ZeroState.
+    """
+    reported: set[type] = set()
+
+    def report(error: Exception) -> None:
+        # Only the type, because the message may quote the request.
+        if (kind := type(error)) not in reported:
+            reported.add(kind)
+            note(f"a request is not fully traced: OpenTelemetry raised {kind.__name__}")
+
+    is_ours = functools.partial(is_automatic, _DJANGO)
+    when_imported(_WSGI, functools.partial(_guard_wsgi, report))
+    when_imported(
+        f"{_DJANGO}.middleware.otel_middleware",
+        functools.partial(_guard_django, report, is_ours),
+    )
+
+
+def _guard_wsgi(report: _Report, module: Any) -> None:
+    collect = module.collect_request_attributes
+
+    @functools.wraps(collect)
+    def collect_safely(environ: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
+        with suppress(Exception):  # reported below, unless the encoding is the cause
+            return collect(environ, *args, **kwargs)
+        try:
+            return collect(_with_latin_1_path(environ), *args, **kwargs)
+        except Exception as error:  # noqa: BLE001  # third-party code; the request must still be served
+            report(error)
+            return {}
+
+    module.collect_request_attributes = collect_safely
+
+
+def _with_latin_1_path(environ: dict[str, Any]) -> dict[str, Any]:
+    """Return a copy whose path is encoded as PEP 3333 requires.
+
+    Django decodes the path in place, and `wsgiref` then rejects most non-ASCII ones.
+    """
+    return environ | {
+        name: environ[name].encode("utf-8", "backslashreplace").decode("latin-1")
+        for name in ("SCRIPT_NAME", "PATH_INFO")
+        if name in environ
+    }
+
+
+def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> None:
+    """Guard the middleware's hooks, none of which calls the view.
+
+    Each builds the request's URL, for example, which raises on an unknown host.
+    """
+
+    def guarded(name: str, hook: Callable[..., object]) -> Callable[..., object]:
+        @functools.wraps(hook)
+        def call(self: object, request: object, *args: Any, **kwargs: Any) -> object:
+            try:
+                return hook(self, request, *args, **kwargs)
+            except Exception as error:
+                if not is_ours():
+                    raise  # as it would without ZeroState
+                report(error)
+                return args[0] if name == "process_response" else None
+
+        return call
+
+    middleware = module._DjangoMiddleware  # noqa: SLF001  # no public name
+    for name in _DJANGO_HOOKS:
+        setattr(middleware, name, guarded(name, getattr(middleware, name)))
