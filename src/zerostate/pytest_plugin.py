@@ -91,6 +91,7 @@ def _start(config: pytest.Config, options: "Namespace") -> None:
     inherited = os.environ.get(_OUTPUT_VARIABLE)
     if not (exports or path or inherited):
         return
+    _skip_assertion_rewriting(config)
     from zerostate.errors import ConfigError  # noqa: PLC0415  # only on use
     from zerostate.telemetry.run_file import create_run_file  # noqa: PLC0415  # likewise
 
@@ -113,6 +114,18 @@ def _start(config: pytest.Config, options: "Namespace") -> None:
         patch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
 
 
+def _skip_assertion_rewriting(config: pytest.Config) -> None:
+    """Let the rest of this package load from its installed bytecode.
+
+    pytest parses and compiles every module of a plugin's package again, which takes about
+    a second unless it has a cache. ``PYTEST_DONT_REWRITE`` does not prevent that, and
+    there is no public way to unmark a package.
+    """
+    hook = getattr(config.pluginmanager, "rewrite_hook", None)
+    marked: set[str] = getattr(hook, "_must_rewrite", set())
+    marked.discard("zerostate")
+
+
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:  # noqa: ANN401  # public only in new versions
     for note in config.stash.get(_NOTES, ()):
         terminalreporter.write_line(f"zerostate: {note}")
@@ -127,6 +140,7 @@ def capspans(request: pytest.FixtureRequest) -> Iterator["CapturedSpans"]:
 
 def _session(config: pytest.Config) -> "TracingSession":
     if _SESSION not in config.stash:
+        _skip_assertion_rewriting(config)
         from zerostate.testing.session import (  # noqa: PLC0415  # only on use
             TracingSession,
         )

@@ -98,3 +98,23 @@ def test_option_exports_one_trace_per_test(tmp_path):
     assert [root for root in roots.values() if root.status.code] == [failed]
     assert sum(span.trace_id == failed.trace_id for span in spans) == 5
     assert f"zerostate trace show {failed.trace_id.hex()}" in output
+
+
+@pytest.mark.parametrize("options", [(), ("--zerostate-output=run.jsonl",)])
+def test_library_is_not_compiled_again_by_pytest(tmp_path, options):
+    (tmp_path / "test_loader.py").write_text(
+        "import sys\n"
+        "def test_loader(capspans):\n"
+        "    assert '@pytest_ar' in globals()\n"
+        "    assert '@pytest_ar' in vars(sys.modules['zerostate.pytest_plugin'])\n"
+        "    assert '@pytest_ar' not in vars(sys.modules['zerostate.telemetry'])\n"
+    )
+    # As pytest does for an installation that is not editable.
+    (tmp_path / "marker.py").write_text(
+        "import pytest\npytest.register_assert_rewrite('zerostate')\n"
+    )
+    command = [sys.executable, "-m", "pytest", "-p", "marker", *options]
+    result = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+    assert result.returncode == 0, result.stdout
