@@ -92,8 +92,8 @@ def _start(config: pytest.Config, options: "Namespace") -> None:
     if not (exports or path or inherited):
         return
     _skip_assertion_rewriting(config)
-    from zerostate.errors import ConfigError  # noqa: PLC0415  # only on use
-    from zerostate.telemetry.run_file import create_run_file  # noqa: PLC0415  # likewise
+    from zerostate._base.run_files import create_run_file  # noqa: PLC0415  # only on use
+    from zerostate.errors import ConfigError  # noqa: PLC0415  # likewise
 
     notes = config.stash[_NOTES] = []
     patch = pytest.MonkeyPatch()

@@ -10,12 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from zerostate._base.platform.files import open_file
-from zerostate.errors import ConfigError
+from zerostate._base.run_files import VARIABLE as VARIABLE
 from zerostate.telemetry.config import BatchConfig
 from zerostate.telemetry.export import DestinationConfig, FileTarget
-
-VARIABLE: Final = "_ZEROSTATE_OUTPUT"
 
 EXIT_TIMEOUT_S: Final = 120.0
 """Maximum time that writing the file may delay the exit. An incomplete file misleads."""
@@ -24,29 +21,6 @@ MAX_QUEUE_SPANS: Final = 500_000
 """Spans that may await encoding, because a loop can end them faster than they are written."""
 
 MAX_PENDING_BYTES: Final = 256 << 20
-
-
-def create_run_file(path: str) -> str:
-    """Create or empty the file, and return its absolute path.
-
-    Raises:
-        ConfigError: The file cannot be written.
-    """
-    file = Path(path).expanduser().absolute()
-    try:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        # `--output job.py` with a forgotten file name must not destroy the script.
-        if file.is_file():
-            with file.open("rb") as existing:
-                if not b'{"resource'.startswith(existing.read(10)):
-                    raise ConfigError(
-                        f"{path} exists and is not a recorded run; delete it or choose"
-                        " another file"
-                    )
-        os.close(open_file(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC))
-    except OSError as error:
-        raise ConfigError(f"cannot write {path}: {error.strerror}") from error
-    return str(file)
 
 
 def run_file_destination() -> DestinationConfig | None:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from zerostate._base import run_files
 from zerostate._base.loopback import is_loopback
 from zerostate._base.platform.programs import replace_process
 from zerostate.cli.run import interpreter
@@ -146,9 +147,7 @@ def _prepare_environment(options: argparse.Namespace) -> None:
 def _choose_destination(options: argparse.Namespace) -> RunSettings:
     environ = os.environ
     if options.output is not None:
-        from zerostate.telemetry import run_file  # noqa: PLC0415  # slow to import
-
-        environ[run_file.VARIABLE] = run_file.create_run_file(options.output)
+        environ[run_files.VARIABLE] = run_files.create_run_file(options.output)
         if not (options.tree or options.endpoint):
             return RunSettings(exports=False)
     if options.tree:
