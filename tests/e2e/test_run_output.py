@@ -70,6 +70,19 @@ def test_output_does_not_replace_a_file_that_is_not_a_run(tmp_path, capfd):
     assert script.read_text() == "print()"
 
 
+def test_launcher_creates_the_output_without_importing_the_library(tmp_path):
+    script = (
+        "import sys\n"
+        "from zerostate.cli.run import launcher\n"
+        "def replace(*_): sys.exit('zerostate.telemetry' in sys.modules)\n"
+        "launcher.replace_process = replace\n"
+        "launcher.main(['--output', 'run.jsonl', 'job.py'])\n"
+    )
+    (tmp_path / "job.py").touch()
+    subprocess.run([sys.executable, "-c", script], cwd=tmp_path, check=True)
+    assert (tmp_path / "run.jsonl").exists()
+
+
 SITE = """\
 import django
 from django.conf import settings

@@ -10,9 +10,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from zerostate._base.run_files import VARIABLE as VARIABLE
+from zerostate._base import run_files
 from zerostate.telemetry.config import BatchConfig
 from zerostate.telemetry.export import DestinationConfig, FileTarget
+
+VARIABLE: Final = run_files.VARIABLE
 
 EXIT_TIMEOUT_S: Final = 120.0
 """Maximum time that writing the file may delay the exit. An incomplete file misleads."""
