@@ -118,3 +118,16 @@ def test_library_is_not_compiled_again_by_pytest(tmp_path, options):
         command, cwd=tmp_path, capture_output=True, text=True, check=False
     )
     assert result.returncode == 0, result.stdout
+
+
+def test_recording_does_not_import_the_analyses(tmp_path):
+    (tmp_path / "test_modules.py").write_text(
+        "import sys\n"
+        "def test_modules():\n"
+        "    assert 'zerostate.trace_analysis.findings' not in sys.modules\n"
+    )
+    command = [sys.executable, "-m", "pytest", "--zerostate-output=run.jsonl"]
+    result = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+    assert result.returncode == 0, result.stdout
