@@ -90,3 +90,17 @@ def test_tasks_of_one_run_of_an_event_loop_share_an_invocation():
     first, second = asyncio.run(view()), asyncio.run(view())
 
     assert first[0] == first[1] != second[0]
+
+
+def test_frame_that_has_moved_since_a_call_has_its_new_line():
+    def view():
+        stacks = []
+        for _ in range(2):
+            stacks.append(query())
+            stacks.append(query())
+        return [stack[0] for stack in stacks]
+
+    frames = view()
+
+    assert [each.line - view.__code__.co_firstlineno for each in frames] == [3, 4, 3, 4]
+    assert len({each.invocation for each in frames}) == 1

@@ -32,6 +32,11 @@ _SPAN_HEAD: Final = re.compile(
 
 _KIND_AND_PARENT: Final = re.compile(rb"\x30[\x00-\x7f](\x22\x08(.{8}))", re.DOTALL)
 
+_INTEGER_ITEM: Final = re.compile(
+    rb"\x0a(?:\x02\x18|\x03\x18[\x80-\xff]|\x04\x18[\x80-\xff]{2})[\x00-\x7f]"
+)
+"""An element of an array that is an integer below 2**21: its tag, its size and its value."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Field:
@@ -92,7 +97,8 @@ _ANY: Final[dict[int, _Field]] = {
     7: _Field("bytesValue", _base64),
 }
 _KEY_VALUE: Final = {1: _Field("key", _text), 2: _Field("value", _ANY)}
-_ANY[5] = _Field("arrayValue", {1: _Field("values", _ANY, is_repeated=True)})
+_ARRAY: Final = {1: _Field("values", _ANY, is_repeated=True)}
+_ANY[5] = _Field("arrayValue", _ARRAY)
 _ANY[6] = _Field("kvlistValue", {1: _Field("values", _KEY_VALUE, is_repeated=True)})
 
 
@@ -163,7 +169,7 @@ def json_line(request: bytes) -> bytes:
     return f"{_message(request, _REQUEST, MAX_DEPTH, {})}\n".encode()
 
 
-def _message(  # noqa: C901  # inlined, because it runs for every field
+def _message(  # noqa: C901, PLR0912  # inlined, because it runs for every field
     message: bytes, schema: Mapping[int, _Field], depth: int, known: dict[object, str]
 ) -> str:
     """Return the JSON text of `message`.
@@ -183,6 +189,8 @@ def _message(  # noqa: C901  # inlined, because it runs for every field
             if (text := known.get((depth, value))) is None:
                 text = _message(protobuf.raw(value), _KEY_VALUE, depth - 1, known)
                 known[depth, value] = text
+        elif kind is _ARRAY:
+            text = _array(protobuf.raw(value), depth - 1, known)
         elif kind is _SPAN:
             text = _span(protobuf.raw(value), depth - 1, known)
         elif callable(kind):
@@ -198,6 +206,22 @@ def _message(  # noqa: C901  # inlined, because it runs for every field
     for name, texts in arrays.items():
         members[name] = f"[{','.join(texts)}]"
     return "{" + ",".join([f'"{name}":{text}' for name, text in members.items()]) + "}"
+
+
+def _array(array: bytes, depth: int, known: dict[object, str]) -> str:
+    """Return the JSON text of an array. Those of a recorded run share most of their integers."""
+    items: list[bytes] = _INTEGER_ITEM.findall(array)
+    if depth <= 1 or not items or sum(map(len, items)) != len(array):
+        return _message(array, _ARRAY, depth, known)
+    texts = []
+    for item in items:
+        if (text := known.get(item)) is None:
+            number = 0
+            for byte in reversed(item[3:]):
+                number = number << 7 | byte & 0x7F
+            text = known[item] = f'{{"intValue":"{number}"}}'
+        texts.append(text)
+    return f'{{"values":[{",".join(texts)}]}}'
 
 
 def _span(span: bytes, depth: int, known: dict[object, str]) -> str:

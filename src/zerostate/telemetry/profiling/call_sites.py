@@ -25,6 +25,9 @@ from zerostate.telemetry.runtime.import_hooks import when_imported
 MAX_FRAMES: Final = 16
 """Of a deeper stack, half as many frames are kept at each end."""
 
+MAX_STACKS: Final = 1024
+"""Stacks whose attributes are cached, at about 2 KB each. A test repeats far fewer."""
+
 _FILE: Final = "code.file.path"
 _CALL_KINDS: Final = (SpanKind.CLIENT, SpanKind.PRODUCER)
 _TEMPLATE: Final = "template"
@@ -59,18 +62,24 @@ def add_call_site(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that i
         return
     if len(frames) > MAX_FRAMES:
         del frames[MAX_FRAMES // 2 : -MAX_FRAMES // 2]
-    lines = [
-        f"{_project_path(each.file)}:{each.line} in {each.function}" for each in frames
-    ]
-    span.set_attributes(
-        {
-            _FILE: _cached_path(frames[0].file),
-            "code.line.number": frames[0].line,
-            "code.function.name": frames[0].function,
-            "code.stacktrace": "\n".join(lines),
-            "code.invocations": [each.invocation for each in frames],
-        }
-    )
+    files, lines, functions, invocations = zip(*frames, strict=True)
+    span.set_attributes(_location(files, lines, functions))
+    span.set_attribute("code.invocations", invocations)
+
+
+@functools.lru_cache(MAX_STACKS)
+def _location(
+    files: tuple[str, ...], lines: tuple[int, ...], functions: tuple[str, ...]
+) -> dict[str, str | int]:
+    rows = zip(map(_project_path, files), lines, functions, strict=True)
+    return {
+        _FILE: _cached_path(files[0]),
+        "code.line.number": lines[0],
+        "code.function.name": functions[0],
+        "code.stacktrace": "\n".join(
+            f"{path}:{line} in {function}" for path, line, function in rows
+        ),
+    }
 
 
 @functools.cache  # never undone, because another library may have wrapped them since
@@ -152,13 +161,21 @@ def _choose_reader(file: str) -> _Reader | None:
 
 
 def _read_application(frame: FrameType, frames: list[_Frame]) -> bool:
+    # Most callers have not moved since the previous call.
+    known = frame.f_trace
+    if type(known) is _Invocation and known.offset == frame.f_lasti:
+        frames.append(known.latest)
+        return False
     site = site_of(frame)
+    is_generated = site.code.co_filename.startswith("<")
     # The workers of xdist start in ``<string>``.
-    if site.is_application and not (frames and site.code.co_filename.startswith("<")):
+    if site.is_application and not (frames and is_generated):
         line, function = site.line, site.code.co_qualname
         if template := frame.f_globals.get("__jinja_template__"):
             line, function = template.get_corresponding_lineno(line), _TEMPLATE
         frames.append(_Frame(site.code.co_filename, line, function, _invocation(frame)))
+        if type(known := frame.f_trace) is _Invocation and not is_generated:
+            known.offset, known.latest = site.offset, frames[-1]
     return False
 
 
@@ -222,10 +239,14 @@ class _Invocation:
     it has no other writable attribute. A debugger's trace function is still called.
     """
 
-    __slots__ = ("_trace", "number")
+    __slots__ = ("_trace", "latest", "number", "offset")
+
+    latest: _Frame
+    """The frame as it was last read, when it was at the instruction `offset`."""
 
     def __init__(self, trace: Callable[..., Any] | None, number: int) -> None:
         self.number: Final = number
+        self.offset: int | None = None
         self._trace = trace
 
     def __bool__(self) -> bool:

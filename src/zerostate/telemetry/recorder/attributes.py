@@ -12,6 +12,7 @@ from opentelemetry.util.types import AnyValue
 from zerostate.telemetry.sanitising.truncation import (
     STACKTRACE_SUFFIXES,
     TRUNCATED_TYPES,
+    is_numeric,
     mark_truncated,
     truncate,
     truncate_middle,
@@ -44,6 +45,8 @@ def clean_value(value: object, max_chars: int | None) -> AnyValue:
 
     Exceptions raised by the value propagate; `store` is the non-raising wrapper.
     """
+    if type(value) is tuple and len(value) <= MAX_ITEMS and is_numeric(value):
+        return value
     cleaner = _Normaliser(max_chars)
     cleaned = cleaner.clean(value, 0)
     is_truncated = cleaner.is_truncated or value.__class__ in TRUNCATED_TYPES

@@ -45,6 +45,7 @@ from zerostate.telemetry.sanitising.truncation import (
     TRUNCATED_TYPES,
     TruncatedBytes,
     TruncatedStr,
+    is_numeric,
     mark_truncated,
     truncate,
     truncate_middle,
@@ -155,7 +156,7 @@ class Sanitiser:
                 if kind is str:
                     text: str = value  # type: ignore[assignment]  # checked above
                     return text if text in self._clean_texts else self._kept(key, text)
-                if kind is int or kind is bool or kind is float:
+                if is_numeric(value):
                     return value
                 if kind is TruncatedStr:
                     keeps_end = key.endswith(STACKTRACE_SUFFIXES)

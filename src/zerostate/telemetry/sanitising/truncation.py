@@ -14,6 +14,8 @@ from zerostate.telemetry.sanitising.json_text import shorten_json
 STACKTRACE_SUFFIXES: Final = ("stacktrace", "stack_trace", "traceback", ".stack")
 """Key suffixes of values whose last lines matter most, because they name the exception."""
 
+_NUMBER_TYPES: Final = frozenset((bool, int, float))
+
 _MARKER: Final = "\n[... {:,} characters left out ...]\n"
 _MIN_HEAD_AND_TAIL_CHARS: Final = 256
 """Below this limit, only the tail of a `STACKTRACE_SUFFIXES` value is retained."""
@@ -48,6 +50,13 @@ class TruncatedMapping(dict[str, AnyValue]):
 TRUNCATED_TYPES: Final = frozenset(
     (TruncatedStr, TruncatedBytes, TruncatedSequence, TruncatedMapping)
 )
+
+
+def is_numeric(value: object) -> bool:
+    """Return whether `value` is a number or a tuple of them, and so has no text to cut."""
+    if type(value) is tuple:
+        return _NUMBER_TYPES.issuperset(map(type, value))
+    return type(value) in _NUMBER_TYPES
 
 
 def mark_truncated(value: AnyValue) -> AnyValue:

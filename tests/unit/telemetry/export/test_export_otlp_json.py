@@ -174,6 +174,32 @@ def test_spans_in_the_recorders_field_order_keep_their_own_values(name: str) -> 
     assert json.loads(json_line(request)) == expected
 
 
+@pytest.mark.parametrize(
+    "items",
+    [
+        [0, 10, 127, 128, 10, 2**14 - 1, 2**14, 2**21 - 1],
+        [1, 2**21, -1],
+        # The text looks like an encoded integer.
+        [1, "\x0a\x02\x18\x05", 2],
+    ],
+)
+def test_array_with_integers_keeps_its_values(items: list[int | str]) -> None:
+    values = [
+        AnyValue(int_value=item)
+        if isinstance(item, int)
+        else AnyValue(string_value=item)
+        for item in items
+    ]
+    pair = KeyValue(key="k", value=AnyValue(array_value=ArrayValue(values=values)))
+    request = ExportTraceServiceRequest(
+        resource_spans=[ResourceSpans(resource=Resource(attributes=[pair]))]
+    )
+
+    line = json_line(request.SerializeToString())
+
+    assert json.loads(line) == MessageToDict(request)
+
+
 def test_nesting_depth_is_limited() -> None:
     value = b""
     for _ in range(120):

@@ -110,8 +110,13 @@ def test_self_referential_value_is_limited_in_size():
     assert size(clean_value(double, None)) <= MAX_ITEMS + 1
 
 
-def test_long_list_is_truncated():
-    assert len(clean_value([0] * (MAX_ITEMS + 5), None)) == MAX_ITEMS
+@pytest.mark.parametrize("kind", [list, tuple])
+def test_long_sequence_is_truncated(kind):
+    assert len(clean_value(kind([0] * (MAX_ITEMS + 5)), None)) == MAX_ITEMS
+
+
+def test_text_among_numbers_is_truncated():
+    assert clean_value((1, 2.5, "abcdef"), 3) == (1, 2.5, "abc")
 
 
 @pytest.mark.parametrize("key", ["", None, 0, b"", (), Plain()])
