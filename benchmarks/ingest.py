@@ -25,7 +25,7 @@ from itertools import accumulate
 from pathlib import Path
 
 from pyarrow.parquet import read_metadata
-from senders import GrpcSender, HttpSender, Sender, send_all
+from senders import GrpcSender, GzipHttpSender, HttpSender, Sender, send_all
 from servers import Server, cpu_when_idle_s, running_jaeger, running_stack
 from workloads import Recording, Workload
 
@@ -49,6 +49,7 @@ DEFAULT_ROWS = {
 """The workload, the number of senders and the protocol of each row."""
 
 ROWS = DEFAULT_ROWS | {
+    "recorded-gzip": (RECORDED, 4, GzipHttpSender),
     "recorded-grpc-32": (RECORDED, 32, GrpcSender),
     "small-32": (SMALL, 32, HttpSender),
     "narrow-json": (replace(NARROW, is_json=True), 4, HttpSender),

@@ -91,6 +91,13 @@ class HttpSender(Sender):
         return True
 
 
+class GzipHttpSender(HttpSender):
+    @staticmethod
+    def encode(body: bytes, content_type: str) -> bytes:
+        request = HttpSender.encode(gzip.compress(body, 6), content_type)
+        return request.replace(b"\r\n", b"\r\nContent-Encoding: gzip\r\n", 1)
+
+
 class GrpcSender(Sender):
     """A gRPC client that compresses with gzip."""
 
