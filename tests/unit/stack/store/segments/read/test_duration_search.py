@@ -44,7 +44,7 @@ def batches():
 @pytest.fixture(params=["in memory", "cached"])
 def assert_agrees(request, tmp_path, monkeypatch):
     """Yield a function that compares a search with that of the reference store."""
-    monkeypatch.setattr(segment_cache, "BUSY_BYTES", 10**12)
+    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 10**12)
     files, reference, segments = SegmentFiles(tmp_path), MemoryStore(), []
     with asyncio.Runner() as runner:
         for number, spans in enumerate(batches(), 1):
