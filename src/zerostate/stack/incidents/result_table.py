@@ -36,8 +36,9 @@ class ResultTable:
 
     async def open(self) -> StoredResults:
         """Return the results for an analysis that begins now."""
-        erasures = self.erasures
-        return _Results(self, erasures, await self._sources.samples.minute_counts())
+        erasures, samples = self.erasures, self._sources.samples
+        counts = await samples.minute_counts()
+        return _Results(self, erasures, counts, samples.unsealed_minutes)
 
     def erase(self) -> None:
         """Remove all results, including those of the analyses that are under way."""
@@ -73,9 +74,13 @@ class ResultTable:
 @final
 class _Results:
     def __init__(
-        self, table: ResultTable, erasures: int, counts: Mapping[int, int]
+        self,
+        table: ResultTable,
+        erasures: int,
+        counts: Mapping[int, int],
+        unsealed: Collection[int] = (),
     ) -> None:
-        self._table, self._erasures = table, erasures
+        self._table, self._erasures, self._unsealed = table, erasures, unsealed
         self._minutes = sorted(counts)
         self._totals = [0, *accumulate(counts[each] for each in self._minutes)]
 
@@ -87,6 +92,9 @@ class _Results:
         first = bisect_left(self._minutes, minutes.start)
         end = bisect_left(self._minutes, minutes.stop)
         return self._totals[end] - self._totals[first]
+
+    def is_sealed(self, minutes: range) -> bool:
+        return not any(each in minutes for each in self._unsealed)
 
     def load(
         self, keys: Collection[Hashable], kind: type[_Value]

@@ -25,6 +25,7 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.capabilities.stored_results import Result, periods
+from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.triage.store import TriageStore
@@ -177,6 +178,35 @@ def test_late_span_changes_the_results_of_its_period(with_stack):
     async def scenario(stack):
         [before] = (await stack.views())[0]["groups"]
         await stack.write(replace(_request(99), trace_id=trace_id(1000)))
+        [after] = (await stack.views())[0]["groups"]
+        assert after["count"] == before["count"] + 1
+
+    with_stack(scenario)
+
+
+def test_span_that_fails_after_its_unfinished_copy_is_counted(with_stack):
+    failed = replace(_request(99), trace_id=trace_id(1000))
+    unfinished = replace(failed, end_ns=0, status=_request(100).status)
+
+    async def scenario(stack):
+        await stack.store.write(batch(of_service("web", unfinished)))
+        [before] = (await stack.views())[0]["groups"]
+        await stack.write(failed)
+        [after] = (await stack.views())[0]["groups"]
+        assert after["count"] == before["count"] + 1
+
+    with_stack(scenario)
+
+
+def test_late_span_that_arrives_during_a_request_is_counted_by_the_next(with_stack):
+    late = replace(_request(99), trace_id=trace_id(1000))
+
+    async def scenario(stack):
+        await stack.store.write(batch(of_service("web", _request(380))))
+        with repeatable_reads():
+            [before] = (await stack.views(is_stored=False))[0]["groups"]
+            await stack.store.write(batch(of_service("web", late)))
+            await stack.views()
         [after] = (await stack.views())[0]["groups"]
         assert after["count"] == before["count"] + 1
 

@@ -35,6 +35,9 @@ class StoredResults(Protocol):
     def span_count(self, minutes: range) -> int:
         """Return the spans that had started in some minutes when the analysis began."""
 
+    def is_sealed(self, minutes: range) -> bool:
+        """Return whether any change to the spans of some minutes will change `span_count`."""
+
     def load(
         self, keys: Collection[Hashable], kind: type[_Value]
     ) -> dict[Hashable, _Value]:

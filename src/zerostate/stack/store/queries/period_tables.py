@@ -33,7 +33,8 @@ def period_tables(
             continue
         first_ns, end_ns = minutes.start * MINUTE_NS, minutes.stop * MINUTE_NS
         table = compute(spans._replace(first_ns=first_ns, last_ns=end_ns - 1))
-        results.save({key: Result((count, _encoded(table)), minutes)})
+        if results.is_sealed(minutes):
+            results.save({key: Result((count, _encoded(table)), minutes)})
         yield table
 
 

@@ -39,6 +39,7 @@ class MinuteCounts:
         self._state: tuple[object, list[int]] = None, []
         self._on_disk: dict[int, int] = {}
         self._counts: dict[int, int] = {}
+        self.unsealed = frozenset[int]()
 
     async def current(self) -> Mapping[int, int]:
         async with self._lock:
@@ -51,11 +52,13 @@ class MinuteCounts:
                 self._on_disk, self._state = _totals(files), (ref(version), [])
             sizes = [each.span_count for each in version.memtables]
             if sizes != self._state[1]:
-                counts = Counter(self._on_disk)
+                counts, unsealed = Counter(self._on_disk), Counter[int]()
                 if any(sizes):
-                    counts.update(
-                        await asyncio.to_thread(self._in_memory, version.memtables)
+                    unsealed = await asyncio.to_thread(
+                        self._in_memory, version.memtables
                     )
+                counts.update(unsealed)
+                self.unsealed = frozenset(unsealed)
                 if self._counts != (changed := dict(counts)):
                     self._counts = changed
                 self._state = ref(version), sizes
