@@ -11,6 +11,7 @@ from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
+from zerostate.stack.store.context.omissions import collect_omissions
 from zerostate.units import NS_PER_S
 
 INTERVAL_S: Final = 300
@@ -34,7 +35,8 @@ class OverviewAnalysis:
     async def analyse(self) -> None:
         now_ns = self._evaluator.clock.wall_ns()
         # A store that is too busy loses nothing: a viewer computes what is missing.
-        with suppress(QueryDeadlineError, StoreUnavailableError):
+        # Only collected omissions keep a result that timed out from being stored.
+        with suppress(QueryDeadlineError, StoreUnavailableError), collect_omissions():
             window = await Window.load(self._reader, (now_ns - _RANGE_NS, now_ns))
             window = replace(window, results=await self._evaluator.stored.open())
             await self._errors.grouper.groups(window)

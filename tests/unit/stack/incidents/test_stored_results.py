@@ -26,6 +26,7 @@ from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.capabilities.stored_results import Result, periods
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
+from zerostate.stack.store.queries import analysis
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.triage.store import TriageStore
@@ -239,6 +240,20 @@ def test_truncated_period_is_not_stored_as_complete(with_stack):
         assert (await failed(100, timeout_s=-1))[1]
         assert await failed(100) == (52, False)
         assert await failed(20) == (20, True)
+
+    with_stack(scenario)
+
+
+def test_overview_does_not_store_an_investigation_that_timed_out(
+    with_stack, monkeypatch
+):
+    async def scenario(stack):
+        errors = ErrorTriage(stack.reader, stack.evaluator)
+        with monkeypatch.context() as patch:
+            patch.setattr(analysis, "DEFAULT_TIMEOUT_S", -1)
+            await OverviewAnalysis(stack.reader, stack.evaluator, errors).analyse()
+        [finding] = (await stack.views())[1]["findings"]
+        assert finding["subject"] == "tenant = globex"
 
     with_stack(scenario)
 
