@@ -191,7 +191,10 @@ class Evaluator:
             StoreUnavailableError: A round failed.
         """
         self._erasures += 1
-        await asyncio.to_thread(self.stored.erase)
+        try:
+            await asyncio.to_thread(self.stored.erase)
+        except DamagedError as error:
+            self.damage = error
         if not await self.catch_up(math.inf):
             raise StoreUnavailableError(
                 f"cannot evaluate incidents: {self._health.problem}"

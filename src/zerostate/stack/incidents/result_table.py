@@ -42,9 +42,8 @@ class ResultTable:
 
     def erase(self) -> None:
         """Remove all results, including those of the analyses that are under way."""
-        with self.database.transaction():
-            self.erasures += 1
-            self.database.rows("delete from results")
+        self.erasures += 1
+        self.database.rows("delete from results")
 
     def expire(self, counts: Mapping[int, int]) -> bool:
         """Remove the results whose minutes have lost spans, and the oldest beyond the limit.

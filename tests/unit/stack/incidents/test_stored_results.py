@@ -14,7 +14,7 @@ from zerostate.stack.diagnosis.error_groups import ErrorGrouper
 from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.trace_sample import Window, condition_of
 from zerostate.stack.incidents import result_table
-from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.overview import OverviewAnalysis
@@ -271,6 +271,26 @@ def test_deletion_removes_all_results_and_those_under_way(with_stack):
         assert stack.stored_rows() == 0
 
     with_stack(scenario)
+
+
+def test_deletion_rebuilds_a_database_whose_results_are_damaged(with_stack, tmp_path):
+    async def locate(stack):
+        await stack.views()
+        return stack.evaluator.database.rows(
+            "select rootpage, page_size from sqlite_master, pragma_page_size"
+            " where name = 'results'"
+        )
+
+    async def delete(stack):
+        stack.evaluator.is_deleting = lambda: True
+        await stack.evaluator.erase_deleted()
+        assert stack.stored_rows() == 0
+
+    [(page, page_bytes)] = with_stack(locate)
+    with (tmp_path / INCIDENTS_FILE).open("r+b") as file:
+        file.seek((page - 1) * page_bytes)
+        file.write(b"\xff" * page_bytes)
+    with_stack(delete, is_new=False)
 
 
 def test_results_expire_with_their_spans_and_beyond_the_size_limit(
