@@ -237,6 +237,9 @@ class Explainer:
                     self._deadline_s = min(self._deadline_s, monotonic() + SLICE_S)
                 new = new._replace(volume=volume)
                 episodes, is_complete = await self._episodes(cluster, new, now_s)
+                if not (is_complete or is_settled):
+                    # Otherwise the next round would find the same inputs, and not retry.
+                    new = new._replace(inputs=[])
                 result[key] = new._replace(
                     episodes=episodes, is_settled=is_settled and is_complete
                 )

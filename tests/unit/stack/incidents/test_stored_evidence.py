@@ -107,7 +107,10 @@ def test_late_log_records_reach_the_reasons_and_the_survey():
 @pytest.mark.parametrize(
     ("error", "later"), [(StoreUnavailableError("busy"), ["log"]), (KeyError(), [])]
 )
-def test_incident_remains_if_its_evidence_cannot_be_read(monkeypatch, error, later):
+@pytest.mark.parametrize("now_s", [201, 1_000], ids=["open", "settled"])
+def test_incident_remains_if_its_evidence_cannot_be_read(
+    monkeypatch, error, later, now_s
+):
     async def fail(*_):
         raise error
 
@@ -116,8 +119,8 @@ def test_incident_remains_if_its_evidence_cannot_be_read(monkeypatch, error, lat
             await stack.store.logs.write_protobuf(_WARNINGS)
             with monkeypatch.context() as patch:
                 patch.setattr(EvidenceReader, "reasons", fail)
-                assert await _kinds(stack, 1_000) == []
-            assert await _kinds(stack, 1_060) == later
+                assert await _kinds(stack, now_s) == []
+            assert await _kinds(stack, now_s + 5) == later
 
     asyncio.run(run())
 
