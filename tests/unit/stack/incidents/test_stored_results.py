@@ -14,7 +14,7 @@ from zerostate.stack.diagnosis.error_groups import ErrorGrouper
 from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.trace_sample import Window, condition_of
 from zerostate.stack.incidents import result_table
-from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.overview import OverviewAnalysis
@@ -25,6 +25,8 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.capabilities.stored_results import Result, periods
+from zerostate.stack.store.context.repeatable_reads import repeatable_reads
+from zerostate.stack.store.queries import analysis
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.triage.store import TriageStore
@@ -183,6 +185,35 @@ def test_late_span_changes_the_results_of_its_period(with_stack):
     with_stack(scenario)
 
 
+def test_span_that_fails_after_its_unfinished_copy_is_counted(with_stack):
+    failed = replace(_request(99), trace_id=trace_id(1000))
+    unfinished = replace(failed, end_ns=0, status=_request(100).status)
+
+    async def scenario(stack):
+        await stack.store.write(batch(of_service("web", unfinished)))
+        [before] = (await stack.views())[0]["groups"]
+        await stack.write(failed)
+        [after] = (await stack.views())[0]["groups"]
+        assert after["count"] == before["count"] + 1
+
+    with_stack(scenario)
+
+
+def test_late_span_that_arrives_during_a_request_is_counted_by_the_next(with_stack):
+    late = replace(_request(99), trace_id=trace_id(1000))
+
+    async def scenario(stack):
+        await stack.store.write(batch(of_service("web", _request(380))))
+        with repeatable_reads():
+            [before] = (await stack.views(is_stored=False))[0]["groups"]
+            await stack.store.write(batch(of_service("web", late)))
+            await stack.views()
+        [after] = (await stack.views())[0]["groups"]
+        assert after["count"] == before["count"] + 1
+
+    with_stack(scenario)
+
+
 def test_trace_that_fails_in_two_periods_counts_once(with_stack):
     async def scenario(stack):
         [before] = (await stack.views())[0]["groups"]
@@ -213,6 +244,20 @@ def test_truncated_period_is_not_stored_as_complete(with_stack):
     with_stack(scenario)
 
 
+def test_overview_does_not_store_an_investigation_that_timed_out(
+    with_stack, monkeypatch
+):
+    async def scenario(stack):
+        errors = ErrorTriage(stack.reader, stack.evaluator)
+        with monkeypatch.context() as patch:
+            patch.setattr(analysis, "DEFAULT_TIMEOUT_S", -1)
+            await OverviewAnalysis(stack.reader, stack.evaluator, errors).analyse()
+        [finding] = (await stack.views())[1]["findings"]
+        assert finding["subject"] == "tenant = globex"
+
+    with_stack(scenario)
+
+
 def test_deletion_removes_all_results_and_those_under_way(with_stack):
     async def scenario(stack):
         await stack.views()
@@ -226,6 +271,26 @@ def test_deletion_removes_all_results_and_those_under_way(with_stack):
         assert stack.stored_rows() == 0
 
     with_stack(scenario)
+
+
+def test_deletion_rebuilds_a_database_whose_results_are_damaged(with_stack, tmp_path):
+    async def locate(stack):
+        await stack.views()
+        return stack.evaluator.database.rows(
+            "select rootpage, page_size from sqlite_master, pragma_page_size"
+            " where name = 'results'"
+        )
+
+    async def delete(stack):
+        stack.evaluator.is_deleting = lambda: True
+        await stack.evaluator.erase_deleted()
+        assert stack.stored_rows() == 0
+
+    [(page, page_bytes)] = with_stack(locate)
+    with (tmp_path / INCIDENTS_FILE).open("r+b") as file:
+        file.seek((page - 1) * page_bytes)
+        file.write(b"\xff" * page_bytes)
+    with_stack(delete, is_new=False)
 
 
 def test_results_expire_with_their_spans_and_beyond_the_size_limit(
