@@ -1,4 +1,4 @@
-"""The calls that move between tests, because whichever runs first fills a cache."""
+"""The calls that move between tests, because whichever runs first fills a cache, or refreshes it."""
 
 import re
 from collections import Counter, defaultdict
@@ -15,6 +15,12 @@ MAX_WARM_UP_CALLS: Final = 2
 
 MAX_WARM_UP_TESTS: Final = 3
 """Tests of one worker that may run a statement which counts as a one-time query."""
+
+MIN_REFRESH_LOSSES: Final = 2
+"""Tests that must have lost a call, before it counts as the refresh of a cache by time."""
+
+MAX_REFRESH_RATIO: Final = 3
+"""Tests that may gain such a call for each that lost it. A slower run has more refreshes."""
 
 _CACHED_TABLE: Final = re.compile(r"SELECT \W?django_(?:content_type|site)\b")
 """Django caches these rows, and the code that loaded them may have run outside any test."""
@@ -73,12 +79,56 @@ def moved_calls(
     # One statement may fill a cache for another, such as a lookup by name for one by id.
     cached = {subject.family for subject in moved}
     is_reordered = cache(lambda test: _lost_predecessor(test, old, old, new))
-    return moved | {
-        subject
-        for subject, own in gains.items()
-        if (subject.family in cached or _CACHED_TABLE.search(subject.family))
-        and _is_warm_up(own, new)
-        and all(map(is_reordered, own))
+    refreshed = {
+        s for s, own in gains.items() if _is_refresh(s, own, callers[s], old, new)
+    }
+    return (
+        moved
+        | refreshed
+        | {
+            subject
+            for subject, own in gains.items()
+            if (subject.family in cached or _CACHED_TABLE.search(subject.family))
+            and _is_warm_up(own, new)
+            and all(map(is_reordered, own))
+        }
+    )
+
+
+def _is_refresh(
+    subject: Subject,
+    gains: Mapping[Operation, int],
+    callers: Iterable[Operation],
+    old: Mapping[Operation, Summary],
+    new: Mapping[Operation, Summary],
+) -> bool:
+    """Return whether one endpoint or function makes a call in other tests than before.
+
+    A cache that expires after some time is refreshed by whichever test is running then.
+    """
+    losers = [
+        each
+        for each in callers
+        if each in new
+        and new[each].calls[subject] < old[each].calls[subject]
+        and not new[each].is_edited(old[each])
+    ]
+    return (
+        len(losers) >= MIN_REFRESH_LOSSES
+        and len(gains) <= MAX_REFRESH_RATIO * len(losers)
+        and max(gains.values()) <= MAX_WARM_UP_CALLS
+        and not _entries(subject, losers, old).isdisjoint(_entries(subject, gains, new))
+    )
+
+
+def _entries(
+    subject: Subject, tests: Iterable[Operation], run: Mapping[Operation, Summary]
+) -> set[str]:
+    return {
+        entry
+        for test in tests
+        for entry, calls in run[test].entries.items()
+        if calls[subject]
     }
 
 

@@ -148,3 +148,32 @@ def test_improvement_gets_no_annotation(tmp_path, capfd, monkeypatch):
 
 def test_base_without_code_hashes_does_not_make_tests_edited(regressions):
     assert regressions([unit("t", AUTHOR, code="")], [unit("t", AUTHOR, AUTHOR)])
+
+
+@pytest.mark.parametrize(
+    ("losers", "gainers", "count", "route", "is_regression"),
+    [
+        (2, 6, 1, "GET /", False),
+        (1, 2, 1, "GET /", True),
+        (2, 7, 1, "GET /", True),
+        (2, 2, 3, "GET /", True),
+        (2, 3, 1, "GET /other", True),
+    ],
+)
+def test_refresh_of_an_expiring_cache_may_fall_into_other_tests(
+    regressions, losers, gainers, count, route, is_regression
+):
+    def run(refreshing, count):
+        routes = ["GET /"] * losers + [route] * gainers
+        return [
+            unit(
+                f"t{number}",
+                Call(BOOKS, {}, request),
+                *[Call(AUTHOR, {}, request)] * (count if number in refreshing else 0),
+            )
+            for number, request in enumerate(routes)
+        ]
+
+    before, after = run(range(losers), 1), run(range(losers, losers + gainers), count)
+
+    assert bool(regressions(before, after)) == is_regression
