@@ -1,7 +1,7 @@
-"""Creation of the file of a recorded run.
+"""The file of a recorded run: its creation, and the names that mark its tests.
 
-It is separate from `zerostate.telemetry.run_file`, because the launcher of ``zerostate run``
-would import the entire library only to replace itself with the program.
+The launcher of ``zerostate run``, the recording and the analysis share them without
+importing each other, which would slow down every recorded run.
 """
 
 import os
@@ -13,6 +13,16 @@ from zerostate.errors import ConfigError
 
 VARIABLE: Final = "_ZEROSTATE_OUTPUT"
 """Environment variable that holds the file's path."""
+
+TEST_NAME: Final = "test.case.name"
+TEST_STATUS: Final = "test.case.result.status"
+
+BODY_START: Final = "test.body.start"
+BODY_END: Final = "test.body.end"
+"""Events of a test's span that separate the test from its fixtures."""
+
+BACKGROUND: Final = "test.background"
+"""Marks a span that starts in another thread, without the context of the current test."""
 
 
 def create_run_file(path: str) -> str:

@@ -15,6 +15,13 @@ from opentelemetry.trace import INVALID_SPAN, Span, StatusCode
 from typing_extensions import override
 
 from zerostate import testing
+from zerostate._base.run_files import (
+    BACKGROUND,
+    BODY_END,
+    BODY_START,
+    TEST_NAME,
+    TEST_STATUS,
+)
 from zerostate.telemetry import (
     TelemetryConfig,
     TelemetryHandle,
@@ -37,13 +44,6 @@ from zerostate.telemetry.tracer import DEFAULT_TIMEOUT_S
 
 if TYPE_CHECKING:
     from zerostate.testing.captured_spans import CapturedSpans
-
-# Also in `trace_analysis.runs.executions`, whose import would load all the analyses.
-_TEST_NAME: Final = "test.case.name"
-_TEST_STATUS: Final = "test.case.result.status"
-_BODY_START: Final = "test.body.start"
-_BODY_END: Final = "test.body.end"
-_BACKGROUND: Final = "test.background"
 
 _RUN_VARIABLE: Final = "_ZEROSTATE_RUN"
 """Set in every process of ``zerostate run``."""
@@ -127,7 +127,7 @@ class TracingSession(SpanProcessor):
             return
         self.start_attempt()
         attributes = {
-            _TEST_NAME: name,
+            TEST_NAME: name,
             code_hash.ATTRIBUTE: code_hash.code_hash(function),
         }
         self._test_thread = threading.get_ident()
@@ -155,7 +155,7 @@ class TracingSession(SpanProcessor):
     def _end_test(self) -> None:
         span, self._test_span = self._test_span, INVALID_SPAN
         if self._status:
-            span.set_attribute(_TEST_STATUS, self._status)
+            span.set_attribute(TEST_STATUS, self._status)
         if self._status == "fail":
             span.set_status(StatusCode.ERROR)
         while self._errors:
@@ -166,13 +166,13 @@ class TracingSession(SpanProcessor):
     def trace_body(self, *, is_random: bool) -> Iterator[None]:
         """Mark the part of a test that ``zerostate diff`` compares; none if `is_random`."""
         if not is_random:
-            self._test_span.add_event(_BODY_START)
+            self._test_span.add_event(BODY_START)
         try:
             yield
         finally:
             if is_random:
-                self._test_span.add_event(_BODY_START)
-            self._test_span.add_event(_BODY_END)
+                self._test_span.add_event(BODY_START)
+            self._test_span.add_event(BODY_END)
 
     def record_status(self, status: str) -> None:
         if self._status != "fail":
@@ -197,7 +197,7 @@ class TracingSession(SpanProcessor):
             return
         is_own_thread = threading.get_ident() == self._test_thread
         if not is_own_thread and context.get_value(_TEST_KEY) is not self._test_span:
-            span.set_attribute(_BACKGROUND, value=True)
+            span.set_attribute(BACKGROUND, value=True)
         if isinstance(span, RecordedSpan):
             span.trace_id, span.parent_id = test.trace_id, test.span_id
             span.built_context = None

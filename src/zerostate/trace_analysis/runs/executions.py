@@ -6,6 +6,13 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
+from zerostate._base.run_files import (
+    BACKGROUND,
+    BODY_END,
+    BODY_START,
+    TEST_NAME,
+    TEST_STATUS,
+)
 from zerostate.trace_analysis.call_status import status_of
 from zerostate.trace_analysis.calls import call_of
 from zerostate.trace_analysis.conventions import first_text
@@ -21,16 +28,6 @@ from zerostate.trace_analysis.runs.call_sites import (
 )
 from zerostate.trace_analysis.runs.subjects import Subject, stable_text, subject_of
 from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
-
-TEST_NAME: Final = "test.case.name"
-TEST_STATUS: Final = "test.case.result.status"
-
-BODY_START: Final = "test.body.start"
-BODY_END: Final = "test.body.end"
-"""Events of a test's span that separate the test from its fixtures."""
-
-BACKGROUND: Final = "test.background"
-"""Marks a span that starts in another thread, without the context of the current test."""
 
 THE_TEST: Final = "the test"
 """The subject of a test's own failure."""
