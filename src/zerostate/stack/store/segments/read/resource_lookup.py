@@ -7,11 +7,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from math import isfinite
 from typing import Final, final
+from weakref import ref
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 from sqlglot import exp
 
+from zerostate._base.caches import LruCache, deep_size_bytes
 from zerostate.stack.otlp import AnyValue, Attributes
 from zerostate.stack.store.segments.format.json_text import (
     resource_from_text,
@@ -26,6 +28,9 @@ _MAX_ENTRIES: Final = 256
 
 _MAX_CHARS: Final = 2_000_000
 """Maximum total length of its keys."""
+
+_read_values: Final = LruCache[tuple[ref[Segment], str], list[str]](8 * 10**6)
+"""The values that the metadata of a file omits. Reading them costs more than many queries."""
 
 _PYTHON_TYPES: Final[dict[Type, tuple[type, ...]]] = {
     Type.STRING: (str,),
@@ -148,10 +153,10 @@ def _distinct(
 def _stored(
     column: str, segment: Segment, files: SegmentFiles | None
 ) -> list[str] | None:
-    table = segment.table
+    table, key = segment.table, (ref(segment), column)
     if table is None:
-        if files is None:
-            return None
+        if (texts := _read_values.get(key)) is not None or files is None:
+            return texts
         try:
             path = files.path(segment.number)
             table = pq.ParquetFile(path, page_checksum_verification=True).read([column])
@@ -160,7 +165,10 @@ def _stored(
     values = table[column].unique()
     if len(values) > _MAX_ENTRIES:
         return None
-    return [text for text in values.to_pylist() if text is not None]
+    texts = [text for text in values.to_pylist() if text is not None]
+    if segment.table is None:
+        _read_values.put(key, texts, deep_size_bytes(texts))
+    return texts
 
 
 def _value(attributes: Attributes, name: str) -> AnyValue:
