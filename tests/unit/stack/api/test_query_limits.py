@@ -10,6 +10,7 @@ from weakref import ref
 import httpx
 import pytest
 from starlette.applications import Starlette
+from starlette.responses import Response
 
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api import responses
@@ -22,6 +23,7 @@ from zerostate.stack.otlp import (
     Span,
     encode_protobuf,
 )
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.context import cancellation
 from zerostate.stack.store.context.result_memory import ResultMemory, attempt, reserve
@@ -179,6 +181,22 @@ def test_query_is_retried_when_other_requests_release_the_memory():
         memory.pool.free_bytes - memory.request_bytes,
         memory.pool.free_bytes,
     ]
+
+
+def test_requests_reserve_their_results_in_the_budget_of_the_process():
+    before_bytes, reserved_bytes = MEMORY.results.reserved_bytes, []
+
+    async def endpoint(scope, receive, send):
+        reserve(10**6)
+        reserved_bytes.append(MEMORY.results.reserved_bytes - before_bytes)
+        await Response()(scope, receive, send)
+
+    async def run():
+        async with _client(QueryLimits(endpoint)) as client:
+            await client.get("/api/traces")
+
+    asyncio.run(run())
+    assert reserved_bytes == [10**6]
 
 
 def test_error_of_a_query_does_not_keep_its_variables():

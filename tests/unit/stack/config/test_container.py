@@ -12,6 +12,12 @@ from zerostate.stack.config.options import StackOptions
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.pipelines import DEFAULT
 
+SINGLE_SIGN_ON = {
+    "user_header": "X-User",
+    "trusted_proxy": ["192.0.2.1"],
+    "public_url": "http://localhost:8080",
+}
+
 
 @pytest.mark.parametrize(
     ("sysctls", "interface", "expected"),
@@ -61,6 +67,7 @@ def test_auto_host_outside_a_container_is_the_default(tmp_path: Path) -> None:
         ({"open_all": True}, "none", "none"),
         ({"open_all": True, "require_tokens": True}, "token", "token"),
         ({"open_all": True, "public_url": "https://traces.example"}, "token", "none"),
+        ({"open_all": True, **SINGLE_SIGN_ON}, "token", "none"),
         ({"open_all": True, "host": "0.0.0.0"}, "token", "token"),
     ],
 )

@@ -125,6 +125,18 @@ def test_incident_remains_if_its_evidence_cannot_be_read(
     asyncio.run(run())
 
 
+def test_open_incident_with_unchanged_inputs_is_not_explained_after_a_restart(reads):
+    async def run():
+        async with watched(slowdown().batch()) as stack:
+            await stack.store.logs.write_protobuf(_WARNINGS)
+            assert await _kinds(stack, 201) == ["log"]
+            stack.restart()
+            assert await _kinds(stack, 202) == ["log"]
+
+    asyncio.run(run())
+    assert reads == ["reasons"]
+
+
 def test_only_a_limited_number_of_equally_large_episodes_is_examined(
     monkeypatch, reads
 ):

@@ -3,11 +3,13 @@
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kit.stack.incidents import erase
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.diagnosis import findings
 from zerostate.stack.diagnosis.error_groups import ErrorGrouper
@@ -74,6 +76,10 @@ class _Stack:
         return errors.body, await FindingRanker(self.reader, self.clock).findings(
             window
         )
+
+    async def failed_traces(self, spans):
+        stored = spans._replace(results=await self.evaluator.stored.open())
+        return (await self.reader.analysis.failed_traces(stored, 100, 60))[0]
 
     def stored_rows(self):
         return self.evaluator.database.rows("select count(*) from results")[0][0]
@@ -181,6 +187,31 @@ def test_late_span_changes_the_results_of_its_period(with_stack):
         await stack.write(replace(_request(99), trace_id=trace_id(1000)))
         [after] = (await stack.views())[0]["groups"]
         assert after["count"] == before["count"] + 1
+
+    with_stack(scenario)
+
+
+def test_period_that_has_lost_spans_is_computed_again(with_stack):
+    async def scenario(stack):
+        spans = SpanRange(condition_of("status = error"), *_HOUR)
+        before = await stack.failed_traces(spans)
+        await erase(stack, [trace_id(99)])
+        assert len(await stack.failed_traces(spans)) == len(before) - 1
+
+    with_stack(scenario)
+
+
+def test_span_at_the_start_of_a_period_belongs_only_to_that(with_stack):
+    start_ns = (_FIRST_MINUTE + 30) // 5 * 5 * MINUTE_NS
+    failed = replace(_request(1002), start_ns=start_ns, end_ns=start_ns + 1)
+
+    async def scenario(stack):
+        await stack.write(failed)
+        spans = SpanRange(condition_of("status = error"), *_HOUR)
+        expected, _ = await stack.reader.analysis.failed_traces(spans, 100, 60)
+        assert failed.trace_id in expected["trace_id"].to_pylist()
+        table = await stack.failed_traces(spans)
+        assert table.sort_by("trace_id") == expected.sort_by("trace_id")
 
     with_stack(scenario)
 
@@ -311,12 +342,17 @@ def test_results_expire_with_their_spans_and_beyond_the_size_limit(
     with_stack(scenario)
 
 
-def test_evaluator_expires_results(with_stack):
+def test_evaluator_removes_expired_results_from_the_files(with_stack, tmp_path):
+    def contents():
+        return b"".join(map(Path.read_bytes, tmp_path.glob(f"{INCIDENTS_FILE}*")))
+
     async def scenario(stack):
-        row = "name", _FIRST_MINUTE - 9, _FIRST_MINUTE - 8, 1, b""
+        row = "name", _FIRST_MINUTE - 9, _FIRST_MINUTE - 8, 1, b"expired text"
         stack.evaluator.database.write("insert into results values (?,?,?,?,?)", [row])
+        assert b"expired text" in contents()
         await stack.evaluator.catch_up()
         assert stack.stored_rows() == 0
+        assert b"expired text" not in contents()
 
     with_stack(scenario)
 
