@@ -173,10 +173,13 @@ def test_past_is_explained_in_slices_and_the_present_at_once(monkeypatch):
         spans.add("web GET", at, error="KeyError" if at % 1_800 >= 1_740 else None)
 
     async def run():
-        async with watched(spans.batch()) as stack:
+        async with watched(spans.batch(end_s=7_184)) as stack:
 
             async def slow(reader, first_s, *arguments):
                 rounds.append((stack.listing.evaluator.health.rounds, first_s))
+                # The present is explained again only if it has gained spans.
+                at = 7_182 + 2 * len(rounds)
+                await stack.store.write(spans.batch(at, at + 2))
                 return await window(reader, first_s, *arguments)
 
             monkeypatch.setattr(span_reader.SpanReader, "window", slow)
