@@ -92,8 +92,16 @@ from django.urls import path
 
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["testserver"], MIDDLEWARE=[])
 django.setup()
-urlpatterns = [path("<name>", lambda request, name: HttpResponse(ascii(name)))]
+
+def view(request, name):
+    if name == "moved":  # The instrumentation then fails only on the response.
+        del request._current_scheme_host
+        request.META["HTTP_HOST"] = "unknown.test"
+    return HttpResponse(ascii(name))
+
+urlpatterns = [path("<name>", view)]
 for url, extra in [
+    ("/moved", {}),
     ("/\\u4e16", {}),
     ("/host", {"HTTP_HOST": "unknown.test"}),
     ("/host", {"HTTP_HOST": "unknown.test"}),
@@ -116,11 +124,18 @@ def test_request_that_an_instrumentation_cannot_describe_is_served(tmp_path):
         text=True,
         check=False,
     )
-    assert result.stdout.split() == [r"'\u4e16'", "'host'", "'host'", "'port'"]
+    assert result.stdout.split() == [
+        "'moved'",
+        r"'\u4e16'",
+        "'host'",
+        "'host'",
+        "'port'",
+    ]
     assert [line for line in result.stderr.splitlines() if "raised" in line] == [
         f"zerostate: a request is not fully traced: OpenTelemetry raised {name}"
         for name in ("DisallowedHost", "ValueError")
     ]
     recording = (tmp_path / "run.jsonl").read_text()
     assert "http://testserver/%E4%B8%96" in recording
-    assert recording.count('"name":"GET <name>"') == 2
+    assert recording.count('"name":"GET <name>"') == 3
+    assert "Failed to detach" not in result.stderr

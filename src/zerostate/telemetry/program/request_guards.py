@@ -7,6 +7,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
+from opentelemetry import context
+
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _WSGI: Final = "opentelemetry.instrumentation.wsgi"
@@ -81,20 +83,34 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
 
     Each builds the request's URL, for example, which raises on an unknown host.
     """
+    middleware = module._DjangoMiddleware  # noqa: SLF001  # no public name
+    activation_key = middleware._environ_activation_key  # noqa: SLF001  # likewise
+    token_key = middleware._environ_token  # noqa: SLF001  # likewise
 
     def guarded(name: str, hook: Callable[..., object]) -> Callable[..., object]:
         @functools.wraps(hook)
-        def call(self: object, request: object, *args: Any, **kwargs: Any) -> object:
+        def call(self: object, request: Any, *args: Any, **kwargs: Any) -> object:
+            activation = request.META.get(activation_key)
             try:
                 return hook(self, request, *args, **kwargs)
             except Exception as error:
                 if not is_ours():
                     raise  # as it would without ZeroState
                 report(error)
-                return args[0] if name == "process_response" else None
+                if name != "process_response":
+                    return None
+                _end_span(activation, request.META.pop(token_key, None))
+                return args[0]
 
         return call
 
-    middleware = module._DjangoMiddleware  # noqa: SLF001  # no public name
     for name in _DJANGO_HOOKS:
         setattr(middleware, name, guarded(name, getattr(middleware, name)))
+
+
+def _end_span(activation: Any, token: Any) -> None:
+    """End a request's span, or the later requests of its thread would become its children."""
+    if activation is not None:
+        activation.__exit__(None, None, None)
+    if token is not None:
+        context.detach(token)
