@@ -24,7 +24,8 @@ DEADLINE_S: Final = MAX_QUEUED_S + DEFAULT_TIMEOUT_S + 5
 
 _TRIM_AFTER_BYTES: Final = 32 * 10**6
 """Growth of the process after which its free memory is released, around and during queries.
-Each thread has its own heap, so a query may be unable to reuse that memory."""
+Each thread has its own heap, so a query may be unable to reuse that memory. Half as
+much suffices while the budget has no spare memory."""
 
 _WATCH_INTERVAL_S: Final = 0.1
 """Time after which queries count as heavy, and between checks of the process's growth."""
@@ -118,7 +119,9 @@ class QueryLimits:
     def _trim_if_grown(self) -> None:
         now_bytes, self._checked_s = used_bytes(), monotonic()
         self._lowest_bytes = min(self._lowest_bytes, now_bytes)
-        if now_bytes > self._lowest_bytes + _TRIM_AFTER_BYTES:
+        is_tight = MEMORY.spare_bytes() < 0
+        step_bytes = _TRIM_AFTER_BYTES // 2 if is_tight else _TRIM_AFTER_BYTES
+        if now_bytes > self._lowest_bytes + step_bytes:
             self._lowest_bytes = now_bytes
             asyncio.get_running_loop().run_in_executor(None, self._trim)
 

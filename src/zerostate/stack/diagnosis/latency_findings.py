@@ -190,7 +190,8 @@ class LatencyAnalyser:
 
 
 def _load(window: Window, key: Hashable) -> _Investigation | None:
-    return window.results and window.results.load([key], _Investigation).get(key)
+    results = window.results
+    return results.load([key], _Investigation).get(key) if results else None
 
 
 def _save(window: Window, key: Hashable, investigation: _Investigation) -> None:

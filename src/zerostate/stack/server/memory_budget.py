@@ -30,6 +30,9 @@ _PEAK_BYTES: Final = 150 * 10**6
 _MIN_CACHED_BYTES: Final = 64 * 10**6
 """Size of all caches that mere growth does not evict, so that live views stay incremental."""
 
+_MIN_TIGHT_CACHED_BYTES: Final = 32 * 10**6
+"""The same while the process has used up a third of `_PEAK_BYTES`."""
+
 _LARGE_REQUEST_BYTES: Final = 2 * 1024 * 1024
 
 
@@ -78,7 +81,9 @@ class MemoryBudget:
         """Release free memory and then cached data, until `needed_bytes` are spare. Blocks."""
         trim_allocators()
         if (excess_bytes := needed_bytes - self.spare_bytes()) > 0:
-            shrink_caches(excess_bytes, 0 if needed_bytes else _MIN_CACHED_BYTES)
+            is_tight = excess_bytes > _PEAK_BYTES // 3
+            min_bytes = _MIN_TIGHT_CACHED_BYTES if is_tight else _MIN_CACHED_BYTES
+            shrink_caches(excess_bytes, 0 if needed_bytes else min_bytes)
             trim_allocators()
 
     def make_room_for_request(self, size_bytes: int) -> None:

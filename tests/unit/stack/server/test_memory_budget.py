@@ -63,6 +63,17 @@ def test_caches_leave_room_for_a_peak(cache, needed_mb, cached_mb):
     assert cache.used_bytes == cached_mb * MB
 
 
+@pytest.mark.parametrize(("total_mb", "cached_mb"), [(610, 160), (400, 32)])
+def test_caches_keep_a_minimum_when_the_process_is_over_budget(
+    cache, total_mb, cached_mb
+):
+    budget = MemoryBudget()
+    budget.total_bytes = total_mb * MB
+    budget.make_room()
+
+    assert cache.used_bytes == cached_mb * MB
+
+
 def test_memory_limiter_evicts_caches_before_it_refuses_data(cache):
     settings = MemoryLimiterSettings(check_interval=1, limit_mib=500)
     used = Mock(return_value=0)

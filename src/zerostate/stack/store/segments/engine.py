@@ -98,8 +98,8 @@ class Engine:
             # The operating system caches the files; a second copy would fill the limit.
             "enable_external_file_cache=false",
             # By default, each thread retains up to 512 MiB of freed memory.
-            "allocator_flush_threshold='16MB'",
-            "allocator_bulk_deallocation_flush_threshold='16MB'",
+            "allocator_flush_threshold='4MB'",
+            "allocator_bulk_deallocation_flush_threshold='4MB'",
             f"allowed_directories=[{_literal(str(files.directory))}]",
         )
         self._watchdog = QueryWatchdog()
