@@ -393,7 +393,7 @@ def _frame(kind, flags, stream, payload):
     return head + payload
 
 
-def test_call_with_an_unsupported_compression_is_counted():
+def test_call_with_an_unsupported_compression_is_counted(caplog):
     # grpcio's client cannot send this header, so the request is written in HTTP/2.
     headers = {
         ":method": "POST",
@@ -419,5 +419,6 @@ def test_call_with_an_unsupported_compression_is_counted():
         writer.close()
         await receiver.aclose(1.0)
         assert ledger.refused_requests == {"unsupported_compression_or_cancelled": 1}
+        assert "change that to gzip" in caplog.text
 
     asyncio.run(run())

@@ -5,6 +5,7 @@ path.
 """
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, final
 from urllib.parse import unquote
@@ -74,7 +75,14 @@ _STATUSES: Final = {code.value[0]: code for code in grpc.StatusCode}
 _CODINGS: Final = {b"\x1f": "gzip", b"\x78": "deflate"}
 """Codings by first byte, as grpcio hides ``grpc-encoding``. Neither starts a request."""
 
+_CANCELLED_WARNING: Final = (
+    "a gRPC export ended before its message was read (logged once); if the client "
+    "compresses with zstd or snappy, change that to gzip, or use OTLP/HTTP"
+)
+
 _Accept = Callable[[bytes], Awaitable[bytes]]
+
+_log: Final = logging.getLogger(__name__)
 
 
 @final
@@ -114,6 +122,7 @@ class GrpcReceiver:
         )
         self._max_message_bytes = max_message_bytes
         self._calls = 0
+        self._has_warned = False
         self._max_calls = max_calls
         self._gate = gate
         self._includes_metadata = includes_metadata
@@ -239,6 +248,9 @@ class GrpcReceiver:
         except asyncio.CancelledError:
             # grpcio itself rejects an unknown compression, and only cancels the handler.
             self._ingest.ledger.refuse("unsupported_compression_or_cancelled")
+            if not self._has_warned:
+                self._has_warned = True
+                _log.warning(_CANCELLED_WARNING)
             raise
         if body is grpc.aio.EOF:
             # grpcio does not say whether it rejected the message or the client left.

@@ -25,7 +25,7 @@ from zerostate.stack.trace_files import read_trace_file, requests_of, unpacked
 MAX_FILE_BYTES: Final = 64 << 20
 """Maximum decompressed file size: about 80,000 spans in JSON.
 
-Parsing needs seven times as much memory, in addition to the store's.
+Parsing needs 7 to 15 times as much memory, in addition to the store's.
 """
 
 MAX_TRACE_IDS: Final = 100
