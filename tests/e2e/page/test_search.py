@@ -54,7 +54,7 @@ def test_query_builder_and_editor_stay_in_sync(page: Page, ui: str) -> None:
     )
     query(page).fill('{ name = "execution.task" && span.fuel > 5 && duration > 1ms }')
     expect(page.get_by_label("Operation")).to_have_value("execution.task")
-    expect(page.get_by_label("Min duration")).to_have_value("1ms")
+    expect(page.get_by_label("Min span duration")).to_have_value("1ms")
     expect(page.get_by_label("Attribute").first).to_have_value("span.fuel")
     expect(page.get_by_label("Service")).to_have_value("")
     search(page)

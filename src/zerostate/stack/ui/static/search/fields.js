@@ -50,8 +50,8 @@ export function conditionFields(known, range, onChange) {
     labelled("Service", service, "f-service"),
     labelled("Operation", operation, "f-operation"),
     labelled("Status", status, "f-short"),
-    labelled("Min duration", shortest, "f-short"),
-    labelled("Max duration", longest, "f-short"),
+    labelled("Min span duration", shortest, "f-short"),
+    labelled("Max span duration", longest, "f-short"),
     rows,
   );
   fill(status, "Any", ENUM_VALUES.status, "");
