@@ -6,6 +6,7 @@ the node's control socket and the stack's query API. Neither this module nor ``z
 """
 
 import gc
+import os
 import sys
 
 _ENVIRONMENT_EXIT = 3
@@ -34,6 +35,13 @@ Only the library is installed. For the other commands, install an extra:
     {all}"""
 
 
+def _exit_on_sigterm() -> None:
+    """Restore the default action, which the kernel denies to a container's first process."""
+    import signal  # noqa: PLC0415  # only in containers
+
+    signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
+
+
 def entry_point() -> None:
     arguments = sys.argv[1:]
     if arguments[:1] == ["run"]:
@@ -41,6 +49,8 @@ def entry_point() -> None:
         from zerostate.cli.run import entry  # noqa: PLC0415  # see above
 
         sys.exit(entry.main(arguments[1:]))
+    if os.getpid() == 1:
+        _exit_on_sigterm()
     gc.set_threshold(GC_THRESHOLD)
     try:
         from zerostate.cli.main import main  # noqa: PLC0415  # may be missing

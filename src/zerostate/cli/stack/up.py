@@ -157,7 +157,7 @@ def up(
         str,
         option(
             "ADDRESS",
-            "Address to listen on. By default, also ::1. 'auto' is 0.0.0.0 in a container"
+            "Address to listen on. By default, also ::1. 'auto' is all interfaces in a container"
             " with its own network, and the default elsewhere.",
             envvar="ZEROSTATE_HOST",
         ),

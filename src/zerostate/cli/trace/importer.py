@@ -264,9 +264,20 @@ def discover_receiver(url: str) -> str:
                     f"cannot look up the OTLP receiver: {str(error).rstrip('.')}. "
                     "Alternatively, specify the receiver with --endpoint"
                 ) from error
-            return receiver_from_about(about, query.base_url)
+            receiver = receiver_from_about(about, query.base_url)
+            if about and _is_remapped(about, query.base_url):
+                print_notes(
+                    [f"sending to {receiver}; if ports are remapped, use --endpoint"]
+                )
+            return receiver
 
     return asyncio.run(look_up())
+
+
+def _is_remapped(about: About, ui_url: str) -> bool:
+    """Return whether the UI is reached on a port that the stack does not listen on."""
+    numbers = {port["number"] for port in about.get("ports", ())}
+    return bool(numbers) and urlsplit(ui_url).port not in numbers
 
 
 def receiver_from_about(about: About | None, ui_url: str) -> str:

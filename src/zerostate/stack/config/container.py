@@ -25,3 +25,13 @@ def has_own_network(
         return _ENGINE_BRIDGES.isdisjoint(name for _, name in interfaces())
     except OSError:
         return False
+
+
+def all_interfaces() -> str:
+    """Return the wildcard address of both IP versions, or that of IPv4 if IPv6 is disabled."""
+    try:
+        with socket.socket(socket.AF_INET6) as probe:
+            probe.bind(("::1", 0))
+    except OSError:
+        return "0.0.0.0"  # noqa: S104  # the engine decides what is published
+    return "::"

@@ -8,7 +8,7 @@ from typing import Final
 
 from zerostate._base.loopback import is_loopback
 from zerostate.stack.access.tls_files import tls_files
-from zerostate.stack.config.container import has_own_network
+from zerostate.stack.config.container import all_interfaces, has_own_network
 from zerostate.stack.config.retention import store_bounds
 from zerostate.stack.config.settings import (
     AUTO_HOST,
@@ -74,10 +74,10 @@ class StackOptions:
         )
         if "".join(self.trusted_proxy or ()).strip(", \t\n"):
             chosen |= {"trusted_proxies"}
-        host, in_container = self.host, False
+        host, in_container = self.host.removeprefix("[").removesuffix("]"), False
         if host == AUTO_HOST:
             in_container = is_isolated()
-            host = "0.0.0.0" if in_container else DEFAULT_HOST  # noqa: S104  # the engine decides what is published
+            host = all_interfaces() if in_container else DEFAULT_HOST
             chosen -= {"host"}
         elif self.open_all and not is_loopback(host):
             # A Compose override that sets the host inherits --open-all, but expects tokens.

@@ -1,5 +1,6 @@
 """Parsing of the retention options, such as ``7d`` and ``20GB``."""
 
+import os
 import re
 import shutil
 from collections.abc import Callable
@@ -157,6 +158,7 @@ def _parse_keep_s(text: str) -> float:
 
 
 def _default_max_bytes(data_dir: Path, limit: int) -> int:
-    existing = next(path for path in (data_dir, *data_dir.parents) if path.exists())
+    # Unlike `Path.exists`, this is false without permission, which the store then reports.
+    existing = next(filter(os.path.exists, (data_dir, *data_dir.parents)))
     # Some network file systems report a size of 0.
     return min(limit, shutil.disk_usage(existing).total // _DISK_SHARE or limit)

@@ -137,6 +137,9 @@ class Connection(HttpToolsProtocol):
     @override
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's
         super().connection_made(transport)
+        if self.client and "." in self.client[0]:
+            # A socket on ``::`` reports an IPv4 client as ``::ffff:192.0.2.1``.
+            self.client = self.client[0].removeprefix("::ffff:"), self.client[1]
         self._close_at(self.idle_since_s + HEAD_TIMEOUT_S)
 
     @override

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from zerostate.stack.app.ports import receiver_ports, ui_port_settings
-from zerostate.stack.config.container import has_own_network
+from zerostate.stack.config.container import all_interfaces, has_own_network
 from zerostate.stack.config.options import StackOptions
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.pipelines import DEFAULT
@@ -78,7 +78,7 @@ def test_container_needs_tokens_unless_they_are_turned_off(
     receivers = receiver_ports(settings, DEFAULT)
     ports = ui_port_settings(settings, receivers), *receivers
 
-    assert {port.host for port in ports} == {"0.0.0.0"}
+    assert {port.host for port in ports} == {given.get("host", all_interfaces())}
     assert [port.protection for port in ports] == [ui, otlp, otlp]
 
 

@@ -40,6 +40,20 @@ def lock_holder_pid(path: Path) -> str:
     return ""
 
 
+def _remedy(path: Path, error: OSError) -> str:
+    if error.errno == errno.EROFS:
+        return "use --read-only, or "
+    if error.errno == errno.EACCES and sys.platform != "win32":
+        denied = Path(error.filename or path)
+        existing = next(filter(os.path.exists, (denied, *denied.parents)))
+        if (owner := existing.stat().st_uid) != (user := os.geteuid()):
+            return (
+                f"{existing} belongs to user {owner}, but the stack runs as user {user}; "
+                f"give the data directory to user {user} with `chown -R`, or "
+            )
+    return ""
+
+
 @final
 class DataDirectory:
     """An exclusive lock on a data directory, held until `close`.
@@ -69,10 +83,9 @@ class DataDirectory:
                 "stop that process, or choose another directory with --data"
             ) from error
         except OSError as error:
-            remedy = "use --read-only, or " if error.errno == errno.EROFS else ""
             raise StoreUnavailableError(
                 f"cannot open data directory {path}: {error.strerror}; "
-                f"{remedy}choose another with --data"
+                f"{_remedy(path, error)}choose another with --data"
             ) from error
 
     def _lock(self, opened: ExitStack, *, read_only: bool) -> None:
