@@ -4,6 +4,8 @@ import asyncio
 import gzip
 from collections import Counter
 from contextlib import asynccontextmanager
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,9 +13,14 @@ from kit.stack.stores import one
 from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, AuthFailure
+from zerostate.stack.app import receivers
+from zerostate.stack.app.ports import receiver_ports
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.http_body import BodyLimits
 from zerostate.stack.collector.otlp_http import READ_TIMEOUT_S
+from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.pipelines import DEFAULT
+from zerostate.stack.pipelines.receivers.otlp import HttpSettings
 from zerostate.stack.server.http_options import with_http_options
 from zerostate.stack.server.http_server import KEEP_ALIVE_S, WebServer
 from zerostate.stack.server.sockets import listen, port_of
@@ -40,6 +47,7 @@ class Receiver:
         self.denial = None
         bounds = BodyLimits(MAX_BYTES, MAX_BYTES)
         ingest = Ingest(self, self.ledger)
+        options = {"allows_shortcuts": True} | options
         self._app = wrap(otlp_http_app(ingest, gate=self, bounds=bounds, **options))
         self._listening = listen("127.0.0.1", 0, "--otlp-http")
         self.server = WebServer(self._count, self._listening, 5)
@@ -229,7 +237,13 @@ def test_connection_closes_after_the_response(event, status, open_s):
 @pytest.mark.parametrize(
     ("options", "header"),
     [
-        ({"wrap": lambda app: with_http_options(app, {}, {"x-a": "b"})}, b"x-a"),
+        (
+            {
+                "wrap": lambda app: with_http_options(app, {}, {"x-a": "b"}),
+                "allows_shortcuts": False,
+            },
+            b"x-a",
+        ),
         ({"cors_origins": ["*"]}, b"access-control-allow-origin"),
     ],
 )
@@ -242,3 +256,23 @@ def test_middleware_adds_its_headers_to_every_response(options, header):
                 assert header in (await response(reader))[1]
 
     run_jumping(run())
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({}, True),
+        ({"includes_metadata": True}, False),
+        ({"http": HttpSettings(response_headers={"x-a": "b"})}, False),
+    ],
+)
+def test_stack_allows_shortcuts_only_without_such_middleware(
+    tmp_path, monkeypatch, settings, expected
+):
+    monkeypatch.setattr(receivers, "otlp_http_app", make_app := Mock())
+    port = replace(
+        receiver_ports(StackConfig(data_dir=tmp_path), DEFAULT)[0], **settings
+    )
+    receivers.Receivers(Mock(), Mock(), Mock(), Mock(), problem=str).http_app(port)
+
+    assert make_app.call_args.kwargs["allows_shortcuts"] == expected

@@ -31,7 +31,6 @@ from zerostate.stack.pipelines.receivers.otlp import HttpSettings
 from zerostate.stack.pipelines.receivers.zipkin import ZipkinSettings
 from zerostate.stack.running import RunningIntake
 from zerostate.stack.server.http_options import with_http_options
-from zerostate.stack.server.shortcut import ADD_SHORTCUT
 from zerostate.stack.store import Writer
 
 
@@ -86,6 +85,8 @@ class Receivers:
             serves_otlp=port.serves_otlp,
             parses_zipkin_tags=isinstance(http, ZipkinSettings)
             and http.parse_string_tags,
+            # The middleware below must otherwise see every request.
+            allows_shortcuts=not (port.includes_metadata or http.response_headers),
         )
         app = _with_client_info(app, includes_metadata=port.includes_metadata)
         aliases = http.aliases if isinstance(http, HttpSettings) else {}
@@ -148,10 +149,7 @@ class Receivers:
 
 def _with_client_info(app: ASGIApp, *, includes_metadata: bool) -> ASGIApp:
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
-        headers = []
-        if includes_metadata:
-            headers = Headers(scope=scope).items()
-            scope.pop(ADD_SHORTCUT, None)
+        headers = Headers(scope=scope).items() if includes_metadata else []
         set_client((scope.get("client") or [""])[0], headers)
         await app(scope, receive, send)
 

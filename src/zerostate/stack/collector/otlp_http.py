@@ -109,6 +109,7 @@ def otlp_http_app(
     bounds: BodyLimits = DEFAULT_BODY_LIMITS,
     serves_otlp: bool = True,
     parses_zipkin_tags: bool = False,
+    allows_shortcuts: bool = False,
 ) -> Starlette:
     """Return the receiver's ASGI application.
 
@@ -129,9 +130,16 @@ def otlp_http_app(
         bounds: Body size limits.
         serves_otlp: Whether to accept OTLP as well as Zipkin's ``/api/v2/spans``.
         parses_zipkin_tags: Whether to convert Zipkin tags to numbers and booleans.
+        allows_shortcuts: Whether repeated OTLP requests may bypass all middleware around
+            the application; see `zerostate.stack.server.shortcut`.
     """
     receiver = _Receiver(
-        ingest, others or OtherSignals(ingest), read_timeout_s, gate, bounds
+        ingest,
+        others or OtherSignals(ingest),
+        read_timeout_s,
+        gate,
+        bounds,
+        allows_shortcuts=allows_shortcuts and not cors_origins,
     )
 
     def health() -> str:
@@ -185,7 +193,6 @@ class _App(Starlette):
             response = await export(Request(scope, receive))
             await response(scope, receive, send)
         else:
-            scope.pop(ADD_SHORTCUT, None)
             await super().__call__(scope, receive, send)
 
 
@@ -226,7 +233,10 @@ class _Receiver:
         read_timeout_s: float,
         gate: Authenticator | None,
         bounds: BodyLimits,
+        *,
+        allows_shortcuts: bool,
     ) -> None:
+        self._allows_shortcuts = allows_shortcuts
         self._ingest = ingest
         self._others = others
         self._read_timeout_s = read_timeout_s
@@ -234,7 +244,7 @@ class _Receiver:
         self._bounds = bounds
 
     async def store(self, request: Request) -> Response:
-        return await self._export(request, self._accept_spans)
+        return await self._export_otlp(request, self._accept_spans)
 
     async def _accept_spans(self, body: bytes, encoding: _Encoding) -> bytes:
         # The server does not cancel a handler when its client disconnects.
@@ -263,7 +273,6 @@ class _Receiver:
         # Browsers send types such as text/plain without a CORS preflight.
         origin = request.headers.get("origin")
         is_lenient = is_protobuf or origin is None or full_match(origins, origin)
-        request.scope.pop(ADD_SHORTCUT, None)
         response = await self._export(request, accept, _JSON if is_lenient else None)
         return response if response.body else Response(status_code=202)
 
@@ -276,7 +285,7 @@ class _Receiver:
             return await self._others.accept(signal, body, is_json=is_json)
 
         async def handle(request: Request) -> Response:
-            return await self._export(request, accept)
+            return await self._export_otlp(request, accept)
 
         return handle
 
@@ -292,10 +301,17 @@ class _Receiver:
             supported = ", ".join(_ENCODINGS)
             message = f"Content-Type must be one of {supported}"
             return _JSON.error_response(415, INVALID_ARGUMENT, message)
-        response = await self._respond(request, accept, encoding)
+        return await self._respond(request, accept, encoding)
+
+    async def _export_otlp(
+        self, request: Request, accept: Callable[[bytes, _Encoding], Awaitable[bytes]]
+    ) -> Response:
+        """Respond to `request`, and offer the server a shortcut for its repetitions."""
+        response = await self._export(request, accept)
         add_shortcut = request.scope.pop(ADD_SHORTCUT, None)
-        if add_shortcut and response.status_code == HTTPStatus.OK:
-            coding = content_coding(request)
+        is_accepted = response.status_code == HTTPStatus.OK
+        if add_shortcut and self._allows_shortcuts and is_accepted:
+            encoding, coding = _ENCODINGS[_media_type(request)], content_coding(request)
             add_shortcut(partial(self._respond, request, accept, encoding, coding))
         return response
 

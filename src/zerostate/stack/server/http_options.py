@@ -5,8 +5,6 @@ from collections.abc import Mapping
 from starlette.datastructures import MutableHeaders
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from zerostate.stack.server.shortcut import ADD_SHORTCUT
-
 
 def with_http_options(
     app: ASGIApp, aliases: Mapping[str, str], headers: Mapping[str, str]
@@ -19,8 +17,6 @@ def with_http_options(
                 MutableHeaders(scope=message).update(headers)
             await send(message)
 
-        if headers:
-            scope.pop(ADD_SHORTCUT, None)
         if path := aliases.get(scope.get("path", "")):
             scope = {**scope, "path": path}
         await app(scope, receive, send_with_headers)

@@ -17,7 +17,8 @@ ADD_SHORTCUT: Final = "zerostate.add_shortcut"
 """Key of an optional function in the ASGI scope that takes a `BodyHandler`.
 
 The server may then pass the bodies of later requests with the same head to that handler,
-in a copy of the current context. Middleware that must see every request removes the key.
+in a copy of the current context. No middleware sees those requests, so an application
+uses the function only if whoever wraps it has allowed that.
 """
 
 BodyHandler: TypeAlias = Callable[[bytes], Awaitable[Response]]
