@@ -32,7 +32,6 @@ from opentelemetry.trace import (
 from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
-from zerostate.telemetry.global_textmap import propagate
 from zerostate.telemetry.headers import HEADER_GETTER, encode_baggage, parse_baggage
 from zerostate.telemetry.runtime.locks import ForkSafeLock
 from zerostate.telemetry.tracestate import (
@@ -164,10 +163,6 @@ class W3CPropagator(TextMapPropagator):
 PROPAGATOR: Final = W3CPropagator()
 """Default propagator of `init_tracer`, even if tracing is disabled. OTEL_PROPAGATORS overrides it.
 """
-
-
-def install_propagator() -> None:
-    propagate.set_global_textmap(PROPAGATOR)
 
 
 @dataclass(frozen=True, slots=True)

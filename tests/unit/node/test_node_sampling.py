@@ -5,9 +5,9 @@ from opentelemetry.context import Context
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import Link, SpanContext, set_span_in_context
 
+from kit.sdk_sampler import ToSdk
 from zerostate.node.tracing import node_sampler
 from zerostate.semconv import attributes as attr
-from zerostate.telemetry.sampling.adapters import ToSdk
 
 ROOTS = 400
 MARKED = {attr.BACKGROUND: True}

@@ -1,7 +1,7 @@
 """Injection and extraction of valid and malformed trace context."""
 
 import pytest
-from opentelemetry import baggage, propagate, trace
+from opentelemetry import baggage, trace
 from opentelemetry.context import Context
 
 from zerostate.semconv.spans import SpanSpec
@@ -9,7 +9,6 @@ from zerostate.telemetry import LayerTracer, TraceCarrier
 from zerostate.telemetry.propagation import (
     PROPAGATOR,
     dropped_headers,
-    install_propagator,
 )
 from zerostate.telemetry.remote import (
     extract_trace_context,
@@ -110,12 +109,6 @@ def test_link_references_carried_span():
     assert f"{link.context.span_id:016x}" == SPAN
     assert link.attributes == {"why": "test"}
     assert TraceCarrier().link({}) == ()
-
-
-def test_install_propagator_sets_global_textmap():
-    install_propagator()
-
-    assert propagate.get_global_textmap() is PROPAGATOR
 
 
 def test_inject_without_span_yields_no_headers():

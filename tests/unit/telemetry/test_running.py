@@ -186,10 +186,8 @@ def test_full_registry_keeps_the_oldest_spans(monkeypatch):
 
 def test_snapshot_of_one_trace_can_be_forwarded_by_another_process():
     executor, requester = Process(), Process(STACK)
-    span, _other = (
-        executor.provider.get_tracer("tests").start_span(name) for name in "ab"
-    )
-    copies = running.snapshot_open_spans(executor.provider, span.trace_id)
+    span = executor.provider.get_tracer("tests").start_span("a")
+    copies = [running.copy_open_span(span, span.start_time + 1)]
     payload = running.SpanEncoder({}).encode(copies).payload
     running.forward_heartbeat(requester.provider, payload)
     requester.run(1)

@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from opentelemetry import baggage, trace
 
+from kit.sdk_sampler import ToSdk
 from zerostate.errors import ConfigError
 from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.telemetry.sampling import ConsistentProbability, ParentBased
-from zerostate.telemetry.sampling.adapters import ToSdk
 from zerostate.telemetry.trust import Relation, Treatment, TrustGate, TrustPolicy
 from zerostate.testing.clocks import FakeClock
 

@@ -6,7 +6,6 @@ import weakref
 from collections import deque
 from collections.abc import Mapping, Sequence
 from logging import Logger
-from time import time_ns
 from typing import TYPE_CHECKING, Final, final
 
 from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, attach, set_value
@@ -211,21 +210,6 @@ class RunningSpanReporter:
                 self._scanning.release()
         for sender in self._senders:
             sender.shutdown(timeout_s / len(self._senders))
-
-
-def snapshot_open_spans(
-    provider: TracerProvider, trace_id: int, min_age_s: float = 0.0
-) -> list[RecordedSpan]:
-    """Return unsanitised copies of a trace's open spans, which end at the current time.
-
-    The result is empty if `provider` is not a ZeroState provider.
-    """
-    open_spans = getattr(provider, "open_spans", None)
-    if not isinstance(open_spans, OpenSpans):
-        return []
-    now_ns = time_ns()
-    spans = _sampled(open_spans, now_ns - round(min_age_s * NS_PER_S))
-    return [copy_open_span(span, now_ns) for span in spans if span.trace_id == trace_id]
 
 
 def forward_heartbeat(

@@ -1,4 +1,4 @@
-"""Adapters between `Sampler` and OpenTelemetry SDK samplers. Imports the SDK."""
+"""The adapter from OpenTelemetry SDK samplers to `Sampler`. Imports the SDK."""
 
 import logging
 from collections.abc import Mapping, Sequence
@@ -7,20 +7,18 @@ from typing import final
 from opentelemetry.context import Context
 from opentelemetry.sdk.trace.sampling import Decision as SdkDecision
 from opentelemetry.sdk.trace.sampling import Sampler as SdkSampler
-from opentelemetry.sdk.trace.sampling import SamplingResult
 from opentelemetry.trace import (
     Link,
     NonRecordingSpan,
     SpanContext,
     SpanKind,
     TraceState,
-    get_current_span,
     set_span_in_context,
 )
-from opentelemetry.util.types import Attributes, AttributeValue
+from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
-from zerostate.telemetry.sampling.contract import DROP, Decision, Sampler
+from zerostate.telemetry.sampling.contract import DROP, Decision
 from zerostate.telemetry.tracestate import EMPTY_TRACESTATE
 
 
@@ -79,58 +77,6 @@ class FromSdk:
     @override
     def __repr__(self) -> str:
         return f"FromSdk({self._sampler.get_description()})"
-
-
-@final
-class ToSdk(SdkSampler):
-    """Adapter that exposes a `Sampler` to an OpenTelemetry SDK provider."""
-
-    def __init__(self, sampler: Sampler) -> None:
-        self._sampler = sampler
-
-    @override
-    def should_sample(
-        self,
-        parent_context: Context | None,
-        trace_id: int,
-        name: str,
-        kind: SpanKind | None = None,
-        attributes: Attributes = None,
-        links: Sequence[Link] | None = None,
-        trace_state: TraceState | None = None,
-    ) -> SamplingResult:
-        span = get_current_span(parent_context).get_span_context()
-        parent = span if span.is_valid else None
-        decision = self._sampler.decide(
-            parent=parent,
-            trace_id=trace_id,
-            name=name,
-            kind=kind if kind is not None else SpanKind.INTERNAL,
-            attributes=attributes,
-            links=links or (),
-        )
-        state = decision.trace_state
-        if state is None and parent is not None:
-            state = parent.trace_state
-        # The SDK replaces the span's attributes with those of the result.
-        merged = {**(attributes or {}), **(decision.attributes or {})}
-        return SamplingResult(
-            _SDK_DECISIONS[decision.record, decision.sampled],
-            merged if decision.record else None,
-            state,
-        )
-
-    @override
-    def get_description(self) -> str:
-        return repr(self._sampler)
-
-
-_SDK_DECISIONS = {
-    (True, True): SdkDecision.RECORD_AND_SAMPLE,
-    (True, False): SdkDecision.RECORD_ONLY,
-    (False, False): SdkDecision.DROP,
-    (False, True): SdkDecision.RECORD_AND_SAMPLE,
-}
 
 
 def _convert_trace_state(

@@ -10,6 +10,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import Link, SpanContext, SpanKind, TraceFlags, TraceState
 
+from kit.sdk_sampler import ToSdk
 from zerostate.errors import ConfigError
 from zerostate.telemetry.sampling import (
     DROP,
@@ -28,7 +29,7 @@ from zerostate.telemetry.sampling import (
     restart_trace_state,
     sampler_from_environment,
 )
-from zerostate.telemetry.sampling.adapters import FromSdk, ToSdk
+from zerostate.telemetry.sampling.adapters import FromSdk
 from zerostate.telemetry.tracestate import W3CTraceState
 from zerostate.testing.clocks import FakeClock
 
