@@ -25,7 +25,7 @@ import typer
 import yaml
 from generate_semconv import ROOT, table, write_or_check
 from http_reference import http_page, openapi, schemas
-from python_reference import members, public_names, signature, summary
+from python_reference import Definition, members, public_names, signature, summary
 from response_types import declarations
 
 from zerostate.cli.main import app
@@ -175,16 +175,26 @@ def cli_page() -> Iterator[str]:
     common = common_options(row for rows in rows_of.values() for row in rows)
     yield from ("## Common options", table(head, common))
     for path, command in by_path.items():
-        pieces = command.collect_usage_pieces(typer.Context(command))
-        usage = " ".join(
-            [path, *(piece.replace("{", "").replace("}", "") for piece in pieces)]
-        )
         yield f"{'###' if path.count(' ') > 1 else '##'} {path}"
-        yield from (f"`{usage}`", *paragraphs(command))
+        summary_text, *details = paragraphs(command)
+        if summary_text.startswith("Alias of"):
+            yield summary_text
+            continue
+        # The first table has the purpose of a group, and its subcommands follow.
+        if path.count(" ") != 1 or not hasattr(command, "list_commands"):
+            yield from (usage(path, command), summary_text)
+        yield from (*details, SOURCE["command_notes"].get(path, ""))
         if own := [row for row in rows_of[path] if row not in common]:
             yield table(head, own)
         if shared := [row[0] for row in rows_of[path] if row in common]:
             yield f"[Common options](#common-options): {', '.join(shared)}"
+
+
+def usage(path: str, command: Command) -> str:
+    """Format a command's usage line, or return "" if the command has no arguments."""
+    pieces = command.collect_usage_pieces(typer.Context(command))
+    text = " ".join(pieces).replace("{", "").replace("}", "").replace("......", "...")
+    return "" if text == "[OPTIONS]" else f"`{path} {text}`"
 
 
 def common_options(rows: Iterable[tuple[str, ...]]) -> list[tuple[str, ...]]:
@@ -223,11 +233,7 @@ def parameter_row(parameter: Parameter) -> tuple[str, ...]:
 
 def env_page() -> Iterator[str]:
     """Yield the tables of variables; exit if a variable has no description."""
-    options = {}
-    for parameter in commands()["zerostate up"].params:
-        if parameter.envvar:
-            syntax, variable, *rest = parameter_row(parameter)
-            options[parameter.envvar] = (variable, syntax, *rest)
+    options = [each.envvar for each in commands()["zerostate up"].params if each.envvar]
     sections = SOURCE["variables"]
     described = {*options, *(name for rows in sections.values() for name in rows)}
     general_forms = {
@@ -237,7 +243,7 @@ def env_page() -> Iterator[str]:
         sys.exit(f"tools/references.yaml: no description for {sorted(missing)}")
     yield "## Tracing stack"
     yield SOURCE["introductions"]["stack_variables"]
-    yield table(("variable", "option", "default", "description"), options.values())
+    yield ", ".join(f"`{name}`" for name in options)
     for title, variables in sections.items():
         rows = [(spellings(name), *cells) for name, cells in variables.items()]
         yield f"## {title}"
@@ -252,6 +258,7 @@ def spellings(name: str) -> str:
 
 
 def api_page() -> Iterator[str]:
+    described: dict[Definition, str] = {}
     for title, modules in SOURCE["modules"].items():
         rows = [
             (f"[`{m}`](#{m.replace('.', '')})", text) for m, text in modules.items()
@@ -259,31 +266,42 @@ def api_page() -> Iterator[str]:
         yield from (f"## {title}", table(("module", "purpose"), rows))
         for module in modules:
             yield from (f"### `{module}`", api_example(module))
-            yield from api_entries(module)
+            yield from api_entries(module, described)
 
 
 def api_example(module: str) -> str:
     if module not in SOURCE["programs"]:
         return str(SOURCE["examples"].get(module, ""))
-    path = ROOT / "examples" / "layers" / SOURCE["programs"][module]
-    # The program's docstring and linter directives are not part of the example.
-    code = re.sub(r" +# +noqa: .*", "", path.read_text()).split('"""', 2)[2].strip()
-    return f"```python\n{code}\n```"
+    name = SOURCE["programs"][module]
+    return f"[{name}](../../examples/layers/{name}) is a complete example."
 
 
-def api_entries(module: str) -> Iterator[str]:
+def api_entries(module: str, described: dict[Definition, str]) -> Iterator[str]:
+    """Yield the entries of a module, and record in `described` that it has them.
+
+    A definition that an earlier module also exports is only linked.
+    """
     settings = {name.rpartition(".")[2] for name in SOURCE["settings"]}
     names = public_names(module)
+    repeated: dict[str, list[str]] = {}
     for name, node in names.items():
-        if node is None:
+        if node in described:
+            repeated.setdefault(described[node], []).append(f"`{name}`")
+    for earlier, shared in repeated.items():
+        link = f"[`{earlier}`](#{earlier.replace('.', '')})"
+        yield f"These names are described under {link}: {', '.join(shared)}."
+    for name, node in names.items():
+        if node is None or node in described:
             continue
+        described[node] = module
         yield f"#### `{name}`"
         if signature(node) != f"class {name}":
             yield f"`{signature(node)}`"
-        yield markdown(summary(node))
         if name in settings:
             yield f"See its [settings](config.md#{name.lower()})."
-        elif isinstance(node, ast.ClassDef):
+            continue
+        yield markdown(summary(node))
+        if isinstance(node, ast.ClassDef):
             yield "\n".join(
                 f"- `{declaration}`{text and ': '}{markdown(text)}"
                 for declaration, text in members(node)

@@ -184,15 +184,15 @@ def message_types_module(registry: Registry) -> str:
 
 def reference(registry: Registry) -> str:
     """Return the text of ``docs/reference/span-reference.md``."""
-    parts = [HEADER]
+    first, *others = registry.spans
+    common = [use for use in first.uses if all(use in span.uses for span in others)]
+    parts = [HEADER, "Every span also has these attributes:", uses(common, registry)]
     for layer in LAYERS:
         for span in registry.spans:
             if span.layer == layer:
-                parts += [
-                    f"## {heading(span)}",
-                    description(span),
-                    uses(span, registry),
-                ]
+                parts += [f"## {heading(span)}", description(span)]
+                if own := [use for use in span.uses if use not in common]:
+                    parts.append(uses(own, registry))
     for title, signals in (
         ("Events", registry.events),
         ("Links", registry.groups),
@@ -203,7 +203,7 @@ def reference(registry: Registry) -> str:
         for signal in signals:
             parts += [f"### `{signal.name}`", description(signal)]
             if signal.uses:
-                parts.append(uses(signal, registry))
+                parts.append(uses(signal.uses, registry))
     parts += ["## Attributes", ATTRIBUTES, attributes_table(registry)]
     return "\n\n".join(part.strip("\n") for part in parts) + "\n"
 
@@ -218,14 +218,19 @@ def description(signal: Signal) -> str:
     """Return a signal's brief and note as a paragraph."""
     text = f"{signal.brief.rstrip('.')}. {signal.note}".strip()
     if signal.unit:
-        text += f" A {signal.kind} in `{signal.unit}`."
+        kind = (
+            "An up-down counter"
+            if signal.kind == "updowncounter"
+            else f"A {signal.kind}"
+        )
+        text += f" {kind} in `{signal.unit}`."
     return textwrap.fill(text, WIDTH, break_long_words=False, break_on_hyphens=False)
 
 
-def uses(signal: Signal, registry: Registry) -> str:
-    """List a signal's attributes by requirement, with any meaning that is specific to it."""
+def uses(attributes: Iterable[Use], registry: Registry) -> str:
+    """List attributes by requirement, with any meaning that is specific to their use."""
     groups: dict[str, list[str]] = {}
-    for use in signal.uses:
+    for use in attributes:
         is_specific = use.brief != registry.attributes[use.key].brief
         meaning = f" ({lower_first(use.brief)})" if is_specific else ""
         groups.setdefault(requirement(use), []).append(f"`{use.key}`{meaning}")
@@ -308,9 +313,7 @@ HEADER = """\
 Every span, event, link, metric and attribute that ZeroState emits. This page is generated
 by `make docs` ([tools/generate_semconv.py](../../tools/generate_semconv.py)) from the
 [registry](../../src/zerostate/semconv/registry), which uses the OpenTelemetry Weaver format;
-do not edit it. A test runs successful and failing tasks, and checks that everything they
-emit is registered and that everything registered is emitted. [Attributes](#attributes)
-gives the meaning of each attribute.
+do not edit it. [Attributes](#attributes) gives the meaning of each attribute.
 """
 
 ATTRIBUTES = """\

@@ -91,7 +91,7 @@ parameters:
   excludeJobs: "`true` omits the traces of the jobs in `/api/zs/jobs`"
   job: job ID, in a trace with several jobs; the first by default
   task: task ID, in a trace with several tasks; the first by default
-  words: up to 16 case-insensitive substrings of the body; quote a phrase
+  words: up to 16 case-insensitive substrings of the displayed message; quote a phrase
   severity: minimum severity, as a name such as `warn` or an OTLP number
   attributes: JSON object of attributes that must match
   traceId: trace ID; without a time range, all time is searched
@@ -265,7 +265,7 @@ sections:
       summary: Recently dropped `spans`, each with the `component` and `reason`.
     /api/zs/import:
       returns: Imported
-      summary: Stores a trace file of up to 64 MiB after decompression. Returns `format`, `spanCount`, `leftOut`, `traceCount` and up to 100 `traceIds`.
+      summary: Stores a trace file of up to 64 MiB after decompression. The response lists up to 100 `traceIds`.
       body: [application/octet-stream]
     /api/zs/delete/preview/traces:
       summary: The ids of up to 100,000 traces that match the TraceQL `query` in the body, in all time or within `start`, `end` and `since`. Deletes nothing.
@@ -507,7 +507,7 @@ sections:
 
 introductions:
   Native API: Served on the UI port. The web UI and the CLI use these routes.
-  Jaeger API: See [Search API](query-apis.md#search-api) for parameters.
-  Tempo API: See [Tempo API](query-apis.md#tempo-api).
+  Jaeger API: Served on the UI port. See [Search API](query-apis.md#search-api) for parameters.
+  Tempo API: Served on the UI port. See [Tempo API](query-apis.md#tempo-api).
   Monitoring: See [Monitoring](../operate/deploy.md#monitor-it).
-  OTLP/HTTP: See [OTLP ingestion](ingestion.md#otlp-ingestion) for limits and backpressure.
+  OTLP/HTTP: Served on the OTLP/HTTP port. See [OTLP ingestion](ingestion.md#otlp-ingestion) for limits and backpressure.

@@ -192,8 +192,12 @@ def http_page() -> Iterator[str]:
             for path, entry in entries.items():
                 yield from route_section(path, entry)
             continue
+        # If all routes of a section have the same port, its introduction names it.
+        ports = {path: ", ".join(entry["ports"]) for path, entry in entries.items()}
+        if len(set(ports.values())) == 1:
+            ports = dict.fromkeys(ports, "")
         rows = [
-            (f"`{entry['method']} {path}`", ", ".join(entry["ports"]), entry["summary"])
+            (f"`{entry['method']} {path}`", ports[path], entry["summary"])
             for path, entry in entries.items()
         ]
         yield table(("route", "port", "description"), rows)
@@ -209,15 +213,21 @@ def http_page() -> Iterator[str]:
 
 @cache
 def common_parameters() -> dict[str, str]:
-    """Return the descriptions of the frequent parameters, by name."""
+    """Return the descriptions of the frequent parameters and of those in paths, by name."""
     counts = Counter(
         (item["name"], item["description"])
         for path, entry in endpoints().items()
         for item in parameters(path, entry)
     )
+    in_paths = {
+        name
+        for path, entry in endpoints().items()
+        if entry["section"] == "Native API"
+        for name in re.findall(r"{(\w+)}", path)
+    }
     common: dict[str, str] = {}
     for (name, description), count in counts.most_common():
-        if count >= MIN_COMMON_USES:
+        if count >= MIN_COMMON_USES or name in in_paths:
             common.setdefault(name, description)
     return common
 
@@ -230,7 +240,8 @@ def route_section(path: str, entry: Json) -> Iterator[str]:
     for item in parameters(path, entry):
         name = f"`{item['name']}`" + (" (required)" if item["required"] else "")
         if common_parameters().get(item["name"]) == item["description"]:
-            shared.append(name)
+            if item["in"] != "path":  # the heading shows those
+                shared.append(name)
         else:
             own.append((name, item["description"]))
     if own:

@@ -15,14 +15,18 @@ introductions:
     value with a warning, and `zerostate doctor` prints the effective settings.
     An `OTEL_EXPORTER_OTLP_TRACES_*` variable takes precedence over its general form.
   stack_variables: |
-    Each variable sets an option of [`zerostate up`](cli.md#zerostate-up). `ZEROSTATE_DATA`
-    also applies to `backup`, `repair` and `token`, and `ZEROSTATE_VERBOSE` to every command.
+    Each of these variables sets an option of [`zerostate up`](cli.md#zerostate-up), where it is
+    described. Flags take `1` or `0`. `ZEROSTATE_DATA` also applies to `backup`, `repair` and `token`,
+    and `ZEROSTATE_VERBOSE` to every command.
   api: |
     The signatures of the modules that are supported for use in your own code. For the complete
     docstrings, with arguments and exceptions, use `help()` or `python -m pydoc MODULE`.
 
     Any other name that a release exported or documented keeps working under its released
     import path, but is not meant for new code. Everything else is internal and may change.
+
+command_notes:
+  zerostate run: Its [options](run.md#options) are described with its rules.
 
 settings:
   - zerostate.telemetry.config.TelemetryConfig
@@ -109,90 +113,15 @@ variables:
 
 examples:
   zerostate: |
-    ```python
-    from zerostate import TelemetryConfig, init_tracer
-
-    with init_tracer(TelemetryConfig(service_name="shop")) as telemetry:
-        with telemetry.get_tracer("shop").start_as_current_span("checkout") as span:
-            span.set_attribute("cart.items", 2)
-    ```
-  zerostate.telemetry: |
-    ```python
-    from zerostate.telemetry import TelemetryConfig, init_tracer, traced
-
-
-    @traced
-    def total(prices):
-        return sum(prices)
-
-
-    with init_tracer(TelemetryConfig(service_name="shop")):
-        assert total([3, 4]) == 7
-    ```
-  zerostate.telemetry.helper: |
-    ```python
-    from zerostate import TelemetryConfig, init_tracer
-    from zerostate.telemetry.helper import TraceHelper, with_task_id
-
-    tracing = TraceHelper("shop")
-
-    with init_tracer(TelemetryConfig(service_name="shop")):
-        with tracing.start_span("resize", with_task_id("task-1")) as span:
-            span.set_attribute("picture.width", 640)
-    ```
+    [Create spans](../instrument/spans.md) has examples for this module and the next two.
   zerostate.telemetry.environment: |
-    ```python
-    from zerostate import TelemetryConfig, init_tracer
-    from zerostate.telemetry.environment import child_environment, context_from_environment
-
-    with init_tracer(TelemetryConfig(service_name="shop")) as telemetry:
-        tracer = telemetry.get_tracer("shop")
-        with tracer.start_as_current_span("build") as parent:
-            env = child_environment()  # pass this to subprocess.run
-
-        # The child process omits the argument, and so reads its own environment.
-        context = context_from_environment(env)
-        with tracer.start_as_current_span("compile", context=context) as child:
-            assert child.get_span_context().trace_id == parent.get_span_context().trace_id
-    ```
+    [Propagate context](../instrument/context.md#send-context-to-a-child-process) has an example.
   zerostate.telemetry.logs: |
-    ```python
-    import io
-    import json
-    import logging
-
-    from zerostate.telemetry.logs import configure_stdlib_logs
-
-    stream = io.StringIO()  # by default, lines go to standard error
-    with configure_stdlib_logs(service="shop", stream=stream):
-        logging.getLogger("shop").info("paid", extra={"items": 2})
-
-    assert json.loads(stream.getvalue())["items"] == 2
-    ```
+    [Send logs](../instrument/logs.md#write-json-logs-with-trace-ids) has an example.
   zerostate.telemetry.export: |
-    ```python
-    from pathlib import Path
-
-    from zerostate import TelemetryConfig, init_tracer
-    from zerostate.telemetry.export import DestinationConfig, FileTarget
-
-    archive = DestinationConfig(name="archive", target=FileTarget(path="spans.jsonl"))
-    config = TelemetryConfig(service_name="shop", more_destinations=(archive,))
-    with init_tracer(config) as telemetry:
-        telemetry.get_tracer("shop").start_span("checkout").end()
-
-    assert "checkout" in Path("spans.jsonl").read_text()
-    ```
+    [Export spans](../instrument/export.md#send-to-several-destinations) has examples.
   zerostate.telemetry.sampling: |
-    ```python
-    from zerostate import TelemetryConfig, init_tracer
-    from zerostate.telemetry.sampling import AlwaysOff, AlwaysOn, ParentBased, Rule, Rules
-
-    rules = Rules([Rule(name="GET /health*", sampler=AlwaysOff())], otherwise=AlwaysOn())
-    config = TelemetryConfig(service_name="shop", sampler=ParentBased(rules))
-    with init_tracer(config) as telemetry:
-        assert not telemetry.get_tracer("shop").start_span("GET /healthz").is_recording()
-    ```
+    [Sample traces](../instrument/sampling.md#choose-by-name-or-attribute) has an example.
   zerostate.telemetry.sanitising: |
     ```python
     from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
@@ -203,18 +132,7 @@ examples:
     assert build_sanitiser(config).clean_text("for C-12345678") == "for [redacted]"
     ```
   zerostate.telemetry.trust: |
-    ```python
-    from zerostate.telemetry import TraceCarrier
-    from zerostate.telemetry.trust import Relation, Treatment, TrustGate
-
-    received = TraceCarrier.from_headers(
-        {"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
-    )
-    admitted = TrustGate().admit(received, author="partner-7", relation=Relation.STRANGER)
-
-    # Start the message's span with context=admitted.context and links=admitted.links.
-    assert admitted.treatment is Treatment.RESTART
-    ```
+    [Propagate context](../instrument/context.md#accept-context-from-third-parties) has an example.
   zerostate.stack.config: |
     ```python
     from pathlib import Path
@@ -267,13 +185,9 @@ examples:
     assert open_manifest(sealed, requester=requester.peer_id) == manifest
     ```
   zerostate.execution.bundle: |
-    ```python
-    from zerostate.execution.bundle import pack, unpack
-
-    bundle = unpack(pack(b"standard input", {"data/prices.csv": b"3,4\n"}))
-
-    assert bytes(bundle.files["data/prices.csv"]) == b"3,4\n"
-    ```
+    [Files](programs.md#files) has the format and an example.
+  zerostate.errors: |
+    [The source](../../src/zerostate/errors/__init__.py) lists the exceptions.
   zerostate.testing: |
     ```python
     from zerostate.testing import SpanRecorder

@@ -93,9 +93,8 @@ def otlp_receiver() -> Iterator[tuple[str, list[str]]]:
 
 
 def needs_peers(block: Block) -> bool:
-    """Return whether test_jobs.py or test_layer_examples.py runs `block` instead."""
-    is_peer_code = "zerostate.client" in block.text or "trio.run" in block.text
-    return block.path.name == "api.md" and is_peer_code
+    """Return whether test_jobs.py runs `block` instead."""
+    return block.path.name == "api.md" and "zerostate.client" in block.text
 
 
 @pytest.mark.parametrize(
