@@ -53,25 +53,31 @@ def output_of(*args, cwd):
 
 
 def test_documented_peers_connect(tmp_path):
-    first = write_config(tmp_path, "alice", listen=["/ip4/127.0.0.1/tcp/0"])
-    with running(*RUN, first.name, "--json", cwd=tmp_path) as alice:
-        alice_ready = ready_line(alice)
-        second = write_config(tmp_path, "bob", bootstrap=alice_ready["addresses"])
-        with running(*RUN, second.name, "--json", cwd=tmp_path) as bob:
-            bob_ready = ready_line(bob)
-            poll_until_status(bob_ready["ops"], "/readyz", 200)
-            for peer in (alice_ready, bob_ready):
+    first = write_config(tmp_path, "requester", listen=["/ip4/127.0.0.1/tcp/0"])
+    with running(*RUN, first.name, "--json", cwd=tmp_path) as requester:
+        requester_ready = ready_line(requester)
+        second = write_config(
+            tmp_path, "executor", bootstrap=requester_ready["addresses"]
+        )
+        with running(*RUN, second.name, "--json", cwd=tmp_path) as executor:
+            executor_ready = ready_line(executor)
+            poll_until_status(executor_ready["ops"], "/readyz", 200)
+            for peer in (requester_ready, executor_ready):
                 peers = poll_peers_until(peer["ops"], lambda peers: peers["connected"])
                 assert peers["peer_id"] == peer["peer_id"]
                 assert peers["connected"] == 1
-            poll_peers_until(alice_ready["ops"], lambda peers: peers["reports"])
-            output = output_of("node", "peers", "--node", "alice-data", cwd=tmp_path)
+            poll_peers_until(requester_ready["ops"], lambda peers: peers["reports"])
+            output = output_of(
+                "node", "peers", "--node", "requester-data", cwd=tmp_path
+            )
             (shown,) = [block.text for block in GUIDE if block.text.startswith("PEER ")]
-            assert bob_ready["peer_id"] in output
+            assert executor_ready["peer_id"] in output
             assert normalise_table(output) == normalise_table(shown)
-            assert end(bob)[0] == 0
-        assert end(alice)[0] == 0
-    assert (tmp_path / "alice-data" / "identity.key").stat().st_mode & 0o777 == 0o600
+            assert end(executor)[0] == 0
+        assert end(requester)[0] == 0
+    assert (
+        tmp_path / "requester-data" / "identity.key"
+    ).stat().st_mode & 0o777 == 0o600
 
 
 def normalise_table(text):
@@ -86,28 +92,32 @@ def test_documented_relay_setup_reaches_peer(tmp_path):
     relay = write_config(tmp_path, "relay", listen=free)
     with running(*RUN, relay.name, "--json", cwd=tmp_path) as first:
         (relay_address,) = ready_line(first)["addresses"]
-        behind = write_config(tmp_path, "dave", relays=[relay_address])
+        behind = write_config(tmp_path, "laptop", relays=[relay_address])
         with running(*RUN, behind.name, "--json", cwd=tmp_path) as second:
-            dave = ready_line(second)
-            circuit = f"{relay_address}/p2p-circuit/p2p/{dave['peer_id']}"
-            # With a slow disk, the relay may respond before dave is ready.
-            assert dave["addresses"] in ([], [circuit])
-            peers = poll_peers_until(dave["ops"], lambda peers: peers["addresses"])
+            laptop = ready_line(second)
+            circuit = f"{relay_address}/p2p-circuit/p2p/{laptop['peer_id']}"
+            # With a slow disk, the relay may respond before the laptop is ready.
+            assert laptop["addresses"] in ([], [circuit])
+            peers = poll_peers_until(laptop["ops"], lambda peers: peers["addresses"])
             assert peers["addresses"] == [circuit]
 
-            caller = write_config(tmp_path, "bob", listen=free, bootstrap=[circuit])
+            caller = write_config(
+                tmp_path, "executor", listen=free, bootstrap=[circuit]
+            )
             with running(*RUN, caller.name, "--json", cwd=tmp_path) as third:
                 poll_until_status(ready_line(third)["ops"], "/readyz", 200)
-                output = output_of("node", "peers", "--node", "bob-data", cwd=tmp_path)
+                output = output_of(
+                    "node", "peers", "--node", "executor-data", cwd=tmp_path
+                )
                 relay_id = relay_address.rpartition("/")[2]
-                assert re.search(f"{dave['peer_id']} +relay {relay_id} ", output)
+                assert re.search(f"{laptop['peer_id']} +relay {relay_id} ", output)
                 assert end(third)[0] == 0
             assert end(second)[0] == 0
         assert end(first)[0] == 0
 
 
 def test_documented_relay_addresses_match():
-    (address,) = settings("dave")["relays"]
+    (address,) = settings("laptop")["relays"]
 
     assert address.startswith(settings("relay")["listen"][0] + "/p2p/")
     assert settings("relay")["relay_service"] is True
@@ -115,19 +125,19 @@ def test_documented_relay_addresses_match():
 
 @pytest.mark.slow
 def test_documented_observer_joins_guild(tmp_path):
-    first = write_config(tmp_path, "alice", listen=["/ip4/127.0.0.1/tcp/0"])
-    with running(*RUN, first.name, "--json", cwd=tmp_path) as alice:
-        bootstrap = {"bootstrap": ready_line(alice)["addresses"]}
+    first = write_config(tmp_path, "requester", listen=["/ip4/127.0.0.1/tcp/0"])
+    with running(*RUN, first.name, "--json", cwd=tmp_path) as requester:
+        bootstrap = {"bootstrap": ready_line(requester)["addresses"]}
         (offers,) = [
             json.loads(block.text) for block in GUIDE if '"price_base"' in block.text
         ]
-        second = write_config(tmp_path, "bob", **bootstrap, **offers)
-        third = write_config(tmp_path, "carol", **bootstrap)
+        second = write_config(tmp_path, "executor", **bootstrap, **offers)
+        third = write_config(tmp_path, "observer", **bootstrap)
         with (
-            running(*RUN, second.name, "--json", cwd=tmp_path) as bob,
-            running(*RUN, third.name, "--json", cwd=tmp_path) as carol,
+            running(*RUN, second.name, "--json", cwd=tmp_path) as executor,
+            running(*RUN, third.name, "--json", cwd=tmp_path) as observer,
         ):
-            for peer in (bob, carol):
+            for peer in (executor, observer):
                 poll_until_status(ready_line(peer)["ops"], "/readyz", 200)
             [create] = [
                 line.split()[1:]
@@ -138,14 +148,14 @@ def test_documented_observer_joins_guild(tmp_path):
             output_of(*create, cwd=tmp_path)
             listed = poll_output(
                 lambda: output_of(
-                    "guild", "list", "--node", "carol-data", cwd=tmp_path
+                    "guild", "list", "--node", "observer-data", cwd=tmp_path
                 ),
                 "3 of 3",
             )
             assert re.search(r"guild-\w+ +open +observer +3 of 3 ", listed)
-            for peer in (bob, carol):
+            for peer in (executor, observer):
                 assert end(peer)[0] == 0
-        assert end(alice)[0] == 0
+        assert end(requester)[0] == 0
 
 
 def poll_output(run, part):
@@ -158,9 +168,9 @@ def poll_output(run, part):
 
 def test_startup_output_matches_guide(tmp_path):
     (shown,) = [block.text for block in GUIDE if block.text.startswith("Peer id")]
-    config = write_config(tmp_path, "alice", listen=["/ip4/127.0.0.1/tcp/0"])
-    with running(*RUN, config.name, cwd=tmp_path) as alice:
-        printed = "".join(alice.stdout.readline() for _ in shown.splitlines())
+    config = write_config(tmp_path, "requester", listen=["/ip4/127.0.0.1/tcp/0"])
+    with running(*RUN, config.name, cwd=tmp_path) as requester:
+        printed = "".join(requester.stdout.readline() for _ in shown.splitlines())
 
     def normalise(text):
         return re.sub(r"\d+(?=/p2p/|\n)", "N", re.sub(PEER_ID, "ID", text))
@@ -170,7 +180,7 @@ def test_startup_output_matches_guide(tmp_path):
 
 def test_documented_bootstrap_address_matches_startup_output():
     (shown,) = [block.text for block in GUIDE if block.text.startswith("Peer id")]
-    (address,) = settings("bob")["bootstrap"]
+    (address,) = settings("executor")["bootstrap"]
 
     assert f"Listening on    {address}\n" in shown
-    assert address.startswith(settings("alice")["listen"][0])
+    assert address.startswith(settings("requester")["listen"][0])

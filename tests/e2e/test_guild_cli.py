@@ -27,16 +27,18 @@ GUILD_ID = "guild-[0-9a-f]{32}"
 OPS = "ops.json"
 
 
-def settings_of_bob():
-    """Return bob's settings from "Run a peer", merged with those from "Guilds"."""
+def settings_of_executor():
+    """Return the executor's settings, merged from the blocks of the guide."""
     shown = [
         json.loads(block.text)
         for block in blocks(ROOT / "docs" / "network" / "peers.md")
         if block.language == "json"
     ]
-    (bob,) = [config for config in shown if config.get("service_name") == "bob"]
+    (executor,) = [
+        config for config in shown if config.get("service_name") == "executor"
+    ]
     (added,) = [config for config in shown if "price_base" in config]
-    return bob | added
+    return executor | added
 
 
 def write_config(directory, **settings):
@@ -59,18 +61,27 @@ def as_json(*args, cwd):
 
 @pytest.fixture(scope="module")
 def peers(tmp_path_factory):
-    """Run alice and bob as documented, and yield their working directory."""
+    """Run both peers as documented, and yield their working directory."""
     directory = tmp_path_factory.mktemp("guilds")
-    alice = write_config(directory, service_name="alice", data_dir="alice-data")
-    with running(*RUN, alice.name, "--json", cwd=directory) as first:
-        alice_info = ready_line(first)
-        addresses = alice_info["addresses"]
-        bob = write_config(directory, **(settings_of_bob() | {"bootstrap": addresses}))
-        with running(*RUN, bob.name, "--json", cwd=directory) as second:
-            bob_info = ready_line(second)
-            poll_until_status(bob_info["ops"], "/readyz", 200)
+    requester = write_config(
+        directory, service_name="requester", data_dir="requester-data"
+    )
+    with running(*RUN, requester.name, "--json", cwd=directory) as first:
+        requester_info = ready_line(first)
+        addresses = requester_info["addresses"]
+        executor = write_config(
+            directory, **(settings_of_executor() | {"bootstrap": addresses})
+        )
+        with running(*RUN, executor.name, "--json", cwd=directory) as second:
+            executor_info = ready_line(second)
+            poll_until_status(executor_info["ops"], "/readyz", 200)
             (directory / OPS).write_text(
-                json.dumps({"alice": alice_info["ops"], "bob": bob_info["ops"]})
+                json.dumps(
+                    {
+                        "requester": requester_info["ops"],
+                        "executor": executor_info["ops"],
+                    }
+                )
             )
             yield directory
             assert end(second)[0] == 0
@@ -86,9 +97,9 @@ def create(peers, *args):
 
 
 def test_documented_create_list_show_and_leave(peers):
-    guild_id, created = create(peers, "--node", "alice-data")
+    guild_id, created = create(peers, "--node", "requester-data")
     assert "2 of 2" in created
-    code, listed, _ = guild("list", "--node", "bob.json", cwd=peers)
+    code, listed, _ = guild("list", "--node", "executor.json", cwd=peers)
     assert code == 0
     (shown,) = [
         block.text
@@ -96,25 +107,31 @@ def test_documented_create_list_show_and_leave(peers):
         if block.text.startswith("GUILD ")
     ]
     assert re.sub(GUILD_ID, "ID", listed) == re.sub(GUILD_ID, "ID", shown)
-    code, details, _ = guild("show", guild_id, cwd=peers, ZEROSTATE_NODE="bob-data")
+    code, details, _ = guild(
+        "show", guild_id, cwd=peers, ZEROSTATE_NODE="executor-data"
+    )
     assert code == 0
     assert re.search(r"executor +wasm, seed-2 +500 \+ 200000/gigafuel", details)
 
-    code, left, errors = guild("leave", guild_id, cwd=peers, ZEROSTATE_NODE="bob-data")
+    code, left, errors = guild(
+        "leave", guild_id, cwd=peers, ZEROSTATE_NODE="executor-data"
+    )
     assert (code, left, errors) == (0, f"left {guild_id}\n", "")
-    alice_info = as_json("show", guild_id, "--node", "alice-data", cwd=peers)
-    assert (alice_info["state"], len(alice_info["members"])) == ("open", 1)
-    bob_info = as_json("show", guild_id, "--node", "bob-data/control.sock", cwd=peers)
-    assert (bob_info["state"], bob_info["end_reason"]) == ("ended", "left")
+    requester_info = as_json("show", guild_id, "--node", "requester-data", cwd=peers)
+    assert (requester_info["state"], len(requester_info["members"])) == ("open", 1)
+    executor_info = as_json(
+        "show", guild_id, "--node", "executor-data/control.sock", cwd=peers
+    )
+    assert (executor_info["state"], executor_info["end_reason"]) == ("ended", "left")
 
 
 @pytest.mark.slow
 def test_leave_by_creator_dissolves_guild(peers):
-    guild_id, _ = create(peers, "--node", "alice-data")
-    result = as_json("leave", guild_id, "--node", "alice-data", cwd=peers)
+    guild_id, _ = create(peers, "--node", "requester-data")
+    result = as_json("leave", guild_id, "--node", "requester-data", cwd=peers)
 
     assert result == {"guild_id": guild_id, "done": "dissolved", "untold": None}
-    guilds = as_json("list", "--node", "alice-data", cwd=peers)["guilds"]
+    guilds = as_json("list", "--node", "requester-data", cwd=peers)["guilds"]
     ends = {guild["guild_id"]: guild["end_reason"] for guild in guilds}
     assert ends[guild_id] == "dissolved"
 
@@ -144,15 +161,15 @@ def wait_for_guild_count(url, expected):
 def test_guild_count_excludes_left_guilds(peers):
     ops = json.loads((peers / OPS).read_text())
     before = {name: count_open("--node", f"{name}-data", cwd=peers) for name in ops}
-    guild_id, _ = create(peers, "--node", "alice-data")
+    guild_id, _ = create(peers, "--node", "requester-data")
     for name, url in ops.items():
         wait_for_guild_count(url, before[name] + 1)
 
-    as_json("leave", guild_id, "--node", "bob-data", cwd=peers)
-    wait_for_guild_count(ops["bob"], before["bob"])
-    wait_for_guild_count(ops["alice"], before["alice"] + 1)
-    as_json("leave", guild_id, "--node", "alice-data", cwd=peers)
-    wait_for_guild_count(ops["alice"], before["alice"])
+    as_json("leave", guild_id, "--node", "executor-data", cwd=peers)
+    wait_for_guild_count(ops["executor"], before["executor"])
+    wait_for_guild_count(ops["requester"], before["requester"] + 1)
+    as_json("leave", guild_id, "--node", "requester-data", cwd=peers)
+    wait_for_guild_count(ops["requester"], before["requester"])
 
 
 UNKNOWN = "guild-" + "0" * 32
@@ -183,7 +200,7 @@ UNKNOWN = "guild-" + "0" * 32
 )
 def test_invalid_request_exits_2(peers, args, code, message):
     exit_code, output, errors = guild(
-        *args, "--node", "alice-data", "--json", cwd=peers
+        *args, "--node", "requester-data", "--json", cwd=peers
     )
 
     assert exit_code == 2
@@ -193,7 +210,7 @@ def test_invalid_request_exits_2(peers, args, code, message):
 
 
 def test_create_with_too_few_members_exits_1(peers):
-    args = ["create", "--wants", "gpu", "--wait", "0.2", "--node", "alice-data"]
+    args = ["create", "--wants", "gpu", "--wait", "0.2", "--node", "requester-data"]
     code, _, errors = guild(*args, cwd=peers)
 
     assert code == 1
@@ -204,9 +221,9 @@ def test_create_with_too_few_members_exits_1(peers):
 
 
 def test_leave_of_ended_guild_is_rejected(peers):
-    guild_id, _ = create(peers, "--node", "alice-data")
-    as_json("leave", guild_id, "--node", "alice-data", cwd=peers)
-    code, _, errors = guild("leave", guild_id, "--node", "alice-data", cwd=peers)
+    guild_id, _ = create(peers, "--node", "requester-data")
+    as_json("leave", guild_id, "--node", "requester-data", cwd=peers)
+    code, _, errors = guild("leave", guild_id, "--node", "requester-data", cwd=peers)
 
     assert code == 2
     assert f"{guild_id} has already ended: dissolved" in errors
@@ -214,14 +231,14 @@ def test_leave_of_ended_guild_is_rejected(peers):
 
 def test_killed_node_is_reported_as_not_running(tmp_path):
     config = write_config(
-        tmp_path, service_name="alice", data_dir="alice-data", listen=[]
+        tmp_path, service_name="requester", data_dir="requester-data", listen=[]
     )
-    with running(*RUN, config.name, "--json", cwd=tmp_path) as alice:
-        ready_line(alice)
-        alice.send_signal(signal.SIGKILL)
-        alice.wait(WAIT_S)
-    code, _, errors = guild("list", "--node", "alice-data", cwd=tmp_path)
+    with running(*RUN, config.name, "--json", cwd=tmp_path) as requester:
+        ready_line(requester)
+        requester.send_signal(signal.SIGKILL)
+        requester.wait(WAIT_S)
+    code, _, errors = guild("list", "--node", "requester-data", cwd=tmp_path)
 
     assert code == 3
-    assert "cannot connect to the node at alice-data/control.sock" in errors
+    assert "cannot connect to the node at requester-data/control.sock" in errors
     assert "hint: start the node with 'zerostate node run" in errors

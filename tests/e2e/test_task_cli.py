@@ -42,9 +42,9 @@ def documented_commands():
     return [command[1:] for command in words if command and command[0] != "export"]
 
 
-def on_alice(*words, cwd):
-    """Run a command against alice's node; return its exit code, stdout and stderr."""
-    return zerostate(*words, cwd=cwd, ZEROSTATE_NODE="alice-data")
+def on_requester(*words, cwd):
+    """Run a command against the requester; return its exit code, stdout and stderr."""
+    return zerostate(*words, cwd=cwd, ZEROSTATE_NODE="requester-data")
 
 
 def write_config(directory, name, **settings):
@@ -57,15 +57,17 @@ def write_config(directory, name, **settings):
 
 @pytest.fixture(scope="module")
 def peers(tmp_path_factory):
-    """Run alice and the executor bob, and yield their working directory."""
+    """Run the requester and the executor, and yield their working directory."""
     directory = tmp_path_factory.mktemp("tasks")
     (directory / "examples").symlink_to(ROOT / "examples")
     (directory / "README.md").write_bytes(INPUT)
-    alice = write_config(directory, "alice", jaeger_ui=UI_URL)
-    with running(*RUN, alice.name, "--json", cwd=directory) as first:
+    requester = write_config(directory, "requester", jaeger_ui=UI_URL)
+    with running(*RUN, requester.name, "--json", cwd=directory) as first:
         addresses = ready_line(first)["addresses"]
-        bob = write_config(directory, "bob", bootstrap=addresses, capabilities=["wasm"])
-        with running(*RUN, bob.name, "--json", cwd=directory) as second:
+        executor = write_config(
+            directory, "executor", bootstrap=addresses, capabilities=["wasm"]
+        )
+        with running(*RUN, executor.name, "--json", cwd=directory) as second:
             poll_until_status(ready_line(second)["ops"], "/readyz", 200)
             yield directory
             assert end(second)[0] == 0
@@ -76,7 +78,7 @@ def test_documented_commands_work(peers):
     submit, detached, listed, status, result, with_files, cancel, verify = (
         documented_commands()
     )
-    code, output, errors = on_alice(*submit, cwd=peers)
+    code, output, errors = on_requester(*submit, cwd=peers)
     assert code == 0, errors
     assert re.fullmatch(
         rf"{TASK_ID}  done\nprogram  word_count in .*\noutput   1 3 14\nprice    .*, paid\n"
@@ -85,7 +87,7 @@ def test_documented_commands_work(peers):
     )
     assert "3" in (peers / "counted.txt").read_text().split()
 
-    code, output, errors = on_alice(*detached, cwd=peers)
+    code, output, errors = on_requester(*detached, cwd=peers)
     assert code == 0
     assert re.fullmatch(f"Follow it at {UI_URL}/trace/[0-9a-f]{{32}}\n", errors)
     task_id = re.fullmatch(f"({TASK_ID})\n", output)[1]
@@ -93,17 +95,17 @@ def test_documented_commands_work(peers):
         [re.sub(TASK_ID, task_id, word) for word in words]
         for words in (status, result, verify)
     )
-    code, output, errors = on_alice(*result, cwd=peers)
+    code, output, errors = on_requester(*result, cwd=peers)
     assert code == 0, errors
     digest = hashlib.sha256(INPUT).hexdigest()
     assert (peers / "hash.txt").read_text() == digest
-    code, output, errors = on_alice(*listed, cwd=peers)
+    code, output, errors = on_requester(*listed, cwd=peers)
     assert output.splitlines()[1].split()[:3] == [task_id, "done", "sha256"]
-    code, output, errors = on_alice(*status, cwd=peers)
+    code, output, errors = on_requester(*status, cwd=peers)
     assert (code, output.splitlines()[0]) == (0, f"{task_id}  done")
     assert "receipt verified" in output
 
-    code, output, errors = on_alice(*verify, cwd=peers)
+    code, output, errors = on_requester(*verify, cwd=peers)
     assert code == 0, errors
     assert "The receipt is confirmed by re-execution." in output.splitlines()
     beside = (
@@ -115,24 +117,24 @@ def test_documented_commands_work(peers):
     (peers / "report.wasm").symlink_to(ROOT / "examples/tasks/word_count.wasm")
     for name in ("prices.csv", "data/2023.csv"):
         (peers / name).write_text("apple,3\n")
-    code, output, errors = on_alice(*with_files, cwd=peers)
+    code, output, errors = on_requester(*with_files, cwd=peers)
     assert code == 0, errors
     assert (peers / "report").is_dir()
 
     loop = ["task", "submit", "examples/tasks/loop.wasm", "--input", "README.md"]
-    task_id = on_alice(*loop, "--detach", cwd=peers)[1].strip()
+    task_id = on_requester(*loop, "--detach", cwd=peers)[1].strip()
     words = [re.sub(TASK_ID, task_id, word) for word in cancel]
-    code, output, errors = on_alice(*words, cwd=peers)
+    code, output, errors = on_requester(*words, cwd=peers)
     assert (code, output) == (0, f"{task_id}  cancelled\n"), errors
 
 
 def test_verify_with_other_input_exits_4(peers):
     words = ["--input", "README.md", "--json"]
-    report = json.loads(on_alice("task", "submit", SHA256, *words, cwd=peers)[1])
+    report = json.loads(on_requester("task", "submit", SHA256, *words, cwd=peers)[1])
     archived = report["task"]["kept_in"]
     (peers / "other.txt").write_bytes(b"another input")
 
-    code, output, _ = on_alice(
+    code, output, _ = on_requester(
         *("task", "verify", f"{archived}/receipt", "--input", "other.txt"), cwd=peers
     )
 
@@ -142,7 +144,7 @@ def test_verify_with_other_input_exits_4(peers):
 
 
 def test_submit_json_prints_one_object(peers):
-    code, output, errors = on_alice(
+    code, output, errors = on_requester(
         "task", "submit", SHA256, "--input", "README.md", "--json", cwd=peers
     )
     assert code == 0, errors
@@ -154,7 +156,7 @@ def test_submit_json_prints_one_object(peers):
 
 
 def test_failed_task_exits_1_with_verifiable_receipt(peers):
-    code, output, errors = on_alice(
+    code, output, errors = on_requester(
         "task", "submit", TRAP, "--input", "README.md", "--json", cwd=peers
     )
     report = json.loads(output)
@@ -163,7 +165,7 @@ def test_failed_task_exits_1_with_verifiable_receipt(peers):
     assert report["error"]["code"] == report["task"]["outcome"] == "trap"
     assert "error: " in errors
     archived = report["task"]["kept_in"]
-    code, output, _ = on_alice("task", "verify", f"{archived}/receipt", cwd=peers)
+    code, output, _ = on_requester("task", "verify", f"{archived}/receipt", cwd=peers)
     assert code == 0
     assert "confirmed by re-execution" in output
 
@@ -174,7 +176,7 @@ def test_billed_failure_shows_payment_and_verifies(peers):
     manifest = {"price": price | {"on_failure": {"trap": "metered"}}}
     (peers / "pays.json").write_text(json.dumps(manifest))
     words = ["--input", "README.md", "--manifest", "pays.json", "--details"]
-    code, output, errors = on_alice("task", "submit", TRAP, *words, cwd=peers)
+    code, output, errors = on_requester("task", "submit", TRAP, *words, cwd=peers)
     task_id = re.search(TASK_ID, output)[0]
 
     assert code == 1
@@ -182,18 +184,18 @@ def test_billed_failure_shows_payment_and_verifies(peers):
     # A trap is billed for the whole fuel limit, ten gigafuel by default.
     assert "Payment (verified)" in output
     assert re.search(r"^  amount +60$", output, re.MULTILINE)
-    _, output, _ = on_alice("task", "status", task_id, cwd=peers)
+    _, output, _ = on_requester("task", "status", task_id, cwd=peers)
     assert "paid 60" in output
     assert "trap: " in output
     (peers / "elsewhere").mkdir()
     for name in ("receipt", "manifest"):
-        archived = peers / "alice-data" / "tasks" / task_id / name
+        archived = peers / "requester-data" / "tasks" / task_id / name
         (peers / "elsewhere" / name).write_bytes(archived.read_bytes())
     words = ["task", "verify", "elsewhere/receipt"]
-    code, output, _ = on_alice(*words, cwd=peers)
+    code, output, _ = on_requester(*words, cwd=peers)
     assert (code, "Rerun skipped: --module" in output) == (0, True)
     rerun = ["--module", TRAP, "--input", "README.md", "--rerun"]
-    code, output, _ = on_alice(*words, *rerun, cwd=peers)
+    code, output, _ = on_requester(*words, *rerun, cwd=peers)
     assert code == 0, output
     assert "confirmed by re-execution" in output
 
@@ -201,7 +203,7 @@ def test_billed_failure_shows_payment_and_verifies(peers):
 def test_submit_applies_manifest_file(peers):
     (peers / "fields.json").write_text('{"limits": {"fuel": 1000}}')
     words = ["--input", "README.md", "--manifest", "fields.json", "--json"]
-    code, output, _ = on_alice("task", "submit", SHA256, *words, cwd=peers)
+    code, output, _ = on_requester("task", "submit", SHA256, *words, cwd=peers)
 
     assert (code, json.loads(output)["error"]["code"]) == (1, "out_of_fuel")
 
@@ -233,7 +235,7 @@ UNKNOWN = "task-" + "0" * 32
     ],
 )
 def test_invalid_request_exits_2(peers, words, code, message):
-    exit_code, output, errors = on_alice("task", *words, "--json", cwd=peers)
+    exit_code, output, errors = on_requester("task", *words, "--json", cwd=peers)
 
     assert exit_code == 2
     assert json.loads(output)["error"]["code"] == code
@@ -244,27 +246,27 @@ def test_invalid_request_exits_2(peers, words, code, message):
 def test_task_result_survives_node_kill(tmp_path):
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     (tmp_path / "README.md").write_bytes(INPUT)
-    alice = write_config(tmp_path, "alice")
-    with running(*RUN, alice.name, "--json", cwd=tmp_path) as first:
-        bob = write_config(
+    requester = write_config(tmp_path, "requester")
+    with running(*RUN, requester.name, "--json", cwd=tmp_path) as first:
+        executor = write_config(
             tmp_path,
-            "bob",
+            "executor",
             bootstrap=ready_line(first)["addresses"],
             capabilities=["wasm"],
         )
-        with running(*RUN, bob.name, "--json", cwd=tmp_path) as second:
+        with running(*RUN, executor.name, "--json", cwd=tmp_path) as second:
             poll_until_status(ready_line(second)["ops"], "/readyz", 200)
             words = ["task", "submit", SHA256, "--input", "README.md", "--json"]
-            submitted = json.loads(on_alice(*words, cwd=tmp_path)[1])
+            submitted = json.loads(on_requester(*words, cwd=tmp_path)[1])
         first.kill()
     task_id = submitted["task"]["id"]
-    with running(*RUN, alice.name, "--json", cwd=tmp_path) as again:
+    with running(*RUN, requester.name, "--json", cwd=tmp_path) as again:
         ready_line(again)
-        _, status, errors = on_alice("task", "status", task_id, cwd=tmp_path)
+        _, status, errors = on_requester("task", "status", task_id, cwd=tmp_path)
         assert status.splitlines()[0] == f"{task_id}  done", errors
         assert f"paid {submitted['payment']['amount']}" in status
         result_args = ["task", "result", task_id, "--json", "--output", "hash.txt"]
-        code, output, errors = on_alice(*result_args, cwd=tmp_path)
+        code, output, errors = on_requester(*result_args, cwd=tmp_path)
         assert code == 0, errors
         assert json.loads(output) == submitted
         digest = hashlib.sha256(INPUT).hexdigest()

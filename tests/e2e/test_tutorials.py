@@ -85,7 +85,9 @@ def test_import_needs_either_files_or_the_example(words, tmp_path):
 
 def test_job_tutorial_runs_on_three_peers(stack, tmp_path):
     page = "network/tutorial.md"
-    alice, bob = (b.text for b in blocks(ROOT / "docs" / page) if b.language == "json")
+    requester, worker = (
+        b.text for b in blocks(ROOT / "docs" / page) if b.language == "json"
+    )
     # The last step is the demo, which has its own test.
     peers, job, show, verify, _ = steps(page)
     (tmp_path / "examples").symlink_to(ROOT / "examples")
@@ -116,11 +118,11 @@ def test_job_tutorial_runs_on_three_peers(stack, tmp_path):
             time.sleep(0.5)  # another process cannot use a fake clock
 
     with ExitStack() as nodes:
-        first = start(alice, listen=["/ip4/127.0.0.1/tcp/0"], jaeger_ui=stack["ui"])
+        first = start(requester, listen=["/ip4/127.0.0.1/tcp/0"], jaeger_ui=stack["ui"])
         addresses = ready_line(first)["addresses"]
         executors = [
-            start(bob.replace("bob", name), bootstrap=addresses)
-            for name in ("bob", "carol")
+            start(worker.replace("executor-1", name), bootstrap=addresses)
+            for name in ("executor-1", "executor-2")
         ]
         for executor in executors:
             ready_line(executor)
