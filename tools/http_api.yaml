@@ -142,6 +142,7 @@ fields:
   errorRatio: "`errors` divided by `calls`"
   estimated: "`true` if the figures are extrapolated from sampled spans"
   environments: the deployment environments that have spans, regardless of the filter
+  ErrorGroupHistory.environments: the first and the last occurrence in each environment that had the error
   RedMetrics.total: sum of the durations in µs
   Point.start: Unix time in µs, rounded down to a minute
   TimeRange.start: Unix time in µs, rounded down to a minute

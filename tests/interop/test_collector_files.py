@@ -35,7 +35,8 @@ def files() -> Iterator[tuple[str, dict[str, Any]]]:
         if block.language == "yaml"
     ]
     for name, text in sources:
-        for file in yaml.safe_load_all(text):
+        # Only Compose knows this tag.
+        for file in yaml.safe_load_all(text.replace(": !override", ":")):
             if (
                 isinstance(file, dict)
                 and file.keys() <= {*SECTIONS, "service"}

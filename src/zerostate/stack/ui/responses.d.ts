@@ -309,7 +309,7 @@ export interface ErrorGroup {
 }
 
 export interface ErrorGroupHistory {
-  /** the deployment environments that have spans, regardless of the filter */
+  /** the first and the last occurrence in each environment that had the error */
   environments: EnvironmentHistory[];
   complete: boolean;
 }

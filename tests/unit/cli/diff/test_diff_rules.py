@@ -161,7 +161,7 @@ def test_base_without_code_hashes_does_not_make_tests_edited(regressions):
     ],
 )
 def test_refresh_of_an_expiring_cache_may_fall_into_other_tests(
-    regressions, losers, gainers, count, route, is_regression
+    regressions, losers, gainers, count, route, *, is_regression
 ):
     def run(refreshing, count):
         routes = ["GET /"] * losers + [route] * gainers
