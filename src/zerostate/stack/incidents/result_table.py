@@ -5,10 +5,11 @@ import json
 from bisect import bisect_left
 from collections.abc import Collection, Hashable, Mapping
 from contextlib import suppress
+from functools import cache
+from importlib.metadata import version
 from itertools import accumulate
 from typing import Final, TypeVar, final
 
-from zerostate import __version__
 from zerostate.errors import ZeroStateError
 from zerostate.stack.incidents.database import Database, pack, unpack
 from zerostate.stack.incidents.sources import Sources
@@ -127,4 +128,9 @@ class _Results:
 
 def _name(key: Hashable) -> str:
     """Hash a key, which may hold text from spans. Another release may analyse differently."""
-    return hashlib.sha256(repr((__version__, key)).encode()).hexdigest()[:32]
+    return hashlib.sha256(repr((_release(), key)).encode()).hexdigest()[:32]
+
+
+@cache
+def _release() -> str:
+    return version("zerostate")
