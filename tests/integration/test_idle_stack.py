@@ -60,11 +60,13 @@ def test_duckdb_is_loaded_by_the_first_query_of_spans_in_its_thread(tmp_path):
                 content=batch(of_service("shop", span(1, 1, error=True))).payload,
                 headers={"Content-Type": "application/x-protobuf"},
             ).raise_for_status()
-            found = get("/api/traces?service=shop&minDuration=1ns")
+            found = get(
+                '/api/zs/spans?start=1&end=4000000000&query.traceql={name=~".*"}'
+            )
             busy = importing_threads()
         finally:
             stack.kill()
 
     assert not NOT_IDLE & idle.keys()
-    assert len(json.loads(found)["data"]) == 1
+    assert len(json.loads(found)["result"]["resourceSpans"]) == 1
     assert busy["duckdb"].startswith("zerostate-query")
