@@ -11,7 +11,7 @@ import sys
 import httpx
 import pytest
 
-from zerostate.cli.trace.importer import _is_remapped
+from zerostate.cli.trace.receiver_discovery import _is_remapped
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.app.listeners import open_listeners
 from zerostate.stack.config.container import all_interfaces

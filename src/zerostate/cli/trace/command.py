@@ -111,7 +111,8 @@ def trace_import(
     downloads, Jaeger JSON and Zipkin v2 JSON, optionally compressed with gzip or zstd.
     Log records in OTLP JSON are imported too.
     """
-    from zerostate.cli.trace.importer import discover_receiver, import_files
+    from zerostate.cli.trace.importer import import_files
+    from zerostate.cli.trace.receiver_discovery import discover_receiver
 
     if example == bool(files):
         raise typer.BadParameter("specify either FILE or --example")

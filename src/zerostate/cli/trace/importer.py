@@ -22,7 +22,6 @@ from urllib.parse import urlsplit
 import httpx
 
 from zerostate._base.failures import Failure
-from zerostate._base.loopback import is_loopback
 from zerostate._base.platform.terminal import quote
 from zerostate.cli.failures import (
     EXIT_OK,
@@ -35,18 +34,14 @@ from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import connection_error, open_query
-from zerostate.cli.responses import parse_optional
 from zerostate.cli.text import format_count
 from zerostate.cli.trace.record_import import DATA_POINTS, LOG_RECORDS, RecordImport
 from zerostate.errors import (
     ConfigError,
     InputFileError,
-    InvalidQueryError,
     QueryError,
     TraceFileError,
-    TraceNotFoundError,
 )
-from zerostate.stack.api.native.schemas import About
 from zerostate.stack.otlp import Span, TraceBatch, read_export_response, read_status
 from zerostate.stack.trace_files import (
     Portion,
@@ -242,54 +237,6 @@ def open_sender(endpoint: str) -> Iterator[SpanSender]:
         trust_env=False,
     ) as client:
         yield SpanSender(client, base + _PATH)
-
-
-def discover_receiver(url: str) -> str:
-    """Look up the OTLP/HTTP endpoint of the stack whose web UI is at `url`.
-
-    Raises:
-        ConfigError: `url` is invalid.
-        InvalidQueryError: The stack requires a read token.
-        QueryError: The stack is unreachable or has no OTLP/HTTP receiver.
-    """
-
-    async def look_up() -> str:
-        async with open_query(url) as query:
-            try:
-                about = parse_optional(About, await query.request("/api/zs/about"))
-            except TraceNotFoundError:
-                about = None
-            except InvalidQueryError as error:
-                raise InvalidQueryError(
-                    f"cannot look up the OTLP receiver: {str(error).rstrip('.')}. "
-                    "Alternatively, specify the receiver with --endpoint"
-                ) from error
-            receiver = receiver_from_about(about, query.base_url)
-            if about and _is_remapped(about, query.base_url):
-                print_notes(
-                    [f"sending to {receiver}; if ports are remapped, use --endpoint"]
-                )
-            return receiver
-
-    return asyncio.run(look_up())
-
-
-def _is_remapped(about: About, ui_url: str) -> bool:
-    """Return whether the UI is reached on a port that the stack does not listen on."""
-    numbers = {port["number"] for port in about.get("ports", ())}
-    return bool(numbers) and urlsplit(ui_url).port not in numbers
-
-
-def receiver_from_about(about: About | None, ui_url: str) -> str:
-    """Return the receiver URL from an ``/api/zs/about`` response, or raise `QueryError`."""
-    if about and (endpoint := about["otlpHttp"]):
-        host = urlsplit(ui_url).hostname or ""
-        if is_loopback(host):
-            return endpoint
-        # The stack does not know its externally visible host name.
-        reported = urlsplit(endpoint)
-        return f"{reported.scheme}://{f'[{host}]' if ':' in host else host}:{reported.port}"
-    raise QueryError(f"the stack at {ui_url} has no OTLP/HTTP receiver; use --endpoint")
 
 
 def import_files(

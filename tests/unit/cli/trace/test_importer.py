@@ -23,8 +23,8 @@ from zerostate.cli.trace.importer import (
     ImportedFile,
     SpanSender,
     import_file,
-    receiver_from_about,
 )
+from zerostate.cli.trace.receiver_discovery import receiver_from_about
 from zerostate.errors import QueryError
 from zerostate.stack.otlp import (
     decode_protobuf,
