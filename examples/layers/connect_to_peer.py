@@ -22,13 +22,15 @@ async def main() -> None:
     async with (
         open_peer_node(
             config, Identity.generate(), tracer=tracer, clock=clock
-        ) as alice,
-        open_peer_node(config, Identity.generate(), tracer=tracer, clock=clock) as bob,
+        ) as client,
+        open_peer_node(
+            config, Identity.generate(), tracer=tracer, clock=clock
+        ) as server,
     ):
         # An exception that leaves the block is recorded on the span.
-        with tracer.trace_connection(bob.peer_id, "establish"):
-            await alice.connect(bob.addresses[0])
-        print(f"connected to {bob.peer_id}")  # noqa: T201  # the program's output
+        with tracer.trace_connection(server.peer_id, "establish"):
+            await client.connect(server.addresses[0])
+        print(f"connected to {server.peer_id}")  # noqa: T201  # the program's output
 
 
 if __name__ == "__main__":

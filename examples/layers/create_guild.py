@@ -45,10 +45,11 @@ async def open_peer(
 
 async def main() -> None:
     """Form a guild of two peers."""
-    alice, bob = Identity.generate(), Identity.generate()
+    creator_key, member_key = Identity.generate(), Identity.generate()
+    offers_wasm = GuildConfig(capabilities=("wasm",))
     async with (
-        open_peer(alice, bob, GuildConfig()) as (creator, guilds),
-        open_peer(bob, alice, GuildConfig(capabilities=("wasm",))) as (member, theirs),
+        open_peer(creator_key, member_key, GuildConfig()) as (creator, guilds),
+        open_peer(member_key, creator_key, offers_wasm) as (member, theirs),
     ):
         await member.connect(creator.addresses[0])
         # `create` adopts this span and records the guild's id on it.

@@ -57,15 +57,15 @@ async def open_peer(
 
 async def main() -> None:
     """Open a channel with a deposit of 10,000 minor units."""
-    alice, bob = Identity.generate(), Identity.generate()
+    payer_key, payee_key = Identity.generate(), Identity.generate()
     async with (
-        open_peer(alice, bob) as (payer, channels),
-        open_peer(bob, alice) as (payee, _),
+        open_peer(payer_key, payee_key) as (payer, channels),
+        open_peer(payee_key, payer_key) as (payee, _),
     ):
         await payer.connect(payee.addresses[0])
         # `open_channel` adopts this span and records the channel's id on it.
-        with tracer.trace_open_channel(bob.peer_id):
-            channel_id = await channels.open_channel(bob.peer_id, Minor(10_000))
+        with tracer.trace_open_channel(payee_key.peer_id):
+            channel_id = await channels.open_channel(payee_key.peer_id, Minor(10_000))
         print(f"opened channel {channel_id}")  # noqa: T201  # the program's output
 
 
