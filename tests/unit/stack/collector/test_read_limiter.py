@@ -23,7 +23,10 @@ async def _start(*holders):
     """Start the coroutines as tasks, in order."""
     tasks = []
     for holder in holders:
-        tasks.append(asyncio.create_task(holder))
+        task = asyncio.create_task(holder)
+        # Otherwise asyncio logs an eviction at garbage collection, in a later test.
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        tasks.append(task)
         await asyncio.sleep(0)
     return tasks
 
