@@ -1,12 +1,14 @@
 """Serialization of a subset of decoded spans, without parsing them."""
 
-from collections.abc import Iterable
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Final
 
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.otlp.span_extents import FastPathError, SpanExtents
 
 # Protobuf tags (field number and wire type).
 _RESOURCE_SPANS: Final = 0x0A
@@ -24,15 +26,44 @@ def request_of(columns: Columns, rows: Numbers) -> bytes:
         columns.raw(spans.begin, spans.stop),
         strict=True,
     )
+    return _request(entries, columns.resources, columns.scopes)
+
+
+def split_request(body: bytes, part_bytes: int) -> Iterator[bytes]:
+    """Yield requests of about `part_bytes` with the spans of `body`, or else `body` itself."""
+    extents = SpanExtents()
+    try:
+        extents.add(body, 0)
+    except (FastPathError, IndexError):
+        yield body
+        return
+    locations = enumerate(zip(extents.starts, extents.ends, strict=True))
+    for _, part in groupby(locations, lambda each: each[1][0] // part_bytes):
+        entries = (
+            (
+                bisect_right(extents.resource_ends, row),
+                bisect_right(extents.scope_ends, row),
+                body[start:end],
+            )
+            for row, (start, end) in part
+        )
+        yield _request(entries, extents.resources, extents.scopes)
+
+
+def _request(
+    entries: Iterable[tuple[int, int, bytes]],
+    resources: Sequence[bytes],
+    scopes: Sequence[bytes],
+) -> bytes:
+    """Assemble a request from each span with the indices of its resource and scope."""
     return _repeated(
         _RESOURCE_SPANS,
         (
-            columns.resources[resource]
+            resources[resource]
             + _repeated(
                 _CONTENT,
                 (
-                    columns.scopes[scope]
-                    + _repeated(_CONTENT, map(itemgetter(2), of_scope))
+                    scopes[scope] + _repeated(_CONTENT, map(itemgetter(2), of_scope))
                     for scope, of_scope in groupby(of_resource, itemgetter(1))
                 ),
             )

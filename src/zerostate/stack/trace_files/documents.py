@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Raw
+
 from zerostate.errors import TraceFileError
 from zerostate.stack.otlp import DecodedRequest, TraceBatch, logs_from_json
 from zerostate.stack.otlp.json_codec.json_decode import decode_json_objects
@@ -13,6 +15,7 @@ from zerostate.stack.otlp.json_codec.metric_json import metrics_from_document
 from zerostate.stack.trace_files.console import is_console_span, request_of
 from zerostate.stack.trace_files.grafana import upgrade_resource_spans
 from zerostate.stack.trace_files.jaeger import decode_jaeger
+from zerostate.stack.trace_files.splitting import split_document
 from zerostate.stack.trace_files.zipkin import decode_zipkin
 from zerostate.stack.trace_files.zipkin_parts import merge_parts
 
@@ -21,6 +24,9 @@ OTLP_PROTOBUF: Final = "OTLP protobuf"
 JAEGER_JSON: Final = "Jaeger JSON"
 ZIPKIN_JSON: Final = "Zipkin JSON"
 CONSOLE_JSON: Final = "Python console exporter"
+
+JSON_DECODER: Final = json.JSONDecoder(strict=False)
+"""Raw newlines in strings are invalid JSON, but scripts emit them and they are unambiguous."""
 
 _CHUNK_SIZE: Final = 1_000
 """Number of resources or Zipkin spans to decode at a time, which limits memory usage."""
@@ -48,13 +54,15 @@ NO_SPANS: Final = TraceBatch((), b"", 0)
 
 
 def read_document(document: object) -> Iterator[Portion]:
-    """Yield the spans of a JSON document in batches.
+    """Yield the spans of a JSON document, which is parsed or a `large_document`, in batches.
 
     Raises:
         TraceFileError: The format is not recognised. The message describes the content.
         OtlpDecodeError: The format is recognised but the document is malformed.
     """
-    if not isinstance(document, list):
+    if isinstance(document, Raw):
+        yield from _read_parts(document)
+    elif not isinstance(document, list):
         yield from _read_object(document)
     elif _is_zipkin(document[:1]):
         yield from map(_zipkin, _chunks(merge_parts(document)))
@@ -67,6 +75,26 @@ def read_document(document: object) -> Iterator[Portion]:
                 yield from _read_object(element)
 
 
+def _read_parts(document: Raw) -> Iterator[Portion]:
+    is_zipkin = None
+    for part in _parsed_parts(document):
+        if is_zipkin is None:
+            is_zipkin = isinstance(part, list) and _is_zipkin(part[:1])
+        if is_zipkin and isinstance(part, list):
+            # Unlike the first part, the others may start with a malformed span.
+            yield _zipkin(merge_parts(part))
+        else:
+            yield from read_document(part)
+
+
+def _parsed_parts(document: Raw) -> Iterator[object]:
+    try:
+        for part in split_document(document):
+            yield JSON_DECODER.decode(part.decode())
+    except (ValueError, RecursionError) as error:
+        raise TraceFileError(f"invalid JSON: {error}") from error
+
+
 def _read_object(document: object) -> Iterator[Portion]:
     if not isinstance(document, dict):
         raise TraceFileError(
@@ -77,15 +105,15 @@ def _read_object(document: object) -> Iterator[Portion]:
     if _is_zipkin([document]):
         yield _zipkin([document])
     elif is_console_span(document):
-        yield _portion(CONSOLE_JSON, decode_json_objects([request_of(document)]))
+        yield portion_of(CONSOLE_JSON, decode_json_objects([request_of(document)]))
     elif (request := _otlp_request(document)) is not None:
         for part in _chunks(as_list(request, "resourceSpans")):
             groups = list(map(upgrade_resource_spans, part))
             decoded = decode_json_objects([{"resourceSpans": groups}])
-            yield _portion(OTLP_JSON, decoded)
+            yield portion_of(OTLP_JSON, decoded)
     elif (traces := _jaeger_traces(document)) is not None:
         for trace in traces:
-            yield _portion(JAEGER_JSON, decode_jaeger(trace))
+            yield portion_of(JAEGER_JSON, decode_jaeger(trace))
     else:
         yield _other_signal(document)
 
@@ -137,10 +165,10 @@ def _is_zipkin(spans: list[object]) -> bool:
 
 
 def _zipkin(spans: list[object]) -> Portion:
-    return _portion(ZIPKIN_JSON, decode_zipkin(spans))
+    return portion_of(ZIPKIN_JSON, decode_zipkin(spans))
 
 
-def _portion(name: str, decoded: DecodedRequest) -> Portion:
+def portion_of(name: str, decoded: DecodedRequest) -> Portion:
     return Portion(
         name, decoded.batch, decoded.rejected_spans, decoded.rejected_because
     )

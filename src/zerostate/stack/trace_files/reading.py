@@ -1,7 +1,7 @@
 """Streaming reader for trace files.
 
 Only one JSON document or protobuf message is in memory at a time. Files written by the
-Collector or ZeroState contain many small ones; other files may be a single document.
+Collector or ZeroState contain many small ones; a large one is decoded in parts.
 """
 
 import io
@@ -17,6 +17,7 @@ from zstandard import ZstdError
 
 from zerostate.errors import OtlpDecodeError, TraceFileError
 from zerostate.stack.otlp import decode_protobuf
+from zerostate.stack.otlp.span_selection import split_request
 from zerostate.stack.trace_files.compression import (
     ZSTD_MAGIC,
     RewindableStream,
@@ -27,18 +28,18 @@ from zerostate.stack.trace_files.compression import (
 from zerostate.stack.trace_files.console import SPAN_START
 from zerostate.stack.trace_files.documents import (
     CONSOLE_JSON,
+    JSON_DECODER,
     NO_SPANS,
     OTLP_JSON,
     OTLP_PROTOBUF,
     Portion,
+    portion_of,
     read_document,
 )
+from zerostate.stack.trace_files.splitting import PART_BYTES, large_document
 
 MAX_DOCUMENT_BYTES: Final = 256 << 20
-"""Maximum size of a JSON document or protobuf message, in characters or bytes: about 400,000 spans.
-
-Decoding needs seven times as much memory.
-"""
+"""Maximum size of a JSON document or protobuf message, in characters or bytes: about 400,000 spans."""
 
 _HEAD_BYTES: Final = 4096
 _LENGTH_BYTES: Final = 4
@@ -59,9 +60,6 @@ _REQUEST_START: Final = re.compile(r'\{\s*"resource(?:Spans|Logs|Metrics)"')
 _JSON_START: Final = re.compile(r"\s*[\[{]")
 _WIDE_JSON_START: Final = re.compile(r"\s*(\[\s*[\[{\]]|\{\s*[\"}])")
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f]")
-# Raw newlines in strings are invalid JSON, but scripts emit them and they are
-# unambiguous.
-_DECODER: Final = json.JSONDecoder(strict=False)
 _WHITESPACE: Final = re.compile(r"\s*")
 
 _OTHER_FILES: Final = {
@@ -268,7 +266,7 @@ def _read_lines(lines: Iterable[tuple[int, str]]) -> Iterator[Portion]:
 def _parse(line: str) -> object:
     """Return the JSON value in `line`, or None if it is invalid."""
     try:
-        return _DECODER.decode(line)
+        return large_document(line) or JSON_DECODER.decode(line)
     except (ValueError, RecursionError):
         return None
 
@@ -287,6 +285,9 @@ def _skipped_line(number: int, reason: str) -> Portion:
 
 
 def _read_concatenated(text: str) -> Iterator[Portion]:
+    if document := large_document(text):
+        yield from read_document(document)
+        return
     first = position = _skip_whitespace(text, 0)
     is_console = SPAN_START.search(text) is not None
     while position < len(text):
@@ -300,7 +301,7 @@ def _read_concatenated(text: str) -> Iterator[Portion]:
             yield Portion(CONSOLE_JSON, NO_SPANS, 1, "not a span", "fragment")
             continue
         try:
-            document, position = _DECODER.raw_decode(text, position)
+            document, position = JSON_DECODER.raw_decode(text, position)
         # ValueError also covers integers with thousands of digits.
         except (ValueError, RecursionError) as error:
             if (
@@ -316,7 +317,7 @@ def _read_concatenated(text: str) -> Iterator[Portion]:
 
 def _is_cut_off(text: str) -> bool:
     with suppress(ValueError, RecursionError):
-        _DECODER.raw_decode(text)
+        JSON_DECODER.raw_decode(text)
         return False
     return True
 
@@ -358,7 +359,7 @@ def _read_prefixed(stream: IO[bytes]) -> Iterator[Portion]:
         if message.startswith(b"{"):
             yield from _read_concatenated(message.decode(errors="replace"))
         elif message:
-            yield _protobuf(message)
+            yield from _protobuf(message)
 
 
 def _read_protobuf(stream: IO[bytes]) -> Iterator[Portion]:
@@ -368,14 +369,14 @@ def _read_protobuf(stream: IO[bytes]) -> Iterator[Portion]:
         for field in _fields(stream):
             buffer += field
             if len(buffer) >= _MIN_BATCH_BYTES:
-                yield _protobuf(bytes(buffer))
+                yield from _protobuf(bytes(buffer))
                 buffer.clear()
     except (EOFError, TraceFileError):
         if buffer:
-            yield _protobuf(bytes(buffer))
+            yield from _protobuf(bytes(buffer))
         raise
     if buffer:
-        yield _protobuf(bytes(buffer))
+        yield from _protobuf(bytes(buffer))
 
 
 def _fields(stream: IO[bytes]) -> Iterator[bytes]:
@@ -399,11 +400,10 @@ def _read_length(stream: IO[bytes]) -> tuple[bytes, int]:
     return read, value
 
 
-def _protobuf(message: bytes) -> Portion:
-    decoded = decode_protobuf(message)
-    return Portion(
-        OTLP_PROTOBUF, decoded.batch, decoded.rejected_spans, decoded.rejected_because
-    )
+def _protobuf(message: bytes) -> Iterator[Portion]:
+    is_large = len(message) > 2 * PART_BYTES
+    for part in split_request(message, PART_BYTES) if is_large else [message]:
+        yield portion_of(OTLP_PROTOBUF, decode_protobuf(part))
 
 
 def _read_exactly(stream: IO[bytes], length: int) -> bytes:

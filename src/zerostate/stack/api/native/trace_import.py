@@ -20,13 +20,14 @@ from zerostate.stack.api.native.trace.trace_schemas import Imported
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.collector import Ingest
 from zerostate.stack.otlp import TraceBatch, decode_protobuf
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.trace_files import read_trace_file, requests_of, unpacked
 
 MAX_FILE_BYTES: Final = 64 << 20
-"""Maximum decompressed file size: about 80,000 spans in JSON.
+"""Maximum decompressed file size: about 80,000 spans in JSON."""
 
-Parsing needs 7 to 15 times as much memory, in addition to the store's.
-"""
+_MEMORY_RATIO: Final = 3
+"""The memory of reading a file that is a single document, relative to its size."""
 
 MAX_TRACE_IDS: Final = 100
 
@@ -93,7 +94,9 @@ class ImportApi:
     async def _store(self, upload: IO[bytes]) -> _ImportResult:
         result = _ImportResult()
         try:
-            await asyncio.to_thread(_check_size, upload)
+            size_bytes = await asyncio.to_thread(_checked_size, upload)
+            if size_bytes * _MEMORY_RATIO > max(MEMORY.spare_bytes(), _CHUNK_BYTES):
+                await asyncio.to_thread(MEMORY.make_room, size_bytes * _MEMORY_RATIO)
             requests = requests_of(result.batches(upload))
             while (
                 request := await asyncio.to_thread(next, requests, None)
@@ -119,8 +122,8 @@ class ImportApi:
         return result
 
 
-def _check_size(upload: IO[bytes]) -> None:
-    """Enforce the limit on the decompressed size before any span is stored."""
+def _checked_size(upload: IO[bytes]) -> int:
+    """Return the decompressed size, and enforce its limit before any span is stored."""
     upload.seek(0)
     size_bytes = 0
     try:
@@ -133,6 +136,7 @@ def _check_size(upload: IO[bytes]) -> None:
     except (OSError, ZstdError, zlib.error) as error:
         raise TraceFileError(f"cannot decompress the file: {error}") from error
     upload.seek(0)
+    return size_bytes
 
 
 def _too_large() -> InvalidQueryError:
