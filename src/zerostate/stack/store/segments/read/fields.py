@@ -133,13 +133,9 @@ class SegmentFields:
                 .when(self.has(own), self.first_value(own, kind))
                 .else_(self.first_value(shared, kind))
             )
-        firsts = (_first(_scalars(values)) for values in self._json(field))
         candidates = [
             *self._typed(field, kind),
-            *(
-                exp.case().when(_is_type(first, kind), _value(first, kind))
-                for first in firsts
-            ),
+            *(_first_scalar(values, kind) for values in self._json(field)),
         ]
         if len(candidates) > 1:
             return exp.func("coalesce", *candidates)
@@ -369,12 +365,20 @@ def _nested(column: str, key: str) -> exp.Expr:
 
 
 def _elements(value: exp.Expr) -> exp.Expr:
-    is_array = _call("json_type", value).eq("ARRAY")
-    return (
+    """Return the elements of a JSON array, or any other JSON value as a list of one.
+
+    A comprehension gives `value` a name. DuckDB would evaluate each mention of it
+    separately, and retain the parsed documents of each.
+    """
+    item = exp.to_identifier("member")
+    is_array = _call("json_type", item).eq("ARRAY")
+    elements = (
         exp.case()
-        .when(is_array, exp.cast(value.copy(), "JSON[]", dialect="duckdb"))
-        .when(not_null(value), exp.Array(expressions=[value.copy()]))
+        .when(is_array, exp.cast(item.copy(), "JSON[]", dialect="duckdb"))
+        .else_(exp.Array(expressions=[item.copy()]))
     )
+    single = exp.Array(expressions=[value])
+    return _first(_for_each(elements, item, single, not_null(item)))
 
 
 def _is_type(value: exp.Expr, *kinds: Type) -> exp.Expr:
@@ -408,9 +412,11 @@ def _for_each(
     return exp.Array(expressions=[each])
 
 
-def _scalars(values: exp.Expr) -> exp.Expr:
+def _first_scalar(values: exp.Expr, kind: Type) -> exp.Expr:
+    """Return the first scalar in a list of JSON values, or null if it is of another type."""
     item = exp.to_identifier("plain")
-    return _for_each(item, item, values, _is_type(item, *_SCALARS))
+    typed = exp.case().when(_is_type(item, kind), _value(item, kind))
+    return _first(_for_each(typed, item, values, _is_type(item, *_SCALARS)))
 
 
 def _first(values: exp.Expr) -> exp.Expr:
