@@ -21,7 +21,8 @@ class Database:
 
     def __init__(self, config: dict[str, Any], *settings: str) -> None:
         """`settings` are the ``name=value`` pairs that cannot be part of `config`."""
-        self._config = config
+        # Each of eight threads for I/O would retain memory, and the system reads ahead anyway.
+        self._config = config | {"async_threads": 0, "read_ahead_depth": 0}
         self._settings = (*settings, "enable_external_access=false")
         self._connection: Cursor | None = None
         self._is_closed = False
