@@ -1,16 +1,20 @@
 """Deduplication of retried export requests."""
 
-from collections import OrderedDict
+from collections import deque
+from functools import lru_cache
 from typing import Final, final
 
 from zerostate.stack.store.model.records import Accepted
 
 MAX_CACHED_REQUESTS: Final = 100_000
-"""Default cache size, about 15 MB.
+"""Default cache size, about 11 MB.
 
 This covers eight minutes of 1,000 clients that export every five seconds, which is
 longer than exporters retry.
 """
+
+_complete: Final = lru_cache(maxsize=1_024)(Accepted)
+"""The outcome of a request without rejected spans, shared by all of the same size."""
 
 
 @final
@@ -23,14 +27,23 @@ class RequestCache:
 
     def __init__(self, max_size: int = MAX_CACHED_REQUESTS) -> None:
         self._max_size = max_size
-        self._accepted: OrderedDict[int, Accepted] = OrderedDict()
+        # An `OrderedDict` would take half as much memory again.
+        self._accepted: dict[int, Accepted] = {}
+        self._order: deque[int] = deque()
 
     def add(self, body: bytes, accepted: Accepted) -> None:
         """Record that `body` was stored. Requests without spans are ignored."""
-        if accepted.span_count:
-            self._accepted[hash(body)] = accepted
-            if len(self._accepted) > self._max_size:
-                self._accepted.popitem(last=False)
+        if not accepted.span_count:
+            return
+        key = hash(body)
+        if key not in self._accepted:
+            self._order.append(key)
+        is_complete = not (accepted.rejected_spans or accepted.rejected_because)
+        self._accepted[key] = (
+            _complete(accepted.span_count) if is_complete else accepted
+        )
+        if len(self._order) > self._max_size:
+            del self._accepted[self._order.popleft()]
 
     def find(self, body: bytes) -> Accepted | None:
         """Return the cached outcome for `body`, or None on a cache miss."""
