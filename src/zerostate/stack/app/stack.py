@@ -67,6 +67,7 @@ from zerostate.stack.server.cpu_limiter import reduce_switch_interval
 from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.event_loop import on_stop_signal, run_loop
 from zerostate.stack.server.http_server import WebServer
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.server.request_limit import RequestLimit
 from zerostate.stack.server.reverse_proxy import BehindProxy
@@ -285,7 +286,7 @@ class _Stack:
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
         servers += _otlp_http_servers(listeners, receivers, descriptors)
         analyses = evaluator, errors.history, incidents.overview
-        services = pipelines, upkeep, *analyses, alerting, deleter
+        services = pipelines, upkeep, *analyses, alerting, deleter, MEMORY
         try:
             await _start_grpc(listeners, receivers)
             async with self._in_background(each.run for each in services if each):

@@ -5,6 +5,7 @@ Ingestion has priority over queries. Caches use what is left, and shrink when th
 grows. The other consumers, such as memtables, have fixed limits.
 """
 
+import asyncio
 import gc
 from threading import Lock
 from typing import Final, final
@@ -12,6 +13,7 @@ from typing import Final, final
 from zerostate._base.caches import shrink_caches
 from zerostate._base.platform.memory import used_bytes
 from zerostate.stack.server.allocator import trim_allocators
+from zerostate.stack.server.periodic import PERIODIC
 
 TOTAL_BYTES: Final = 600 * 10**6
 
@@ -34,6 +36,16 @@ _MIN_TIGHT_CACHED_BYTES: Final = 32 * 10**6
 """The same while the process has used up a third of `_PEAK_BYTES`."""
 
 _LARGE_REQUEST_BYTES: Final = 2 * 1024 * 1024
+
+_GROWTH_BYTES: Final = 32 * 10**6
+"""Growth of the process after which its free memory is worth releasing. Each thread has its
+own heap, so a query may be unable to reuse that memory. Half as much suffices while the
+budget has no spare memory."""
+
+WATCH_INTERVAL_S: Final = 0.1
+"""Time between checks of the process's growth, during queries or without spare memory."""
+
+_IDLE_INTERVAL_S: Final = 1
 
 
 @final
@@ -72,6 +84,28 @@ class MemoryBudget:
         self.total_bytes = TOTAL_BYTES
         self.bodies: Final = Pool(MAX_BODY_BYTES)
         self.results: Final = Pool(MAX_RESULT_BYTES, after=self.bodies)
+        self._lowest_bytes = used_bytes()
+
+    async def run(self) -> None:
+        """Keep ingestion and background work within the budget, until cancelled."""
+        await PERIODIC.repeat("memory", self.check, _IDLE_INTERVAL_S)
+
+    async def check(self) -> float | None:
+        """Release memory if none is spare, and then return the time until the next check."""
+        if self.spare_bytes() >= 0:
+            return None
+        if self.has_grown():
+            await asyncio.to_thread(self.make_room)
+        return WATCH_INTERVAL_S
+
+    def has_grown(self) -> bool:
+        """Return whether the process has grown enough for `make_room`, once for each time."""
+        now_bytes = used_bytes()
+        step_bytes = _GROWTH_BYTES // 2 if self.spare_bytes() < 0 else _GROWTH_BYTES
+        has_grown = now_bytes > self._lowest_bytes + step_bytes
+        if has_grown or now_bytes < self._lowest_bytes:
+            self._lowest_bytes = now_bytes
+        return has_grown
 
     def spare_bytes(self) -> int:
         """Return how much the caches may grow. If that is negative, they should shrink."""
@@ -85,6 +119,7 @@ class MemoryBudget:
             min_bytes = _MIN_TIGHT_CACHED_BYTES if is_tight else _MIN_CACHED_BYTES
             shrink_caches(excess_bytes, 0 if needed_bytes else min_bytes)
             trim_allocators()
+        self._lowest_bytes = used_bytes()
 
     def make_room_for_request(self, size_bytes: int) -> None:
         """Make room if a request is large, because those fragment the allocator's heaps."""

@@ -74,6 +74,31 @@ def test_caches_keep_a_minimum_when_the_process_is_over_budget(
     assert cache.used_bytes == cached_mb * MB
 
 
+def test_growth_without_a_query_is_checked_often_and_released(cache):
+    cache.shrink(100 * MB)
+    budget = MemoryBudget()
+    assert asyncio.run(budget.check()) is None
+
+    cache.put("new", None, 80 * MB)
+
+    assert asyncio.run(budget.check()) == memory_budget.WATCH_INTERVAL_S
+    assert 140 * MB < cache.used_bytes <= 150 * MB
+
+
+def test_a_process_that_stays_large_is_not_trimmed_again(cache, monkeypatch):
+    trim = Mock()
+    monkeypatch.setattr(memory_budget, "trim_allocators", trim)
+    budget = MemoryBudget()
+
+    cache.put("small", None, 10 * MB)
+    asyncio.run(budget.check())
+    trim.assert_not_called()
+
+    cache.put("more", None, 10 * MB)
+    asyncio.run(budget.check())
+    trim.assert_called()
+
+
 def test_memory_limiter_evicts_caches_before_it_refuses_data(cache):
     settings = MemoryLimiterSettings(check_interval=1, limit_mib=500)
     used = Mock(return_value=0)
