@@ -7,7 +7,7 @@ from typing import Final, final
 from zerostate.stack.store.model.records import Accepted
 
 MAX_CACHED_REQUESTS: Final = 100_000
-"""Default cache size, about 11 MB.
+"""Default cache size, about 15 MB.
 
 This covers eight minutes of 1,000 clients that export every five seconds, which is
 longer than exporters retry.
@@ -27,7 +27,7 @@ class RequestCache:
 
     def __init__(self, max_size: int = MAX_CACHED_REQUESTS) -> None:
         self._max_size = max_size
-        # An `OrderedDict` would take half as much memory again.
+        # An `OrderedDict` would take much more memory.
         self._accepted: dict[int, Accepted] = {}
         self._order: deque[int] = deque()
 
