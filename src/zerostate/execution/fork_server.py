@@ -9,8 +9,8 @@ import socket
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import final
 
 
@@ -87,29 +87,3 @@ class ForkServer:
             self._process.kill()
             self._process.wait()
             self._process = None
-
-
-_shared: ForkServer | None = None
-
-
-def share_fork_server() -> None:
-    """Start one fork server for all runners in this process and in its forked children.
-
-    The server exits with the calling thread.
-    """
-    global _shared  # noqa: PLW0603  # inherited by forked processes
-    _shared = ForkServer()
-    _shared.start()
-
-
-@contextmanager
-def open_fork_server() -> Iterator[ForkServer]:
-    """Yield the shared fork server, or else a private one that is closed on exit."""
-    if _shared is not None:
-        yield _shared
-        return
-    server = ForkServer()
-    try:
-        yield server
-    finally:
-        server.close()

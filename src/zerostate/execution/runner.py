@@ -2,7 +2,7 @@
 
 import tempfile
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import final, overload
@@ -19,7 +19,7 @@ from zerostate.evidence.receipt import (
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.contents import sha256_of
-from zerostate.execution.fork_server import open_fork_server
+from zerostate.execution.fork_server import ForkServer
 from zerostate.execution.manifest import COMMAND, Manifest
 from zerostate.execution.modules import CacheCounts, ModuleCache, ModuleStore, mac_key
 from zerostate.execution.order import (
@@ -337,7 +337,7 @@ async def open_runner(
         ConfigError: The cache directory cannot be created or is not private.
         WorkerLostError: A worker failed to start.
     """
-    with _open_cache(config, identity) as cache, open_fork_server() as fork_server:
+    with _open_cache(config, identity) as cache, closing(ForkServer()) as fork_server:
         pool = WorkerPool(config, fork_server, role="run", size=config.workers)
         compilers = WorkerPool(config, fork_server, role="compile", size=1)
         try:

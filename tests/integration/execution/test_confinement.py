@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,7 @@ import pytest
 from kit.execution.parents import parent_of
 from zerostate.execution import seccomp
 from zerostate.execution.confinement_report import confinement_report
-from zerostate.execution.fork_server import open_fork_server
+from zerostate.execution.fork_server import ForkServer
 
 FILTERED = pytest.mark.skipif(
     platform.machine() != seccomp.ARCHITECTURE, reason="no filter for this machine"
@@ -73,7 +74,10 @@ def test_kernel_kills_process_over_cpu_limit():
 def test_both_worker_roles_have_seccomp_filter(role):
     source, to_worker = os.pipe()
     from_worker, sink = os.pipe()
-    with open_fork_server() as server, server.fork(role, (source, sink, 2)) as control:
+    with (
+        closing(ForkServer()) as server,
+        server.fork(role, (source, sink, 2)) as control,
+    ):
         os.close(source)
         os.close(sink)
         pid = int(control.recv(64))

@@ -3,12 +3,17 @@
 Import it in the process that preloads ZeroState; its forked children inherit the server.
 """
 
-from zerostate.execution.fork_server import open_fork_server, share_fork_server
+from types import SimpleNamespace
 
-share_fork_server()
+from zerostate.execution import runner
+from zerostate.execution.fork_server import ForkServer
+
+_server = ForkServer()
+_server.start()
+# A runner closes its fork server on exit, but this one must outlive it.
+runner.ForkServer = lambda: SimpleNamespace(fork=_server.fork, close=lambda: None)
 
 
 def close() -> None:
     """Stop the fork server. Call it from the process that imported this module."""
-    with open_fork_server() as server:
-        server.close()
+    _server.close()
