@@ -38,7 +38,7 @@ class GuildEndedError(GuildError):
     """The guild ended while an operation was in progress.
 
     Attributes:
-        reason: One of `zerostate.guild.registry.END_REASONS`.
+        reason: A `zerostate.guild.registry.EndReason`.
     """
 
     code = "guild_ended"

@@ -28,8 +28,6 @@ from zerostate.ids import GuildId, PeerId, parse_guild_id
 
 Role = Literal["creator", "member", "executor", "observer"]
 
-ROLES: Final[tuple[Role, ...]] = ("creator", "member", "executor", "observer")
-
 EXECUTES: Final = "wasm"
 """Capability to run WebAssembly tasks; a member that offers it is an executor."""
 

@@ -2,7 +2,7 @@
 
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Final, Literal, final, get_args
+from typing import Final, Literal, final
 
 import trio
 
@@ -17,8 +17,6 @@ from zerostate.telemetry import TraceCarrier
 from zerostate.units import NS_PER_S
 
 EndReason = Literal["dissolved", "left", "evicted", "expired", "creator_lost", "forked"]
-
-END_REASONS: Final[tuple[EndReason, ...]] = get_args(EndReason)
 
 MAX_ENDED: Final = 64
 """Maximum ended guilds retained for `GuildRegistry.ended`; the oldest is dropped first."""

@@ -1,6 +1,5 @@
 """`guild.membership`: member lookup and roles."""
 
-from zerostate.guild import membership as module
 from zerostate.guild.membership import Member, Membership
 from zerostate.ids import new_guild_id
 
@@ -22,7 +21,3 @@ def test_find_looks_up_member_by_id():
 def test_offering_filters_by_capability_in_join_order():
     assert MEMBERSHIP.offering("witness") == (WITNESS, EXECUTOR)
     assert MEMBERSHIP.offering("gpu") == ()
-
-
-def test_roles_lists_every_role():
-    assert set(module.ROLES) == {"creator", "member", "executor", "observer"}

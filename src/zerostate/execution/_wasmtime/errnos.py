@@ -9,7 +9,6 @@ EXIST: Final = 20
 FAULT: Final = 21
 ILSEQ: Final = 25
 INVAL: Final = 28
-IO: Final = 29
 ISDIR: Final = 31
 MFILE: Final = 33
 NAMETOOLONG: Final = 37
