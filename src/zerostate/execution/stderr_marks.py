@@ -102,7 +102,7 @@ class MarkParser:
         elif command in _END_GROUP:
             self._end()
         elif text:
-            self._log(text + "…" * (len(line) > MAX_LINE_BYTES))
+            self._log(f"{text}…" if len(line) > MAX_LINE_BYTES else text)
 
     def _start(self, name: str) -> None:
         if self._phases >= MAX_PHASES or len(self._phase_lines) > MAX_DEPTH:

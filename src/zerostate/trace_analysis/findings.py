@@ -359,7 +359,7 @@ def _missing_spans(tree: SpanTree) -> Iterator[Finding]:
             service,
             spans[roots[0]].name,
             f"Missing spans of {service}",
-            f"{count:,} parent span{'s' * (count > 1)} never arrived. The process may have"
+            f"{count:,} parent span{'s' if count > 1 else ''} never arrived. The process may have"
             " crashed or dropped spans.",
             tuple(group),
             0,

@@ -207,7 +207,7 @@ def _port(
     setting = f"otlp_{protocol}_port"
     option = PORT_OPTIONS[setting]
     is_otlp = not isinstance(server, ZipkinSettings)
-    key = f"receivers.{name}" + f".protocols.{protocol}" * is_otlp
+    key = f"receivers.{name}.protocols.{protocol}" if is_otlp else f"receivers.{name}"
     host, number = config.host, getattr(config, setting)
     if server.address is not None:
         host, endpoint_port = server.address

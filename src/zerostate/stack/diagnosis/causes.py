@@ -196,13 +196,11 @@ def _regression(each: Attribution) -> str:
     text = f"{subject} {verb}: {_figures(each, each.before, each.after)}"
     if each.series.signal is not Signal.OWN:
         return f"{text}; the {cause}"
+    if is_failing:
+        return f"{text}."
     own = " → ".join(map(seconds, (each.usual_s, each.usual_s + each.added_s)))
-    inner = f", mostly in {each.step}" * (each.step != each.series.operation)
-    return (
-        f"{text}."
-        if is_failing
-        else f"{text}; its median self time is about {own}{inner}."
-    )
+    inner = "" if each.step == each.series.operation else f", mostly in {each.step}"
+    return f"{text}; its median self time is about {own}{inner}."
 
 
 def _improvement(each: Attribution) -> str:

@@ -199,4 +199,6 @@ def _operations(members: Sequence[Failure], shares: Sequence[float]) -> str:
         name = each.origin["operation"]
         counts[normalise_message(name) if varies else name] += round(share)
     shown = [name for name, _ in counts.most_common(_MAX_OPERATIONS)]
-    return ", ".join(shown + ["…"] * (len(counts) > len(shown)))
+    if len(counts) > len(shown):
+        shown.append("…")
+    return ", ".join(shown)

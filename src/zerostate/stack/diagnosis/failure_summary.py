@@ -61,8 +61,8 @@ async def summarise_failures(
     is_sample = (
         page.is_partial or len(page.spans) == _MAX_CANDIDATES or total < len(ids)
     )
-    population = f"{'a sample of ' * is_sample}{total} traces with errors"
-    text = f"Of {population}: {'; '.join(parts)}."
+    amount = f"a sample of {total}" if is_sample else str(total)
+    text = f"Of {amount} traces with errors: {'; '.join(parts)}."
     return FailureSummary(text, len(ranked[0]) / total)
 
 

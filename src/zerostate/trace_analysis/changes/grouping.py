@@ -188,7 +188,8 @@ def _explains(  # noqa: PLR0911  # a list of rules
         is_queue = cause.symptoms[0].series.signal is Signal.QUEUE
         # A producer that was held up sends its messages at once when it is released.
         is_released = abs(group.start_s - cause.end_s) <= _LEAD_S
-        ends = consumers(timeline, first) + [first.series.service] * is_released
+        producers = [first.series.service] if is_released else []
+        ends = consumers(timeline, first) + producers
         # A consumer that does not resume after the cause has ended is another incident.
         resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()
         is_stranded = resumed_s > cause.end_s + QUIET_S

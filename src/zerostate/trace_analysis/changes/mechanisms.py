@@ -389,7 +389,7 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     has_stopped = idle_s >= _MIN_STOP_S * main.rows["weight"].max()
     stop = Mechanism.STOPPED, f"No consumer started for {idle_s:.0f} s."
     proven = [
-        *[stop] * bool(has_stopped),
+        *([stop] if has_stopped else []),
         *_load(sent, start_s, peak_s, "messages"),
         *(e for name in names for e in _limit(timeline, series, name, start_s, end_s)),
     ]
@@ -430,8 +430,10 @@ def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
         name = timeline.series[int(totals_s.argmax())].operation
         peak = int(_in_flight(_whole(holders)).max()) + 1
         count = peak if holders["weight"].max() == 1 else "several"
-        circumstance = f" while {count} {name} request{'s' * (count != 1)} ran"
-        circumstance += " at a time" * (len(holders) > peak > 1)
+        requests = "request" if count == 1 else "requests"
+        circumstance = f" while {count} {name} {requests} ran"
+        if len(holders) > peak > 1:
+            circumstance += " at a time"
     return Explanation(
         main,
         f"{series.service}'s connection pool",

@@ -51,7 +51,8 @@ class Action:
     def __post_init__(self) -> None:
         if not self.key and not (self.pattern and self.action in _REMOVING_ACTIONS):
             raise ValueError("key is missing")
-        sources = ["value"] * (self.value is not None) + [
+        sources = [] if self.value is None else ["value"]
+        sources += [
             name for name in ("from_attribute", "from_context") if getattr(self, name)
         ]
         if self.action in _VALUE_ACTIONS and not sources and self.default_value is None:
