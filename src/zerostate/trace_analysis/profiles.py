@@ -22,7 +22,7 @@ UNSAMPLED_S: Final = 0.05
 """The time at the start of every span that its profile does not cover."""
 
 MAX_DEPTH: Final = 64
-"""Frames per stack; the innermost are kept."""
+"""Frames per stack; those around the innermost application frame are kept."""
 
 MAX_STACKS: Final = 128
 """Stacks per event. With `MAX_FRAMES`, keeps a typical event within a heartbeat."""
