@@ -106,6 +106,17 @@ def test_histograms_merge_across_scales_and_bucket_layouts(with_store):
     ]
 
 
+def test_level_that_restarts_during_its_last_export_is_counted_once(with_store):
+    rows = [(0, 50, 100), (0, 110.5, 100), (110, 140, 10), (110, 200, 20)]
+
+    async def scenario(store):
+        request = metric_request("updown", [point(*row) for row in rows])
+        await store.metrics.write_protobuf(request)
+        return await metrics_api(store).values("sum")
+
+    assert with_store(scenario) == [100, 100, 10, 20]
+
+
 def test_levels_add_staggered_instances_but_not_replaced_ones(with_store):
     def instance(name, rows, **resource):
         points = [point(0, *row) for row in rows]

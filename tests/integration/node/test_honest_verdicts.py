@@ -211,7 +211,10 @@ async def test_tasks_that_share_a_trace_are_verified_separately(tmp_path):
         )
     )
 
-    assert recording.verify().result.task_verdicts == (("verified", 2),)
+    honest = recording.verify().result
+    assert honest.task_verdicts == (("verified", 2),)
+    assert honest.task_reruns == ()
+    assert honest.tasks_paid == 2 * honest.payment.update.amount > 0
     result = forged.verify().result
     assert result.verdict == "differs"
     assert dict(result.task_verdicts) == {"verified": 1, "differs": 1}

@@ -3,11 +3,13 @@
 import re
 import sys
 from collections.abc import Iterator
+from itertools import takewhile
 
 import pytest
 import typer
 from typer.core import TyperGroup
 
+from architecture.commands import check
 from zerostate.cli.main import app, main
 
 
@@ -116,3 +118,35 @@ def test_first_steps_need_only_the_installed_extras(capsys, monkeypatch):
     steps = capsys.readouterr().out.partition("First steps:")[2]
     assert "zerostate run --tree" in steps
     assert "zerostate up" not in steps
+
+
+@pytest.mark.parametrize("has_stack", [True, False])
+def test_first_steps_are_valid_commands(capsys, monkeypatch, has_stack):
+    with monkeypatch.context() as patch:
+        if not has_stack:
+            patch.setitem(sys.modules, "duckdb", None)
+        main(["--help"])
+    section = capsys.readouterr().out.partition("First steps:")[2]
+    steps = re.findall(r"(?m)^  (zerostate .*?)  ", section)
+
+    assert steps
+    for step in steps:
+        check(step)
+
+
+@pytest.mark.parametrize(
+    ("title", "command"),
+    [
+        ("Start", "up"),
+        ("Start", "run"),
+        ("Investigate", "incidents"),
+        ("Operate", "backup"),
+        ("Operate", "repair"),
+        ("Task network", "demo"),
+    ],
+)
+def test_command_is_in_its_section_of_the_manual(help_pages, title, command):
+    lines = help_pages["zerostate"]
+    section = takewhile(bool, lines[lines.index(f"{title}:") + 1 :])
+
+    assert command in [line.split()[0] for line in section]

@@ -12,6 +12,7 @@ import trio
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.profiling import StackSampler, sampler, stacks
+from zerostate.telemetry.profiling.skid import GilWait
 from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
 from zerostate.telemetry.recorder.open_span_copy import copy_open_span
 from zerostate.telemetry.sampling import AlwaysOn
@@ -46,9 +47,9 @@ class Process:
             self.spans[name] = span
             yield span
 
-    def sample(self, seconds=1):
+    def sample(self, seconds=1, wait=GilWait.NONE):
         self.clock.advance(seconds)
-        thread = threading.Thread(target=self.sampler.sample)
+        thread = threading.Thread(target=self.sampler.sample, kwargs={"wait": wait})
         thread.start()
         thread.join()
 
@@ -186,6 +187,52 @@ def test_tasks_that_inherit_a_span_share_its_time(process):
     with process.span("root"):
         asyncio.run(main())
     assert process.functions("root") == pytest.approx({"left": 0.475, "right": 0.475})
+
+
+@pytest.mark.parametrize(
+    ("is_other_busy", "expected"),
+    [(False, {"waits": 0.95, "computes": 2}), (True, {"waits": 1.95, "computes": 1})],
+)
+def test_wait_counts_as_computation_only_if_no_other_thread_held_the_gil(
+    process, monkeypatch, is_other_busy, expected
+):
+    started, finished = threading.Event(), threading.Event()
+    cpu_ns = {}
+    monkeypatch.setattr(sampler, "_thread_cpu_ns", cpu_ns.copy)
+
+    def other():
+        # This span never becomes slow, so only the first one collects samples.
+        start_ns = process.clock.wall_ns() + 60 * SECOND_NS
+        with process.tracer.start_as_current_span("other", start_time=start_ns):
+            started.set()
+            finished.wait()
+
+    def waits(wait):
+        process.sample(1, wait)
+
+    def computes(wait):
+        process.sample(1, wait)
+
+    thread = threading.Thread(target=other)
+    thread.start()
+    started.wait()
+    cpu_ns.update({threading.get_ident(): 0, thread.ident: 0})
+    steps = [
+        (waits, GilWait.RELEASED, None),
+        (computes, GilWait.FORCED, threading.get_ident()),
+        (waits, GilWait.FORCED, thread.ident if is_other_busy else None),
+    ]
+    try:
+        with process.span("loop"):
+            for function, wait, busy_thread in steps:
+                if busy_thread:
+                    cpu_ns[busy_thread] += SECOND_NS
+                function(wait)
+    finally:
+        finished.set()
+        thread.join()
+
+    assert process.functions("loop") == pytest.approx(expected)
 
 
 def _in_executor(job):
