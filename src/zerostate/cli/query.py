@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -48,6 +49,11 @@ CA_FILE_VARIABLES: Final = (
     "OTEL_EXPORTER_OTLP_CERTIFICATE",
 )
 """Environment variables for the CA file, shared with the OTLP exporters."""
+
+_TRACE_LINK: Final = re.compile(
+    r"(?:[^?#]*/(?:trace|job)/)?(?P<id>[0-9a-fA-F]{1,32})/?(?:[?#].*)?"
+)
+"""A link to the page of a trace or job, or its end from the id onwards."""
 
 _BAD_REQUEST: Final = 400
 _UNAUTHORIZED: Final = 401
@@ -233,9 +239,16 @@ class QueryClient:
 
 
 def trace_prefix(trace_id: str) -> str:
-    """Normalise a trace id or id prefix; raise `InvalidQueryError` if it is invalid."""
+    """Normalise a trace id or id prefix, or extract it from a link to the web UI.
+
+    Only the id of a link is used: its host and token do not select the stack.
+
+    Raises:
+        InvalidQueryError: `trace_id` is none of these.
+    """
+    link = _TRACE_LINK.fullmatch(trace_id.strip())
     try:
-        return parse_trace_prefix(trace_id)
+        return parse_trace_prefix(link["id"] if link else trace_id)
     except ValueError as exc:
         hint = "; zerostate task result --details shows the trace of a task"
         raise InvalidQueryError(str(exc) + hint * trace_id.startswith("task-")) from exc

@@ -303,3 +303,31 @@ def test_task_id_as_trace_id_gets_hint(typed, is_hinted):
         trace_prefix(typed)
 
     assert ("zerostate task result --details" in str(failure.value)) == is_hinted
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "http://127.0.0.1:16686/trace/0AF7",
+        "http://127.0.0.1:16686/job/0af7?job=job-12",
+        "https://example.com/traces/trace/0af7/?next=/trace/beef#span",
+        " 0af7?job=job-12\n",
+    ],
+)
+def test_link_is_accepted_as_trace_id(typed):
+    assert trace_prefix(typed) == "0af7"
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "http://127.0.0.1:16686/incidents/0af7",
+        "http://127.0.0.1:16686/search?next=/trace/0af7",
+        "http://127.0.0.1:16686/trace/0af7...beef",
+        "http://127.0.0.1:16686/trace/" + "1" * 33,
+        "http://127.0.0.1:16686/trace/" + "0" * 32,
+    ],
+)
+def test_link_to_anything_but_one_trace_is_rejected(typed):
+    with pytest.raises(InvalidQueryError, match="not a trace id"):
+        trace_prefix(typed)

@@ -1,7 +1,7 @@
 """``zerostate trace``: command definitions and options."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -28,7 +28,9 @@ _EXAMPLE_FILES = tuple(
     for name in ("shop.jsonl.gz", "metrics.jsonl.gz")
 )
 
-TraceId = Annotated[str, argument("ID", "Trace id or unique prefix.")]
+_ID_HELP: Final = "Trace id, unique prefix, or link to a trace or job."
+
+TraceId = Annotated[str, argument("ID", _ID_HELP)]
 
 
 @trace_app.command("show")
@@ -249,9 +251,7 @@ def trace_tail(
 
 @trace_app.command("export")
 def trace_export(
-    trace_ids: Annotated[
-        list[str] | None, argument("ID", "Trace id or unique prefix.")
-    ] = None,
+    trace_ids: Annotated[list[str] | None, argument("ID", _ID_HELP)] = None,
     *,
     query: Annotated[
         str, option("TRACEQL", "Export the newest traces that match this query.")
