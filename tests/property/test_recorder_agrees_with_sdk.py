@@ -31,10 +31,10 @@ from opentelemetry.trace import (
 from kit.plain_modules import plain_modules
 from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider, SpanLimits
-from zerostate.telemetry.recorder.encode import encode_request
+from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.sampling import AlwaysOn, ParentBased
 
-PLAIN = plain_modules()[encode_request.__module__]
+PLAIN = plain_modules()[SpanEncoder.__module__]
 
 RESOURCE: Mapping[str, object] = {"service.name": "t", "process.pid": 7}
 
@@ -178,11 +178,11 @@ def recorder_span(
         limits=limits,
     )
     scenario.replay(provider.get_tracer("scope", "1", "https://schema", {"k": "v"}))
-    encoded = encode_request(sink, provider.resource_attributes, sanitise=None)
+    resource = provider.resource_attributes
+    encoded = SpanEncoder(resource, sanitise=None).encode(sink)
     assert encoded.skipped_spans == 0
     # The compiled and pure-Python encoders must produce identical bytes.
-    resource = provider.resource_attributes
-    assert PLAIN.encode_request(sink, resource, sanitise=None) == encoded
+    assert PLAIN.SpanEncoder(resource, sanitise=None).encode(sink) == encoded
     request = ExportTraceServiceRequest.FromString(encoded.payload)
     expected = encode_spans([span.snapshot() for span in sink])
     without_trace_states(request)

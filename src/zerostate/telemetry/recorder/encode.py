@@ -258,16 +258,3 @@ class SpanEncoder:
 
 def _trace_state(tag: bytes, state: "TraceState | None") -> bytes:
     return delimited(tag, text_bytes(state.to_header())) if state else b""
-
-
-def encode_request(
-    spans: Sequence["RecordedSpan"],
-    resource: Mapping[str, AnyValue],
-    *,
-    sanitise: Sanitise | None,
-) -> Encoded:
-    """Encode `spans` as one ``ExportTraceServiceRequest``, skipping and counting bad spans.
-
-    For one-off use; a pipeline reuses a `SpanEncoder` to benefit from its caches.
-    """
-    return SpanEncoder(resource, sanitise=sanitise).encode(spans)

@@ -9,7 +9,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 )
 from opentelemetry.trace import SpanContext, StatusCode, TraceFlags, TraceState
 
-from zerostate.telemetry.recorder.encode import SpanEncoder, encode_request
+from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.pairs import MAX_KEYS, MAX_VALUES
 
 LINKED = SpanContext(7, 8, True, TraceFlags(1), TraceState([("v", "x")]))
@@ -52,7 +52,7 @@ def test_spans_are_grouped_by_scope_under_one_resource(recording):
 
 
 def test_no_spans_encode_to_empty_payload(recording):
-    assert encode_request([], {}, sanitise=None) == (b"", 0)
+    assert SpanEncoder({}, sanitise=None).encode([]) == (b"", 0)
 
 
 def test_unencodable_span_is_skipped_and_counted(recording, caplog):
@@ -217,9 +217,8 @@ def test_all_exported_fields_are_sanitised(recording):
     span.set_status(StatusCode.ERROR, "card 4111")
     span.end()
 
-    encoded = encode_request(
-        recording.spans, {"password": "x", "text": "4111"}, sanitise=Sanitise()
-    )
+    resource = {"password": "x", "text": "4111"}
+    encoded = SpanEncoder(resource, sanitise=Sanitise()).encode(recording.spans)
 
     (decoded,) = spans_in(encoded)
     masked = {"text": "****"}
@@ -254,7 +253,7 @@ def test_sanitiser_exception_skips_span(recording):
     for attributes in ({"secret": "x"}, {"secret": 1.5}, {"secret": [1]}):
         recording.tracer.start_span("n", attributes=attributes).end()
 
-    encoded = encode_request(recording.spans, {}, sanitise=broken)
+    encoded = SpanEncoder({}, sanitise=broken).encode(recording.spans)
 
     assert encoded == (b"", 3)
 
