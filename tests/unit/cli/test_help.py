@@ -18,7 +18,7 @@ def contexts(
     parent_context: typer.Context | None = None,
 ) -> Iterator[typer.Context]:
     name = command.name if parent_context else "zerostate"
-    context = typer.Context(
+    context = command.context_class(
         command, info_name=name, parent=parent_context, **command.context_settings
     )
     yield context
@@ -27,13 +27,18 @@ def contexts(
             yield from contexts(subcommand, context)
 
 
+def pages_at(width: int) -> dict[str, list[str]]:
+    """Return the help lines by command path."""
+    pages = {}
+    for context in contexts(typer.main.get_command(app)):
+        context.terminal_width = width
+        pages[context.command_path] = context.get_help().splitlines()
+    return pages
+
+
 @pytest.fixture(scope="module")
 def help_pages() -> dict[str, list[str]]:
-    """Help lines by command path."""
-    return {
-        context.command_path: context.get_help().splitlines()
-        for context in contexts(typer.main.get_command(app))
-    }
+    return pages_at(78)
 
 
 def options_of(lines: list[str]) -> list[tuple[str, str]]:
@@ -150,3 +155,28 @@ def test_command_is_in_its_section_of_the_manual(help_pages, title, command):
     section = takewhile(bool, lines[lines.index(f"{title}:") + 1 :])
 
     assert command in [line.split()[0] for line in section]
+
+
+@pytest.mark.parametrize("width", [50, 64, 78])
+def test_wrapping_neither_splits_nor_drops_words(width):
+    unwrapped = pages_at(1000)
+
+    for name, lines in pages_at(width).items():
+        assert " ".join(lines).split() == " ".join(unwrapped[name]).split()
+        assert max(map(len, lines)) <= width, name
+
+
+def test_variables_and_defaults_stay_with_their_labels(help_pages):
+    labels = "[env", "[env var:", "[default:", "; default:"
+
+    assert [e for page in help_pages.values() for e in page if e.endswith(labels)] == []
+
+
+def test_required_arguments_and_ranges_have_conventional_notation(help_pages):
+    text = {name: " ".join(" ".join(page).split()) for name, page in help_pages.items()}
+
+    assert help_pages["zerostate diff"][0].endswith("[OPTIONS] BEFORE... AFTER")
+    assert help_pages["zerostate alerts silence"][0].endswith("] LABEL=VALUE...")
+    assert "[default: 20; 1 to 1500]" in text["zerostate trace find"]
+    assert "[default: 100; at least 0]" in text["zerostate trace export"]
+    assert {name for name in text if re.search(r"\bx[<>]|<=", text[name])} == set()
