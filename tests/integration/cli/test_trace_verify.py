@@ -9,6 +9,7 @@ import pytest
 from kit.node.task_world import IDENTITIES
 from kit.processes.stack import StackProcess
 from zerostate.cli.main import main
+from zerostate.cli.trace.verification import VerifiedTrace
 from zerostate.evidence.binding import make_binding
 from zerostate.evidence.channel import (
     encode_state,
@@ -20,6 +21,7 @@ from zerostate.evidence.receipt import receipt_sha256, seal_receipt
 from zerostate.ids import new_task_id
 from zerostate.semconv import attributes as attr
 from zerostate.units import Minor
+from zerostate.verification.rows import Row
 
 RECEIPT, STATE = attr.EVENT_RECEIPT_ISSUED, attr.EVENT_PAYMENT_STATE
 EXECUTOR = IDENTITIES["executor"]
@@ -197,6 +199,33 @@ def test_trace_without_receipt_has_no_evidence(recording):
     by_name = rows(result)
     assert by_name["fuel_used"].claimed
     assert {row.verdict for row in result.rows} == {"not signed"}
+
+
+def test_table_omits_fields_without_any_value(recording):
+    result = recording.verify().result
+    table = (Row("price", claimed=("5",)), Row("nonce", paid="1"), Row("task_id"))
+
+    lines = VerifiedTrace(replace(result, rows=table)).lines()
+
+    words = {word for line, _ in lines for word in line.split()}
+    assert words & {"price", "nonce", "task_id"} == {"price", "nonce"}
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "heading"),
+    [
+        ((("verified", 5),), "One of them:"),
+        ((("verified", 4), ("unpaid", 1)), "One with the worst verdict:"),
+    ],
+)
+def test_worst_verdict_is_mentioned_only_if_verdicts_differ(
+    recording, verdicts, heading
+):
+    result = replace(recording.verify().result, task_verdicts=verdicts, tasks_paid=5)
+
+    _, (line, _), *_ = VerifiedTrace(result).lines()
+
+    assert line.endswith(heading)
 
 
 def test_payment_without_receipt_has_no_evidence(recording):

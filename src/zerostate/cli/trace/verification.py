@@ -104,8 +104,10 @@ class VerifiedTrace:
         result = self.result
         yield f"Trace {result.trace_id}", False
         if result.task_verdicts:
-            yield f"{result.tasks_text} One with the worst verdict:", False
-        yield from _table(result.rows)
+            is_mixed = len(result.task_verdicts) > 1
+            which = "with the worst verdict" if is_mixed else "of them"
+            yield f"{result.tasks_text} One {which}:", False
+        yield from _table(tuple(row for row in result.rows if any(_cells(row)[1:])))
         yield "", False
         if result.task_reruns:
             counts = ", ".join(f"{n} {name}" for name, n in result.task_reruns)
