@@ -34,6 +34,9 @@ _STEPS_WITHOUT_STACK: Final = {
     "zerostate incidents --url URL": "Query a stack that runs elsewhere.",
 }
 
+_STACK_MODULES: Final = ("duckdb", "grpc", "msgspec", "pyarrow", "sqlglot", "starlette")
+"""Modules of the ``stack`` extra. Any one of them may be installed for another reason."""
+
 _PAGE_WIDTH: Final = 80
 
 _MIN_DESCRIPTION_WIDTH: Final = 38
@@ -119,7 +122,8 @@ class MainGroup(TyperGroup):
             ]
             with formatter.section(title):
                 formatter.write_dl(rows)
-        steps = _STEPS_WITH_STACK if find_spec("duckdb") else _STEPS_WITHOUT_STACK
+        has_stack = all(map(find_spec, _STACK_MODULES))
+        steps = _STEPS_WITH_STACK if has_stack else _STEPS_WITHOUT_STACK
         with formatter.section("First steps"):
             formatter.write_dl(list(steps.items()), col_max=max(map(len, steps)))
 

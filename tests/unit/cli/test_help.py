@@ -114,11 +114,12 @@ def test_help_has_no_python_types_or_paths_of_a_checkout(help_pages):
     ] == []
 
 
-def test_first_steps_need_only_the_installed_extras(capsys, monkeypatch):
+@pytest.mark.parametrize("missing", ["duckdb", "starlette"])
+def test_first_steps_need_only_the_installed_extras(capsys, monkeypatch, missing):
     main(["--help"])
     assert "  zerostate up " in capsys.readouterr().out
 
-    monkeypatch.setitem(sys.modules, "duckdb", None)
+    monkeypatch.setitem(sys.modules, missing, None)
     main(["--help"])
     steps = capsys.readouterr().out.partition("First steps:")[2]
     assert "zerostate run --tree" in steps
