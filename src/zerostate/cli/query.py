@@ -250,8 +250,10 @@ def trace_prefix(trace_id: str) -> str:
     try:
         return parse_trace_prefix(link["id"] if link else trace_id)
     except ValueError as exc:
-        hint = "; zerostate task result --details shows the trace of a task"
-        raise InvalidQueryError(str(exc) + hint * trace_id.startswith("task-")) from exc
+        message = str(exc)
+        if trace_id.startswith("task-"):
+            message += "; zerostate task result --details shows the trace of a task"
+        raise InvalidQueryError(message) from exc
 
 
 @asynccontextmanager

@@ -281,4 +281,4 @@ def _revoke_lines(response: Response) -> Iterator[str]:
     if revoked.member is not None:
         yield one_line(f"removed {revoked.member}")
     if revoked.invites:
-        yield f"revoked {revoked.invites} invite{'s' * (revoked.invites > 1)}"
+        yield f"revoked {revoked.invites} invite{'s' if revoked.invites > 1 else ''}"

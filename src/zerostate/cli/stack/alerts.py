@@ -145,7 +145,7 @@ def alert_table(status: AlertStatus) -> Iterator[str]:
             since = dt.datetime.fromisoformat(alert["since"]).timestamp()
             rows.append(
                 (
-                    alert["state"] + " (silenced)" * alert.get("silenced", False),
+                    alert["state"] + (" (silenced)" if alert.get("silenced") else ""),
                     format_time(int(since) * NS_PER_S),
                     "" if alert["state"] == "resolved" else _value(alert),
                     rule["alert"],
@@ -162,7 +162,8 @@ def alert_table(status: AlertStatus) -> Iterator[str]:
 
 def _value(alert: AlertInstance) -> str:
     is_estimate = alert["annotations"].get("estimated") == "true"
-    return "~" * is_estimate + number(alert["value"])
+    value = number(alert["value"])
+    return f"~{value}" if is_estimate else value
 
 
 def alert_text(alert: Labelled) -> str:

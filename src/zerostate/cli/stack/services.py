@@ -135,7 +135,8 @@ def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, str, str, str]:
         format_duration(round(us * NS_PER_US)) for us in (row.p50_us, row.p95_us)
     )
     errors = f"{row.error_ratio:.1%}" if row.error_ratio else ""
-    rate = ("~" * row.estimated + number(row.calls_per_second)).rjust(7)
+    mark = "~" if row.estimated else ""
+    rate = f"{mark}{number(row.calls_per_second)}".rjust(7)
     return rate, errors.rjust(6), median.rjust(7), p95.rjust(7)
 
 
@@ -239,8 +240,10 @@ async def _operation_metrics(
 
 
 def _notes(rows: Sequence[Operation | ServiceCalls], since: str) -> list[str]:
-    is_estimated = any(row.estimated for row in rows)
-    return [_PERIOD.format(since), *["~ estimated from sampled spans"] * is_estimated]
+    notes = [_PERIOD.format(since)]
+    if any(row.estimated for row in rows):
+        notes.append("~ estimated from sampled spans")
+    return notes
 
 
 async def _sampling_notes(query: QueryClient) -> list[str]:

@@ -32,9 +32,9 @@ def select_spans(trace: Trace, span_id: str, name: str) -> list[TraceSpan]:
         and name in ("", span.name, display_name(span.name, MAX_NAME_CHARS))
     ]
     if not spans:
-        wanted = [f"with id {span_id!r}"] * bool(span_id) + [f"named {name!r}"] * bool(
-            name
-        )
+        wanted = [f"with id {span_id!r}"] if span_id else []
+        if name:
+            wanted.append(f"named {name!r}")
         raise InvalidQueryError(f"the trace has no span {' and '.join(wanted)}")
     return sorted(spans, key=lambda span: span.status != "ERROR")
 

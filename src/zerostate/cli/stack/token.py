@@ -163,7 +163,7 @@ def list_(
                 ", ".join(sorted(token.permissions)),
                 token.created,
                 (token.expiry_text or "never")
-                + " (expired)" * token.is_expired(time.time_ns()),
+                + (" (expired)" if token.is_expired(time.time_ns()) else ""),
             )
             for token in tokens
         ]

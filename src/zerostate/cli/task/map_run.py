@@ -287,15 +287,15 @@ class _Job:
                 await asyncio.sleep(interval_s)
                 failed, compiling = len(self._failures), len(self._runner.compiling)
                 reason = next(iter(self._runner.waiting.values()), "")
-                show(
-                    self.completed + failed,
-                    f"{compiling} compiling, "
-                    * bool(compiling)
-                    + f"{self._runner.running - compiling} running, {failed} failed,"
+                status = (
+                    f"{self._runner.running - compiling} running, {failed} failed,"
                     f" cost {self._runner.cost:,}"
-                    + one_line(f"; waiting: {reason}")
-                    * bool(reason),
                 )
+                if compiling:
+                    status = f"{compiling} compiling, {status}"
+                if reason:
+                    status += one_line(f"; waiting: {reason}")
+                show(self.completed + failed, status)
 
     def summary(self, total: int) -> dict[str, object]:
         return {

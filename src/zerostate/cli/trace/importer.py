@@ -130,8 +130,9 @@ class ImportedFile:
     def lines(self, url: str = "") -> Iterator[tuple[str, bool]]:
         """Yield the text report as ``(line, is_error)`` pairs."""
         if self.failure is None or not self.is_empty:
-            is_capped = len(self.trace_ids) == MAX_COUNTED_TRACES
-            traces = format_count(len(self.trace_ids), "trace") + " or more" * is_capped
+            traces = format_count(len(self.trace_ids), "trace")
+            if len(self.trace_ids) == MAX_COUNTED_TRACES:
+                traces += " or more"
             if self.log_count:
                 traces += f", {format_count(self.log_count, 'log record')}"
             if self.point_count:

@@ -176,7 +176,8 @@ class Comparer:
             start_ns, end_ns = within or times
             period = max(start_ns, times[0]), min(end_ns, times[1])
             text = await self._origins(base_query, selection, period, ranked)
-            text = f"{text} {_WHOLE_SERVICE * is_whole_service}".strip()
+            if is_whole_service:
+                text = f"{text} {_WHOLE_SERVICE}".strip()
             body |= {"summary": text} if text else {}
         causes = Causes([], "")
         if sets and min(selected.spans, others.spans) >= MIN_SPANS:
@@ -184,7 +185,7 @@ class Comparer:
             causes = await find_causes(self._reader, stores, sets, pairs)
         body["causes"] = causes.causes
         if causes.summary and operations:
-            note = " (estimated from sampled spans)" * ("estimated" in body)
+            note = " (estimated from sampled spans)" if "estimated" in body else ""
             body["summary"] = f"{causes.summary[:-1]}{note}."
         return body
 

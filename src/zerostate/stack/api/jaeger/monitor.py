@@ -159,8 +159,9 @@ class MonitorApi:
         grouped = "service & operation" if query.by_operation else "service"
         is_estimate = any(row.durations.is_estimate for row in rows)
         note = "; estimated from sampled spans" if is_estimate else ""
+        prefix = "service_operation" if query.by_operation else "service"
         family: dict[str, object] = {
-            "name": f"service_{'operation_' * query.by_operation}{name}",
+            "name": f"{prefix}_{name}",
             "type": "GAUGE",
             "help": f"{help_text}, grouped by {grouped}{note}",
         }
@@ -244,7 +245,7 @@ def _family_response(
 ) -> Response:
     series: defaultdict[_Labels, list[OperationMetrics]] = defaultdict(list)
     for row in rows:
-        operation = (("operation", row.operation),) * query.by_operation
+        operation = [("operation", row.operation)] if query.by_operation else []
         series[*operation, ("service_name", row.service)].append(row)
     metrics = []
     for labels, series_rows in sorted(series.items()):

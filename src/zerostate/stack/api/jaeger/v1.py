@@ -121,7 +121,7 @@ class V1Api:
             traces_by_id = {trace.trace_id: trace for trace in page.traces}
             is_partial = page.is_partial
         return await _traces_response(
-            traces_by_id, [_PARTIAL] * is_partial, is_raw=_is_raw(params)
+            traces_by_id, [_PARTIAL] if is_partial else [], is_raw=_is_raw(params)
         )
 
     async def _by_id(

@@ -136,7 +136,8 @@ class PrometheusApi:
                 is_open=is_open,
             )
             lines += self._own_lines(is_open=is_open)
-            lines += ["# EOF"] * is_open
+            if is_open:
+                lines.append("# EOF")
             media_type = OPEN_METRICS_TYPE if is_open else PLAIN_TYPE
             headers = {"Content-Type": media_type, "Cache-Control": "no-store"}
             return Response("\n".join([*lines, ""]), headers=headers)

@@ -167,7 +167,8 @@ class ClickHouseEraser:
         return {bytes.fromhex(key): count for key, count in rows}
 
     def _log_key(self) -> str:
-        return _LOG_KEY.format(", EventName" * ("EventName" in self._columns(LOGS)))
+        has_events = "EventName" in self._columns(LOGS)
+        return _LOG_KEY.format(", EventName" if has_events else "")
 
     def _minutes_of(self, deletion: Deletion) -> frozenset[int]:
         return frozenset(

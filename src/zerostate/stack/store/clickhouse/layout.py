@@ -58,7 +58,8 @@ class Layout:
     def create_table(self, table: Table) -> Iterator[str]:
         local, columns = self.local(table.name), ",\n    ".join(table.columns)
         arguments = filter(None, (_REPLICA if self.cluster else "", table.version))
-        engine = "Replicated" * bool(self.cluster or self.is_unsharded) + table.engine
+        is_replicated = bool(self.cluster) or self.is_unsharded
+        engine = f"Replicated{table.engine}" if is_replicated else table.engine
         yield (
             f"CREATE TABLE IF NOT EXISTS {local}{self.on_cluster} (\n    {columns}\n)\n"
             f"ENGINE = {engine}({', '.join(arguments)})\n{table.clauses}"

@@ -292,7 +292,7 @@ class _Repair:
         if count := len(lost - set(ids)) + len(bodies) - len(valid):
             bound = "" if old.is_complete else " or more"
             is_shared = self._signal.has_copies and old.version in _SHARING_FORMATS
-            note = "; concurrent small requests count as one" * is_shared
+            note = "; concurrent small requests count as one" if is_shared else ""
             self._report.losses.append(
                 f"{path}: lost {count:,}{bound} acknowledged request(s) with "
                 f"{self._signal.unit} that were not in a segment yet{note}"
