@@ -216,11 +216,21 @@ def _write_for_language_models(navigation: Navigation) -> None:
     for section, pages in navigation.items():
         links = "\n".join(f"- [{title}]({path})" for title, path in pages)
         index.append(f"## {section}\n\n{links}")
-        texts += [
-            f"<!-- {path} -->\n{(SOURCE / path).read_text()}" for _, path in pages
-        ]
+        texts += [f"<!-- {path} -->\n{_linked_from_root(path)}" for _, path in pages]
     (SITE / "llms.txt").write_text("\n\n".join(index) + "\n")
     (SITE / "llms-full.txt").write_text("\n\n".join([index[0], *texts]))
+
+
+def _linked_from_root(path: str) -> str:
+    """Return the text of a page, with its links relative to the root of the site."""
+
+    def relink(match: re.Match[str]) -> str:
+        if match["path"] is None:
+            return match[0]
+        target = os.path.normpath(Path(path).parent / match["path"])
+        return f"]({target}{match['anchor'] or ''})"
+
+    return CODE_OR_LINK.sub(relink, (SOURCE / path).read_text())
 
 
 if __name__ == "__main__":
