@@ -7,7 +7,9 @@ grows. The other consumers, such as memtables, have fixed limits.
 
 import asyncio
 import gc
+import math
 from threading import Lock
+from time import monotonic
 from typing import Final, final
 
 from zerostate._base.caches import shrink_caches
@@ -47,6 +49,10 @@ WATCH_INTERVAL_S: Final = 0.1
 
 _IDLE_INTERVAL_S: Final = 1
 
+_COLLECTION_INTERVAL_S: Final = 120
+"""Time between full garbage collections without spare memory. The stack's thresholds make
+them rare otherwise, although the syntax trees of long queries survive the others."""
+
 
 @final
 class Pool:
@@ -85,6 +91,7 @@ class MemoryBudget:
         self.bodies: Final = Pool(MAX_BODY_BYTES)
         self.results: Final = Pool(MAX_RESULT_BYTES, after=self.bodies)
         self._lowest_bytes = used_bytes()
+        self._collected_s = -math.inf
 
     async def run(self) -> None:
         """Keep ingestion and background work within the budget, until cancelled."""
@@ -95,6 +102,9 @@ class MemoryBudget:
         if self.spare_bytes() >= 0:
             return None
         if self.has_grown():
+            if monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:
+                self._collected_s = monotonic()
+                gc.collect()
             await asyncio.to_thread(self.make_room)
         return WATCH_INTERVAL_S
 
