@@ -22,7 +22,7 @@ from zerostate.stack.incidents.error_table import (
     Period,
 )
 from zerostate.stack.incidents.evaluator import INTERVAL_S, Evaluator
-from zerostate.stack.incidents.summariser import RECENT_S, SLICE_S
+from zerostate.stack.incidents.summariser import LIVE_S, RECENT_S, SLICE_S
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import LogQuery, Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -129,8 +129,8 @@ class ErrorHistory:
         return self._evaluator.clock.wall_ns() / NS_PER_S
 
     async def _refresh(self, slice_s: float, *, is_deleting: bool) -> None:
-        """Search the periods that have changed, newest first, for about `slice_s`."""
-        sources, deadline_s = self._evaluator.sources, monotonic() + slice_s
+        """Search the periods that have changed, newest first, and a backlog for `slice_s`."""
+        sources, deadline_s = self._evaluator.sources, math.inf
         counts, arrivals = await sources.samples.minute_counts(), sources.arrivals()
         if arrivals is not None and self._examined == (counts, arrivals):
             return
@@ -147,7 +147,10 @@ class ErrorHistory:
             await asyncio.to_thread(self.table.store, expired)
         while due and monotonic() < deadline_s:
             self._backlog = sum(each.spans + 1 for each in due.values())
-            await self._search_periods(_next_batch(due, current))
+            batch = _next_batch(due, current)
+            if (min(batch) + 1) * PERIOD_NS < (self._now_s() - LIVE_S) * NS_PER_S:
+                deadline_s = min(deadline_s, monotonic() + slice_s)
+            await self._search_periods(batch)
         self._backlog = sum(each.spans + 1 for each in due.values())
         if not due:
             self._examined, self._has_counted_logs = (counts, arrivals), True

@@ -1,6 +1,7 @@
 """The upkeep of the summaries as telemetry arrives, expires or is deleted."""
 
 import asyncio
+import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Final, final
@@ -31,6 +32,10 @@ RECENT_S: Final = 600
 
 SLICE_S: Final = 5
 """A backlog is summarised for this long, and then evaluated, so that new data does not wait."""
+
+LIVE_S: Final = 240
+"""Telemetry of at most this age does not count against the slice. Steady traffic changes it
+in every round, so a busy stack would never get to the backlog."""
 
 _STALE: Final = -1
 
@@ -77,9 +82,11 @@ class Summariser:
         # A minute from a clock that is ahead waits until its time has come.
         due = {each for each in self._pending if each * 60 <= now_s}
         self.backlog = sum(counts.get(each, 0) for each in due)
-        has_changed, deadline_s = bool(due), monotonic() + SLICE_S
+        has_changed, deadline_s = bool(due), math.inf
         while due and monotonic() < deadline_s:
             batch = next(batches(due, counts))
+            if batch[0] * 60 < now_s - LIVE_S:
+                deadline_s = min(deadline_s, monotonic() + SLICE_S)
             charges = await self.reader.read(batch, counts)
             later = await asyncio.to_thread(self._store, batch, charges, now_s)
             self._pending = (self._pending | later).difference(batch)

@@ -132,6 +132,29 @@ def test_backlog_is_searched_in_batches(with_stack, monkeypatch):
     with_stack(scenario)
 
 
+def test_backlog_shrinks_while_new_spans_take_an_entire_slice(with_stack, monkeypatch):
+    search, searches = error_history.ErrorHistory._search_periods, []
+
+    async def slow(*arguments):
+        searches.append(error_history.SLICE_S)
+        await search(*arguments)
+
+    monkeypatch.setattr(error_history.ErrorHistory, "_search_periods", slow)
+    monkeypatch.setattr(error_history, "_MAX_SEARCH_SPANS", 1)
+    monkeypatch.setattr(error_history, "monotonic", lambda: sum(searches))
+
+    async def scenario(stack):
+        for _ in range(3):
+            await stack.fail("KeyError")
+            stack.clock.advance(3_600)
+        for _ in range(3):
+            await stack.fail("KeyError")
+            await stack.triage.history._round()
+        assert stack.triage.history._backlog == 0
+
+    with_stack(scenario)
+
+
 def test_database_of_format_1_gains_the_history(with_stack, tmp_path):
     async def scenario(stack):
         await _old_and_new(stack)

@@ -98,6 +98,7 @@ def test_backlog_is_evaluated_without_a_pause(timer, monkeypatch):
     monkeypatch.setattr(span_reader.SpanReader, "read", slow)
     monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
     monkeypatch.setattr(summariser, "monotonic", lambda: sum(elapsed_s))
+    monkeypatch.setattr(summariser, "LIVE_S", 0)
 
     async def run():
         async with _running(_outage().batch()) as (_, running, _):
@@ -107,6 +108,30 @@ def test_backlog_is_evaluated_without_a_pause(timer, monkeypatch):
                 sleep_s = await timer.wake(0)
             assert running.health.rounds >= 3
             assert len(running.results.incidents) == 1
+
+    asyncio.run(run())
+
+
+def test_backlog_shrinks_while_new_spans_take_an_entire_slice(monkeypatch):
+    read, reads = span_reader.SpanReader.read, []
+
+    async def slow(*arguments):
+        reads.append(summariser.SLICE_S)
+        return await read(*arguments)
+
+    monkeypatch.setattr(span_reader.SpanReader, "read", slow)
+    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
+    monkeypatch.setattr(summariser, "monotonic", lambda: sum(reads))
+    spans = Recording().serve("web GET", range(0, 800, 2))
+
+    async def run():
+        async with watched(spans.batch(0, 600)) as stack:
+            running = stack.listing.evaluator
+            for now_s in range(610, 801, 10):
+                await stack.store.write(spans.batch(now_s - 10, now_s))
+                stack.clock.now_s = now_s
+                await running._current_round()
+            assert (running.health.backlog_spans, running.health.problem) == (0, "")
 
     asyncio.run(run())
 
