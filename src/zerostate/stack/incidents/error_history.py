@@ -123,7 +123,10 @@ class ErrorHistory:
                 await self._refresh(SLICE_S, is_deleting=False)
             except DamagedError as error:
                 self._evaluator.damage = error
-                raise StoreUnavailableError(str(error)) from error
+                if not await self._evaluator.catch_up():
+                    raise StoreUnavailableError(str(error)) from error
+                self._examined = None
+                await self._refresh(SLICE_S, is_deleting=False)
 
     def _now_s(self) -> float:
         return self._evaluator.clock.wall_ns() / NS_PER_S

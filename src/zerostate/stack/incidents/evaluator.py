@@ -267,6 +267,8 @@ class Evaluator:
             except DamagedError as error:
                 _log.warning("%s; rebuilding it from the stored telemetry", error)
                 await asyncio.to_thread(self._rebuild)
+                # Others may have found the same damage in the meantime.
+                self.damage = None
                 await self._evaluate(now_s)
         except asyncio.CancelledError:
             self._state = None

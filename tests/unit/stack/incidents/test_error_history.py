@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,6 +11,8 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from unit.stack.incidents.test_error_triage import exception, with_stack
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.incidents import error_history
+from zerostate.stack.incidents.database import DamagedError
+from zerostate.stack.incidents.error_table import ErrorTable
 from zerostate.stack.incidents.evaluator import Retention
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
@@ -151,6 +154,28 @@ def test_backlog_shrinks_while_new_spans_take_an_entire_slice(with_stack, monkey
             await stack.fail("KeyError")
             await stack.triage.history._round()
         assert stack.triage.history._backlog == 0
+
+    with_stack(scenario)
+
+
+def test_damage_that_the_history_finds_too_fails_no_round(with_stack, monkeypatch):
+    async def scenario(stack):
+        await stack.fail("KeyError", version="1.0")
+        history, evaluator = stack.triage.history, stack.listing.evaluator
+        damage, rebuild = DamagedError("malformed"), evaluator._rebuild
+
+        def rebuild_while_reported_again():
+            evaluator.damage = damage
+            monkeypatch.undo()
+            rebuild()
+
+        monkeypatch.setattr(ErrorTable, "periods", Mock(side_effect=damage))
+        monkeypatch.setattr(evaluator, "_rebuild", rebuild_while_reported_again)
+
+        await history._upkeep()
+
+        assert evaluator.health.failures == 0
+        assert history.table.periods()
 
     with_stack(scenario)
 
