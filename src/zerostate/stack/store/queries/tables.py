@@ -23,7 +23,13 @@ class Database:
         """`settings` are the ``name=value`` pairs that cannot be part of `config`."""
         # Each of eight threads for I/O would retain memory, and the system reads ahead anyway.
         self._config = config | {"async_threads": 0, "read_ahead_depth": 0}
-        self._settings = (*settings, "enable_external_access=false")
+        self._settings = (
+            *settings,
+            # By default, each thread retains up to 512 MiB of freed memory.
+            "allocator_flush_threshold='4MB'",
+            "allocator_bulk_deallocation_flush_threshold='4MB'",
+            "enable_external_access=false",
+        )
         self._connection: Cursor | None = None
         self._is_closed = False
         self._lock = Lock()

@@ -94,12 +94,10 @@ class Engine:
                 "temp_directory": str(files.temporary) if spill else "",
                 "autoinstall_known_extensions": False,
             },
-            "parquet_metadata_cache=true",
+            # It would keep over 100 kB for each file that was ever read, even a deleted one.
+            "parquet_metadata_cache=false",
             # The operating system caches the files; a second copy would fill the limit.
             "enable_external_file_cache=false",
-            # By default, each thread retains up to 512 MiB of freed memory.
-            "allocator_flush_threshold='4MB'",
-            "allocator_bulk_deallocation_flush_threshold='4MB'",
             f"allowed_directories=[{_literal(str(files.directory))}]",
         )
         self._watchdog = QueryWatchdog()
