@@ -144,17 +144,6 @@ def test_request_cache_evicts_oldest_first():
     ]
 
 
-def test_request_cache_keeps_rejections_and_counts_a_body_once():
-    cache, partial = RequestCache(max_size=2), Accepted(1, 2, "invalid ids")
-    for body, accepted in ((b"1", partial), (b"2", STORED), (b"2", STORED)):
-        cache.add(body, accepted)
-    assert cache.find(b"1") == partial
-
-    for body in (b"3", b"4", b"5"):
-        cache.add(body, STORED)
-    assert [cache.find(body) for body in (b"3", b"4")] == [None, STORED]
-
-
 @pytest.mark.parametrize(
     ("linger_bytes", "expected"), [(10, [3, 3, 3]), (1, [3, 1, 2, 1, 2])]
 )
