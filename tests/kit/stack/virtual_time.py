@@ -1,7 +1,8 @@
 """An asyncio event loop whose clock jumps to the next timer when the loop is idle.
 
 Like trio's ``autojump_clock``. Real sockets work if both ends are in the same loop.
-Threads do not, because the clock jumps while they run.
+Threads do not, because the clock jumps while they run. The clock moves in no other way,
+so the load of the machine does not affect a test.
 """
 
 import asyncio
@@ -36,7 +37,7 @@ class _JumpingLoop(asyncio.SelectorEventLoop):
         super().__init__(self._jumping)
 
     def time(self) -> float:
-        return super().time() + self._jumping.jumped_s
+        return self._jumping.jumped_s
 
     def jump(self, seconds: float) -> None:
         """Advance the clock."""
