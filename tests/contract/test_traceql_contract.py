@@ -184,6 +184,37 @@ def test_server_span_with_shared_id_is_not_root(query_store):
     }
 
 
+@pytest.mark.parametrize(
+    "values",
+    [
+        ["it's", 'a "b" \\n', "two\nlines", "Zürich 😀", "a\0b", "null"],
+        [2**63 - 1, 2**63 - 2, -(2**63)],
+        [0.1, 1e-300, 3],
+    ],
+    ids=["text", "integers", "numbers"],
+)
+def test_resource_attributes_group_by_their_exact_value(query_store, values):
+    series_query = SeriesQuery(
+        metrics=parse("{ } | count_over_time() by (resource.k)").root,
+        start_ns=T0_NS,
+        end_ns=T0_NS + STEP_NS,
+        step_ns=STEP_NS,
+    )
+    groups = [
+        of_service(
+            "a", *(span(count, n + 1) for n in range(count)), resource=(("k", v),)
+        )
+        for count, v in enumerate(values, 1)
+    ]
+
+    page = query_store([batch(*groups)], lambda reader: reader.series(series_query))
+
+    # ClickHouse stores all attributes as strings.
+    assert {str(each.labels[0][1]): each.values for each in page.series} == {
+        str(value): (count,) for count, value in enumerate(values, 1)
+    }
+
+
 def test_compare_counts_selection_and_baseline(query_shared_store, shop):
     series_query = SeriesQuery(
         metrics=parse("{ name = `order` } | compare({ duration > 250ms })").root,

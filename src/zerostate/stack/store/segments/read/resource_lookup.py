@@ -3,6 +3,7 @@
 A segment has few distinct resources and scopes, so each is parsed once, not once per span.
 """
 
+import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from math import isfinite
@@ -37,6 +38,12 @@ _PYTHON_TYPES: Final[dict[Type, tuple[type, ...]]] = {
     Type.NUMBER: (int, float),
     Type.INTEGER: (int,),
     Type.BOOLEAN: (bool,),
+}
+_SQL_TYPES: Final[dict[type, str]] = {
+    str: "VARCHAR",
+    int: "BIGINT",
+    float: "DOUBLE",
+    bool: "BOOLEAN",
 }
 
 
@@ -79,16 +86,18 @@ class AttributeLookup:
         }
         if not by_text or not self.can_resolve(name):
             return []
-        keys, values = (
-            exp.Array(expressions=list(map(exp.convert, items)))
-            for items in (by_text, by_text.values())
+        # Each list is one literal. A node for every element would take longer to build and
+        # parse than most statements take to run, and would be cyclic garbage afterwards.
+        values = list(by_text.values())
+        listed = _call(
+            "from_json",
+            exp.convert(json.dumps(values, ensure_ascii=False)),
+            exp.convert(json.dumps([_sql_type(values)])),
         )
-        lookup = exp.Anonymous(this="map", expressions=[keys, values])
-        return [
-            exp.Anonymous(
-                this="map_extract_value", expressions=[lookup, exp.column(self.column)]
-            )
-        ]
+        # The keys are JSON, in which newlines are escaped.
+        keys = _call("string_split", exp.convert("\n".join(by_text)), exp.convert("\n"))
+        position = _call("list_position", keys, exp.column(self.column))
+        return [_call("list_extract", listed, position)]
 
 
 @final
@@ -122,6 +131,15 @@ class OriginLookups:
         self, column: str, parse: Callable[[str], Attributes]
     ) -> AttributeLookup:
         return AttributeLookup(column, self._segments, self._files, parse)
+
+
+def _sql_type(values: Sequence[AnyValue]) -> str:
+    types = set(map(type, values))
+    return _SQL_TYPES[types.pop() if len(types) == 1 else float]
+
+
+def _call(name: str, *arguments: exp.Expr) -> exp.Expr:
+    return exp.Anonymous(this=name, expressions=list(arguments))
 
 
 def _names_of_scope(text: str) -> Attributes:
