@@ -99,6 +99,21 @@ def test_a_process_that_stays_large_is_not_trimmed_again(cache, monkeypatch):
     trim.assert_called()
 
 
+def test_garbage_is_collected_only_once_per_interval(cache, monkeypatch):
+    collect, monotonic = Mock(), Mock()
+    monkeypatch.setattr(memory_budget, "gc", Mock(collect=collect))
+    monkeypatch.setattr(memory_budget, "monotonic", monotonic)
+    budget, counts = MemoryBudget(), []
+
+    for now_s in (0, 119, 121):
+        monotonic.return_value = now_s
+        cache.put(f"new at {now_s}", None, 40 * MB)
+        asyncio.run(budget.check())
+        counts.append(collect.call_count)
+
+    assert counts == [1, 1, 2]
+
+
 def test_memory_limiter_evicts_caches_before_it_refuses_data(cache):
     settings = MemoryLimiterSettings(check_interval=1, limit_mib=500)
     used = Mock(return_value=0)
