@@ -13,6 +13,7 @@ from zerostate.errors import QuerySyntaxError
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store import MemoryStore, SeriesQuery, TraceQuery
 from zerostate.stack.store.clickhouse.stringify import attribute_text
+from zerostate.stack.store.queries import comparison
 from zerostate.stack.traceql import parse
 
 NAMES = ["a", "b", "it's", 'q"\\', "select", "café", "A\nb"]
@@ -71,16 +72,16 @@ def stores(backend, tmp_path_factory):
     values = map(attribute_text, VALUES) if name == "clickhouse" else VALUES
     batches, reference = traffic(list(values)), MemoryStore()
 
-    async def query_both(store, query):
-        return [await query(target.reader) for target in (store, reference)]
+    async def query_both(reader, query):
+        return [await query(each) for each in (reader, reference.reader)]
 
     with asyncio.Runner() as runner:
         opened = open_store(tmp_path_factory.mktemp("store") / "data")
-        writer, _ = runner.run(opened.__aenter__())
+        writer, reader = runner.run(opened.__aenter__())
         for request in batches:
             runner.run(writer.write(request))
             runner.run(reference.write(request))
-        yield lambda query: runner.run(query_both(writer, query))
+        yield lambda query: runner.run(query_both(reader, query))
         runner.run(opened.__aexit__(None, None, None))
 
 
@@ -171,8 +172,23 @@ def test_trace_search_matches_reference(stores, query):
 
 @given(spans=sets, function=functions, steps=st.sampled_from([1, 4, 9]))
 def test_series_match_reference(stores, spans, function, steps):
+    _assert_series_match(stores, f"{spans} | {function}", steps)
+
+
+@pytest.mark.parametrize("max_values", [1, 10**6], ids=["alone", "in batches"])
+@pytest.mark.parametrize(("spans", "steps"), [("{ }", 1), ("{ } > { }", 4)])
+def test_comparison_in_sql_matches_reference(
+    stores, monkeypatch, spans, steps, max_values
+):
+    monkeypatch.setattr(comparison, "MAX_FEW_SPANS", 0)
+    monkeypatch.setattr(comparison, "_MAX_BATCH_VALUES", max_values)
+
+    _assert_series_match(stores, f"{spans} | compare({{ status = error }}, 100)", steps)
+
+
+def _assert_series_match(stores, text, steps):
     series_query = SeriesQuery(
-        metrics=parse(f"{spans} | {function}").root,
+        metrics=parse(text).root,
         start_ns=T0_NS,
         end_ns=T0_NS + LENGTH_MS * 10**6,
         step_ns=-(-LENGTH_MS * 10**6 // steps),

@@ -1,6 +1,7 @@
 """TraceQL's ``compare()``: value frequencies in a selection and its baseline."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
 from typing import Any, Final
 
 from sqlglot import exp, select
@@ -32,10 +33,17 @@ from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
 from zerostate.units import NS_PER_US
 
 _SELECTED: Final = exp.column("selected")
+_FIELD: Final = exp.column("field_index")
+_OWN: Final = "own_"
 
 MAX_FEW_SPANS: Final = 10_000
-"""Maximum number of spans that are compared in Python. SQL needs a statement per field,
-which costs as much as loading a few hundred spans."""
+"""Maximum number of spans that are compared in Python. SQL needs several statements,
+each of which costs as much as loading a thousand spans."""
+
+_MAX_BATCH_FIELDS: Final = 8
+_MAX_BATCH_VALUES: Final = 500_000
+"""Fields share a statement within these limits. A small selection spends most of a statement
+on finding its spans, whereas the distinct values of a large one fill the memory."""
 
 _LOAD_SPANS: Final = 500
 """Spans loaded at a time, which may have long values."""
@@ -112,19 +120,32 @@ def compare_points(
     columns |= weight_columns(query)
     for group in field_columns:
         columns |= group
-    for field, names in zip(fields, field_columns, strict=True):
-        statement = _statement(compare, query, list(map(exp.column, names)))
-        candidates = (
-            spans.with_attribute(field) if isinstance(field, Attribute) else spans
-        )
-        for start_ns, is_selected, total, count, *values in candidates.rows(
-            statement, columns
-        ):
-            step = (start_ns - query.start_ns) // query.step_ns
-            name = SELECTION if is_selected else BASELINE
-            label = (str(field), pop_label(field, values))
-            yield step, ((META, name), label), float(count)
-            yield step, ((META, name + TOTAL), (str(field), None)), float(total)
+    [(count,)] = spans.rows(select("count(*)").from_(SPANS), columns)
+    size = max(1, min(_MAX_BATCH_FIELDS, _MAX_BATCH_VALUES // max(1, count)))
+    for first in range(0, len(fields), size):
+        batch = fields[first : first + size]
+        statement = _statement(compare, query, field_columns[first : first + size])
+        candidates = spans
+        if len(batch) == 1 and isinstance(batch[0], Attribute):
+            candidates = spans.with_attribute(batch[0])
+        yield from _points(candidates.rows(statement, columns), batch, query)
+
+
+def _points(
+    rows: Iterable[tuple[Any, ...]],
+    fields: Sequence[Attribute | Field],
+    query: SeriesQuery,
+) -> Iterator[Point]:
+    """Convert the result of `_statement` for `fields`."""
+    names = list(map(str, fields))
+    widths = (len(label_columns(field, 0)) for field in fields)
+    offsets = list(accumulate(widths, initial=0))
+    for start_ns, is_selected, index, total, count, *values in rows:
+        step = (start_ns - query.start_ns) // query.step_ns
+        group = SELECTION if is_selected else BASELINE
+        label = pop_label(fields[index], values[offsets[index] :])
+        yield step, ((META, group), (names[index], label)), float(count)
+        yield step, ((META, group + TOTAL), (names[index], None)), float(total)
 
 
 def _is_selected(compare: Compare) -> exp.Expr:
@@ -137,36 +158,57 @@ def _is_selected(compare: Compare) -> exp.Expr:
     return exp.alias_(exp.and_(*selected), "chosen")
 
 
-def _statement(
-    compare: Compare, query: SeriesQuery, values: list[exp.Column]
-) -> exp.Query:
-    counted = (
+def _counted(
+    compare: Compare, query: SeriesQuery, field_columns: Sequence[Iterable[str]]
+) -> exp.Select:
+    """Return the number of spans with each value of each field, from one scan.
+
+    Every span is repeated for each field. In that row, the other fields' columns are null.
+    """
+    numbers: exp.Query = select(exp.alias_(exp.convert(0), _FIELD.name))
+    for index in range(1, len(field_columns)):
+        numbers = numbers.union(select(exp.convert(index)), distinct=False)
+    own = {
+        name: exp.case().when(_FIELD.eq(index), exp.column(name))
+        for index, names in enumerate(field_columns)
+        for name in names
+    }
+    return (
         select(
             exp.alias_(step_start(query), "step"),
             _is_selected(compare),
-            *values,
+            _FIELD,
+            *(exp.alias_(value, _OWN + name) for name, value in own.items()),
             exp.alias_(span_count(query), "spans"),
         )
         .from_(SPANS)
-        .where(exp.or_(*map(not_null, values)))
-        .group_by(*group_by_ordinals(2 + len(values)))
+        .join(numbers.subquery("fields"), join_type="cross")
+        .where(exp.or_(*map(not_null, own.values())))
+        .group_by(*group_by_ordinals(3 + len(own)))
     )
+
+
+def _statement(
+    compare: Compare, query: SeriesQuery, field_columns: Sequence[Iterable[str]]
+) -> exp.Query:
+    counted = _counted(compare, query, field_columns)
+    values = [exp.column(_OWN + name) for names in field_columns for name in names]
     step, group, size = map(exp.column, ("step", "chosen", "spans"))
     # Rank by the count over all steps. A single step needs no window sum.
-    weight = size if query.step_count == 1 else _sum_over(size, group, *values)
+    weight = size if query.step_count == 1 else _sum_over(size, group, _FIELD, *values)
     weighed = select(
         "*",
-        exp.alias_(_sum_over(size, step, group), "total"),
+        exp.alias_(_sum_over(size, step, group, _FIELD), "total"),
         exp.alias_(weight, "weight"),
     ).from_("counted")
     heaviest = exp.Ordered(this=exp.column("weight"), desc=True)
     rank = exp.Window(
         this=exp.DenseRank(),
-        partition_by=[group],
+        partition_by=[group, _FIELD.copy()],
         order=exp.Order(expressions=[heaviest, *values]),
     )
     return (
-        select("step", "chosen", "total", "spans", *values)
+        select("step", "chosen", _FIELD, "total", "spans", *values)
         .from_(weighed.subquery("weighed"))
         .qualify(rank <= compare.top)
         # Otherwise each window sum would recompute the counts.
@@ -175,4 +217,6 @@ def _statement(
 
 
 def _sum_over(size: exp.Expr, *partition: exp.Expr) -> exp.Expr:
-    return exp.Window(this=exp.Sum(this=size.copy()), partition_by=list(partition))
+    return exp.Window(
+        this=exp.Sum(this=size.copy()), partition_by=[each.copy() for each in partition]
+    )
