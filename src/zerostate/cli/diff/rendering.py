@@ -7,7 +7,7 @@ from typing import Final
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import format_count
-from zerostate.trace_analysis.runs.causes import NOISE, TIMES, Cause, causes_of
+from zerostate.trace_analysis.runs.causes import NOISE, TIMES, RunCause, causes_of
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation
 from zerostate.units import format_duration
@@ -98,13 +98,13 @@ def _percent_encode(text: str, reserved: str = "") -> str:
     return re.sub(f"[%\r\n{reserved}]", lambda match: f"%{ord(match[0]):02X}", text)
 
 
-def _listed(causes: Sequence[Cause]) -> list[Cause]:
+def _listed(causes: Sequence[RunCause]) -> list[RunCause]:
     regressions = sum(each.change.is_regression for each in causes)
     limit = max(min(regressions, MAX_REGRESSIONS), MAX_OTHER_CAUSES)
     return [each for each in causes if each.change.kind not in NOISE][:limit]
 
 
-def _details(cause: Cause, quote: Callable[[str], str]) -> Iterator[str]:
+def _details(cause: RunCause, quote: Callable[[str], str]) -> Iterator[str]:
     change, (example, *others) = cause
     if change.location:
         yield f"at {quote(change.location)}"
@@ -135,7 +135,7 @@ def _sorted(result: Difference) -> list[tuple[Operation, list[Change]]]:
     return sorted(rows, key=lambda row: (not row[1][0].is_regression, row[0]))
 
 
-def _headline(result: Difference, causes: Sequence[Cause]) -> str:
+def _headline(result: Difference, causes: Sequence[RunCause]) -> str:
     regressions = sum(each.change.is_regression for each in causes)
     verdict = (
         format_count(regressions, "regression") if regressions else "No regressions"
@@ -150,7 +150,7 @@ def _headline(result: Difference, causes: Sequence[Cause]) -> str:
 
 
 def _footer(
-    result: Difference, causes: Sequence[Cause], quote: Callable[[str], str]
+    result: Difference, causes: Sequence[RunCause], quote: Callable[[str], str]
 ) -> Iterator[str]:
     if omitted := len(causes) - len(listed := _listed(causes)):
         regressions = sum(each.change.is_regression for each in causes[len(listed) :])

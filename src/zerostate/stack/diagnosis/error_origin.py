@@ -53,7 +53,7 @@ MAX_MESSAGE_CHARS: Final = 200
 HANDLED_NOTE: Final = " (root span succeeded)"
 
 
-class Cause(NamedTuple):
+class TraceError(NamedTuple):
     """The error origin of a trace.
 
     Attributes:
@@ -88,7 +88,7 @@ class ErrorDiagnoser:
         self._reader = reader
         self.addresses: Final = AddressResolver(reader)
 
-    async def diagnose(self, trace_id: bytes) -> Cause | None:
+    async def diagnose(self, trace_id: bytes) -> TraceError | None:
         """Return the error origin of a trace, or None if no span failed.
 
         Raises:
@@ -100,7 +100,7 @@ class ErrorDiagnoser:
             raise TraceNotFoundError("No traces found")
         return await self._diagnose(trace_id, outlines, self._logs)
 
-    async def diagnose_loaded(self, trace: Trace) -> Cause | None:
+    async def diagnose_loaded(self, trace: Trace) -> TraceError | None:
         """Like `diagnose`, but omit the log query if a leaf span with an exception failed."""
         outlines = [
             outline_of(row, "true" if _exception_events(row.span) else "false")
@@ -130,7 +130,7 @@ class ErrorDiagnoser:
         outlines: Sequence[SpanOutline],
         log_reader: LogReader | None,
         loaded: Sequence[StoredSpan] = (),
-    ) -> Cause | None:
+    ) -> TraceError | None:
         load = partial(self._spans, trace_id, loaded)
         if any(span.name == TASK_RUN.name for span in outlines):
             flags = await self._values(trace_id, attr.CANCELLED, loaded)
@@ -195,7 +195,7 @@ class ErrorDiagnoser:
             result["message"] = shortened(": ".join(filter(None, root[:2])))
         endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
         program = await program_error(row, outlines, load)
-        return Cause(
+        return TraceError(
             result, caller, has_orphans, row, exception, impact, endpoint, program
         )
 
@@ -307,7 +307,7 @@ def _locate(
 def _impact(
     origin: SpanOutline, spans: Sequence[SpanOutline]
 ) -> tuple[Impact, SpanOutline]:
-    """Return `Cause.impact`, and the span of the affected request or job."""
+    """Return `TraceError.impact`, and the span of the affected request or job."""
     by_id = {span.span_id: span for span in spans}
     path = [origin]
     while parent := by_id.pop(path[-1].parent_id, None):

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
-from zerostate.stack.diagnosis.error_origin import Cause, ErrorDiagnoser
+from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser, TraceError
 from zerostate.stack.diagnosis.error_signature import Failure
 from zerostate.stack.diagnosis.logged_errors import (
     MAX_LOADED_SHAPES,
@@ -140,7 +140,7 @@ class FailureSearch:
 
     async def stack_trace(self, failure: Failure) -> str:
         """Load the stack trace of a failure; empty if it has none or is no longer stored."""
-        causes: Sequence[Cause | None] = ()
+        causes: Sequence[TraceError | None] = ()
         if failure.impact == "logged":
             service = failure.signature.service.name
             causes = await self._logged.records_at(service, failure.start_ns)

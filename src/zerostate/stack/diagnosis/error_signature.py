@@ -9,7 +9,7 @@ from zerostate.semconv.attributes import STDERR
 from zerostate.stack.diagnosis.error_origin import (
     HANDLED_NOTE,
     MAX_MESSAGE_CHARS,
-    Cause,
+    TraceError,
     exception_fields,
     shortened,
 )
@@ -62,7 +62,7 @@ class Signature(NamedTuple):
     message: str
 
     @classmethod
-    def of(cls, cause: Cause) -> Self:
+    def of(cls, cause: TraceError) -> Self:
         row = cause.row
         span, attributes = row.span, dict(row.span.attributes)
         terms = [
@@ -125,7 +125,7 @@ class Signature(NamedTuple):
 
 
 class Failure(NamedTuple):
-    """The parts of a `Cause` that error groups need, without its span.
+    """The parts of a `TraceError` that error groups need, without its span.
 
     Attributes:
         fingerprint: Equal for the members of a group.
@@ -158,7 +158,7 @@ class Failure(NamedTuple):
         return hashlib.sha256(repr(self.fingerprint).encode()).hexdigest()[:16]
 
     @classmethod
-    def of(cls, cause: Cause) -> Self:
+    def of(cls, cause: TraceError) -> Self:
         if (error := cause.program) is None:
             return cls._of_span(cause)
         # The executor is chosen anew for each task, so the requester's span stands for it.
@@ -181,7 +181,7 @@ class Failure(NamedTuple):
         )
 
     @classmethod
-    def _of_span(cls, cause: Cause) -> Self:
+    def _of_span(cls, cause: TraceError) -> Self:
         span, resource = cause.row.span, cause.row.origin.resource
         own = Service.of(resource)
         is_own = cause.origin["service"] in (own.name, own.qualified_name)
@@ -219,7 +219,7 @@ def _class_name(root: RootCause) -> str:
     return re.split(r"[.\\]", root.type[:MAX_MESSAGE_CHARS])[-1]
 
 
-def _details(cause: Cause, root: RootCause) -> tuple[Hashable, ...]:
+def _details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
     if cause.caller:
         # Refused, reset and timed-out connections are symptoms of the same outage.
         return ()
@@ -235,7 +235,7 @@ def _details(cause: Cause, root: RootCause) -> tuple[Hashable, ...]:
     return _class_name(root), http_status(dict(span.attributes)), operation, message
 
 
-def _digest(cause: Cause) -> str:
+def _digest(cause: TraceError) -> str:
     """Hash what the service sent about an occurrence, without its numbers and ids.
 
     Triage decisions are stored with these digests. Changing this function detaches them
@@ -254,7 +254,7 @@ def _digest(cause: Cause) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:16]
 
 
-def _title(cause: Cause, root: RootCause, *, is_own: bool) -> str:
+def _title(cause: TraceError, root: RootCause, *, is_own: bool) -> str:
     if not is_own or cause.caller:
         return cause.origin["headline"].removesuffix(HANDLED_NOTE)
     name = _class_name(root)

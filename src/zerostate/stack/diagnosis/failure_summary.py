@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from zerostate.stack.diagnosis.error_origin import Cause, ErrorDiagnoser
+from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser, TraceError
 from zerostate.stack.diagnosis.trace_sample import sample_traces
 from zerostate.stack.store import LogReader, Reader, TraceQuery
 from zerostate.stack.store.reader_adapter import adapt_reader
@@ -45,7 +45,7 @@ async def summarise_failures(
     size = min(len(ids), MAX_DIAGNOSED_TRACES)
     sample = [ids[index * len(ids) // size] for index in range(size)]
     diagnoser = ErrorDiagnoser(logs, reader)
-    groups: defaultdict[tuple[str, bool], list[Cause]] = defaultdict(list)
+    groups: defaultdict[tuple[str, bool], list[TraceError]] = defaultdict(list)
     for trace in await sample_traces(adapt_reader(reader).analysis, sample):
         if cause := await diagnoser.diagnose_loaded(trace):
             groups[cause.origin["service"], bool(cause.caller)].append(cause)
@@ -66,7 +66,7 @@ async def summarise_failures(
     return FailureSummary(text, len(ranked[0]) / total)
 
 
-def _describe(causes: Sequence[Cause]) -> str:
+def _describe(causes: Sequence[TraceError]) -> str:
     service = causes[0].origin["service"]
     if causes[0].caller:
         callers = ", ".join(sorted({cause.caller for cause in causes}))

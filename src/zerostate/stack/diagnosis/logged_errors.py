@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from zerostate._base.caches import LruCache
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.diagnosis.error_origin import Cause, exception_text, shortened
+from zerostate.stack.diagnosis.error_origin import TraceError, exception_text, shortened
 from zerostate.stack.diagnosis.error_signature import Failure
 from zerostate.stack.diagnosis.schemas import ErrorOrigin
 from zerostate.stack.diagnosis.trace_sample import Window
@@ -104,7 +104,7 @@ class LoggedErrors:
             )
         return failures
 
-    async def records_at(self, service: str, time_ns: int) -> list[Cause]:
+    async def records_at(self, service: str, time_ns: int) -> list[TraceError]:
         """Return the exceptions that a service logged with a timestamp."""
         return list(map(_cause, await self._find(service, time_ns)))
 
@@ -168,7 +168,7 @@ def unexplained(logged: pa.Table, failed: pa.Table, since_ns: int) -> pa.Table:
     return logged.filter(is_kept)
 
 
-def _cause(log: StoredLog) -> Cause:
+def _cause(log: StoredLog) -> TraceError:
     row = span_of(log)
     origin = ErrorOrigin(
         spanId=row.span.span_id.hex(),
@@ -178,6 +178,6 @@ def _cause(log: StoredLog) -> Cause:
         message=shortened(exception_text(log.record.attributes)),
     )
     exception = dict(log.record.attributes)
-    return Cause(
+    return TraceError(
         origin, "", has_orphans=False, row=row, exception=exception, impact="logged"
     )

@@ -19,7 +19,7 @@ _ERRORS: Final = {ChangeKind.NEW_ERROR, ChangeKind.FIXED_ERROR}
 _ORDER: Final = {kind: rank for rank, kind in enumerate(ChangeKind)}
 
 
-class Cause(NamedTuple):
+class RunCause(NamedTuple):
     """The worst change with one subject and location, and all operations that have one.
 
     The first operation is that of `change`.
@@ -29,7 +29,7 @@ class Cause(NamedTuple):
     operations: list[Operation]
 
 
-def causes_of(result: Difference) -> list[Cause]:
+def causes_of(result: Difference) -> list[RunCause]:
     """Return the causes, with the worst regression first. Timing noise is omitted."""
     groups: dict[Hashable, list[tuple[Change, Operation]]] = {}
     changes = [
@@ -52,7 +52,7 @@ def causes_of(result: Difference) -> list[Cause]:
         key = next(filter(groups.__contains__, [key, *keys]), key)
         groups.setdefault(key, []).append((change, operation))
     causes = (
-        Cause(group[0][0], list(dict.fromkeys(operation for _, operation in group)))
+        RunCause(group[0][0], list(dict.fromkeys(operation for _, operation in group)))
         for group in groups.values()
     )
     return sorted(causes, key=_rank)
@@ -105,7 +105,7 @@ def _size(change: Change) -> int:
     return abs((change.after or 0) - (change.before or 0))
 
 
-def _rank(cause: Cause) -> tuple[object, ...]:
+def _rank(cause: RunCause) -> tuple[object, ...]:
     change = cause.change
     # Among regressions, a new call may be worse than a multiplied one.
     order = _ORDER[change.kind]
