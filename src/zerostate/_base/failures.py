@@ -34,7 +34,7 @@ _HINTS: Final = {
     "has lost their receipts; use another executor, or contact the operator (the "
     "executor's /health lists debtors under payments.unpaid)",
     "peer_unreachable": "check that the peer is running at that address and not blocked "
-    "by a firewall; a peer that cannot listen needs a relay (docs/network/peers.md: Relays)",
+    "by a firewall; a peer that cannot listen needs a relay (see 'Run peers' in the manual)",
     "relay_refused": "the relay is full or the peer's reservation has expired; a peer "
     "can list several relays in its settings",
     "peer_denied": "check group, allow and deny in the node's settings; 'zerostate node peers' "
@@ -42,7 +42,7 @@ _HINTS: Final = {
     "task_not_found": "a node retains only its 1,000 most recent tasks, across restarts",
     "executor_busy": "increase --queue to wait longer for a free executor, or add "
     "executors or workers",
-    "spot_check": "add an executor; see docs/reference/verification.md: Spot checks",
+    "spot_check": "add an executor; see 'Verification' in the manual",
     "spot_check_dispute": "add a third executor to decide, or use --spot-check-by local",
     "task_ended": "run 'zerostate task result ID' to see the outcome",
     "task_interrupted": "resubmit the task or check it again later: if its executor "

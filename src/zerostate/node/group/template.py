@@ -96,7 +96,7 @@ def _common(options: PeerOptions) -> Iterator[str]:
     if any(text.startswith(("/ip6/", "/dns6/")) for text in options.announce):
         listen.append(f"/ip6/::/tcp/{options.port}")
     yield "# Settings of a ZeroState peer; restart it after a change."
-    yield "# See NodeConfig in docs/reference/config.md for all settings."
+    yield "# See NodeConfig in the manual for all settings."
     yield ""
     yield from _setting("This peer's name in traces.", "service_name", options.name)
     yield from _setting(

@@ -26,7 +26,7 @@ MAX_SERVICES: Final = 10_000
 
 _REMEDIES: Final = {
     "logs": "; to store them, add a logs pipeline with the zerostate exporter to the "
-    "--config file (see docs/reference/logs.md for ClickHouse)",
+    "--config file (for ClickHouse, see 'Log records' in the manual)",
     "metrics": "; to store them, add a metrics pipeline with the zerostate exporter to "
     "the --config file",
 }

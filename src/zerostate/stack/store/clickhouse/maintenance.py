@@ -58,7 +58,7 @@ class Maintenance:
         if is_first and not self._views.exist:
             _log.warning(
                 "cannot create materialised views (%s); queries over many spans are "
-                "limited until they exist, see docs/reference/clickhouse.md",
+                "limited until they exist; see 'ClickHouse storage' in the manual",
                 reason,
             )
 
