@@ -37,6 +37,10 @@ def split_request(body: bytes, part_bytes: int) -> Iterator[bytes]:
     except (FastPathError, IndexError):
         yield body
         return
+    # A resource and a scope are repeated in each part, which must not multiply the work.
+    repeated = (extents.resources, extents.scopes)
+    repeated_bytes = sum(max(map(len, each), default=0) for each in repeated)
+    part_bytes = max(part_bytes, repeated_bytes)
     locations = enumerate(zip(extents.starts, extents.ends, strict=True))
     for _, part in groupby(locations, lambda each: each[1][0] // part_bytes):
         entries = (

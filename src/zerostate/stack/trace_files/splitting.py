@@ -66,7 +66,9 @@ def _split_object(value: Raw, max_bytes: int) -> Iterator[bytes]:
     if len(value) > max_bytes and _first_byte(value) == b"{":
         members = json.decode(value, type=dict[str, Raw])
     key = max(members, key=lambda name: len(members[name]), default="")
-    if key not in _CONTAINERS:
+    # Some exporters repeat their spans under a field's former name.
+    filled = {name for name in _CONTAINERS if len(members.get(name, b"")) > len("null")}
+    if filled != {key}:
         yield bytes(value)
         return
     content = members[key]

@@ -3,6 +3,7 @@
 import io
 import json
 import tracemalloc
+from dataclasses import replace
 
 import pytest
 
@@ -137,3 +138,51 @@ def test_memory_is_a_small_multiple_of_the_text(monkeypatch):
 
     assert count == 2 * 2_999
     assert peak_bytes < 5 * len(content)
+
+
+def test_entries_of_a_zipkin_span_may_spell_its_id_differently(monkeypatch):
+    spans = [_zipkin(n, name="get", timestamp=n, duration=1) for n in range(1, 300)]
+    late = [_zipkin(n, id=f"{n:X}", tags={"late": "yes"}) for n in range(1, 300)]
+    content = json.dumps(spans + late).encode()
+    whole = _read(content)[:2]
+    _use_small_parts(monkeypatch)
+    assert _read(content)[:2] == whole
+
+
+def test_protobuf_parts_keep_their_scopes(monkeypatch):
+    group = of_service("shop", *(span(1, n) for n in range(1, 300)))
+    (only,) = group.scope_spans
+    scopes = tuple(
+        replace(
+            only, scope=replace(only.scope, name=f"lib {n}"), spans=only.spans[n::3]
+        )
+        for n in range(3)
+    )
+    content = batch(replace(group, scope_spans=scopes)).payload
+    whole = _read(content)[:2]
+    _use_small_parts(monkeypatch)
+    assert _read(content)[:2] == whole
+
+
+def test_spans_under_two_names_of_a_field_are_read_once(monkeypatch):
+    groups = [of_service("shop", span(1, n)) for n in range(1, 300)]
+    [resource, *others] = resource_spans_to_json(groups)["resourceSpans"]
+    resource["scopeSpans"] += [each["scopeSpans"][0] for each in others]
+    resource["instrumentationLibrarySpans"] = resource["scopeSpans"][:100]
+    content = json.dumps({"resourceSpans": [resource]}).encode()
+    _use_small_parts(monkeypatch)
+
+    portions = read_trace_file(io.BytesIO(content))
+
+    assert sum(each.batch.span_count for each in portions) == len(groups)
+
+
+def test_a_large_resource_does_not_multiply_the_size_of_protobuf(monkeypatch):
+    spans = (span(1, n, "x" * 200) for n in range(1, 300))
+    group = of_service("shop", *spans, resource=(("key", "v" * 50_000),))
+    content = batch(group).payload
+    _use_small_parts(monkeypatch)
+
+    portions = read_trace_file(io.BytesIO(content))
+
+    assert sum(len(each.batch.payload) for each in portions) < 2 * len(content)
