@@ -101,10 +101,10 @@ class MemoryBudget:
         """Release memory if none is spare, and then return the time until the next check."""
         if self.spare_bytes() >= 0:
             return None
+        if monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:
+            self._collected_s = monotonic()
+            gc.collect()
         if self.has_grown():
-            if monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:
-                self._collected_s = monotonic()
-                gc.collect()
             await asyncio.to_thread(self.make_room)
         return WATCH_INTERVAL_S
 

@@ -108,6 +108,7 @@ def test_garbage_is_collected_only_once_per_interval(cache, monkeypatch):
     for now_s in (0, 119, 121):
         monotonic.return_value = now_s
         cache.put(f"new at {now_s}", None, 40 * MB)
+        assert budget.has_grown()  # A query notices the growth first.
         asyncio.run(budget.check())
         counts.append(collect.call_count)
 
@@ -124,3 +125,11 @@ def test_memory_limiter_evicts_caches_before_it_refuses_data(cache):
 
     assert 0 < cache.used_bytes < 100 * MB
     assert not limiter._is_refusing
+
+
+def test_growth_is_measured_from_the_lowest_size(cache):
+    budget = MemoryBudget()
+    cache.shrink(150 * MB)
+    assert not budget.has_grown()
+    cache.put("new", None, 40 * MB)
+    assert budget.has_grown()
