@@ -8,6 +8,7 @@ from zerostate.stack.store import SeriesQuery, TraceQuery
 from zerostate.stack.store.evaluation.matching import MAX_OVERLAP_NS, overlapping
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.evaluation.values import span_matches
+from zerostate.stack.store.queries import comparison
 from zerostate.stack.traceql import parse
 
 STEP_NS = 1000 * MS_NS
@@ -233,6 +234,26 @@ def test_compare_counts_selection_and_baseline(query_shared_store, shop):
     assert counts["baseline", "span.user", "ann"] == (1,)
     assert counts["baseline_total", "span.user", "None"] == (2,)
     assert counts["baseline", "resource.service.name", "web"] == (2,)
+
+
+def test_each_compared_attribute_has_its_own_top_value(query_store, monkeypatch):
+    monkeypatch.setattr(comparison, "MAX_FEW_SPANS", 0)
+    keys = [f"key{number}" for number in range(20)]
+    batches = [
+        batch(of_service("a", span(number, 1, attributes=((key, "v"),))))
+        for number, key in enumerate(keys, 1)
+    ]
+    series_query = SeriesQuery(
+        metrics=parse("{ } | compare({ status = error }, 1)").root,
+        start_ns=T0_NS,
+        end_ns=T0_NS + STEP_NS,
+        step_ns=STEP_NS,
+    )
+
+    page = query_store(batches, lambda reader: reader.series(series_query))
+
+    counts = {each.labels[1]: each.values for each in page.series}
+    assert [counts.get((f"span.{key}", "v")) for key in keys] == [(1,)] * len(keys)
 
 
 def test_attributes_are_listed_with_scope(query_shared_store, shop):

@@ -120,7 +120,7 @@ def compare_points(
     columns |= weight_columns(query)
     for group in field_columns:
         columns |= group
-    [(count,)] = spans.rows(select("count(*)").from_(SPANS), columns)
+    count = sum(row[0] for row in spans.rows(select("count(*)").from_(SPANS), columns))
     size = max(1, min(_MAX_BATCH_FIELDS, _MAX_BATCH_VALUES // max(1, count)))
     for first in range(0, len(fields), size):
         batch = fields[first : first + size]
