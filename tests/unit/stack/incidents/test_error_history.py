@@ -319,3 +319,25 @@ def test_old_error_is_new_in_another_environment(with_stack):
         assert appearance.environment == "production"
 
     with_stack(scenario)
+
+
+def test_a_round_searches_one_slice_of_a_backlog(with_stack, monkeypatch):
+    search, searches = error_history.ErrorHistory._search_periods, []
+
+    async def slow(*arguments):
+        searches.append(error_history.SLICE_S)
+        await search(*arguments)
+
+    monkeypatch.setattr(error_history.ErrorHistory, "_search_periods", slow)
+    monkeypatch.setattr(error_history, "_MAX_SEARCH_SPANS", 1)
+    monkeypatch.setattr(error_history, "monotonic", lambda: sum(searches))
+
+    async def scenario(stack):
+        for _ in range(3):
+            await stack.fail("KeyError")
+            stack.clock.advance(3_600)
+        await stack.triage.history._round()
+        assert len(searches) == 1
+        assert stack.triage.history._backlog
+
+    with_stack(scenario)

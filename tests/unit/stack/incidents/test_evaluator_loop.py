@@ -301,3 +301,25 @@ def test_incident_stays_listed_while_its_new_explanation_waits(monkeypatch):
             return len(running.results.incidents), running.health.backlog_spans > 0
 
     assert asyncio.run(run()) == (len(faults_s), True)
+
+
+def test_a_round_summarises_one_slice_of_a_backlog(monkeypatch):
+    read, reads = span_reader.SpanReader.read, []
+
+    async def slow(*arguments):
+        reads.append(summariser.SLICE_S)
+        return await read(*arguments)
+
+    monkeypatch.setattr(span_reader.SpanReader, "read", slow)
+    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
+    monkeypatch.setattr(summariser, "monotonic", lambda: sum(reads))
+
+    async def run():
+        async with watched(
+            Recording().serve("web GET", range(0, 600, 2)).batch()
+        ) as stack:
+            stack.clock.now_s = 1_000
+            await stack.listing.evaluator._current_round()
+            assert len(reads) == 1
+
+    asyncio.run(run())

@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 import json
+from unittest.mock import Mock
 
 import pytest
 from starlette.applications import Starlette
@@ -87,3 +88,11 @@ def test_size_limit_applies_to_plain_and_compressed_files(monkeypatch, pack):
     message = response.json()["error"]["message"]
     assert "limit of 1 MiB" in message
     assert "zerostate trace import" in message
+
+
+def test_room_is_made_for_the_decompressed_size(monkeypatch):
+    memory = Mock(spare_bytes=lambda: 0)
+    monkeypatch.setattr(trace_import, "MEMORY", memory)
+    content = batch(of_service("web", span(1, 1, "x" * 400_000))).payload
+    _post(gzip.compress(content))
+    memory.make_room.assert_called_once_with(3 * len(content))
