@@ -168,7 +168,10 @@ def test_spans_under_two_names_of_a_field_are_read_once(monkeypatch):
     groups = [of_service("shop", span(1, n)) for n in range(1, 300)]
     [resource, *others] = resource_spans_to_json(groups)["resourceSpans"]
     resource["scopeSpans"] += [each["scopeSpans"][0] for each in others]
-    resource["instrumentationLibrarySpans"] = resource["scopeSpans"][:100]
+    resource["instrumentationLibrarySpans"] = [
+        {"instrumentationLibrary": each["scope"], "spans": each["spans"]}
+        for each in resource["scopeSpans"]
+    ]
     content = json.dumps({"resourceSpans": [resource]}).encode()
     _use_small_parts(monkeypatch)
 
