@@ -54,6 +54,18 @@ def test_process_setup_precedes_the_large_imports():
     assert output == "system False\n"
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has these pages")
+def test_process_setup_disables_transparent_huge_pages():
+    program = (
+        "import zerostate.stack.__main__ as entry; entry.prepare_process()\n"
+        "print(open('/proc/self/status').read())"
+    )
+
+    status = subprocess.check_output([sys.executable, "-c", program], text=True)
+
+    assert "THP_enabled:\t0" in status
+
+
 def test_options_override_variables(configs, tmp_path):
     assert main(["--ui", "0", "--data", str(tmp_path)]) == 0
 

@@ -1,5 +1,6 @@
 """Settings for a process that runs only the stack, which precede its large imports."""
 
+import ctypes
 import os
 import sys
 from typing import Final, final
@@ -7,6 +8,7 @@ from typing import Final, final
 from zerostate._base.platform.memory import c_function
 
 _M_ARENA_MAX: Final = -8
+_PR_SET_THP_DISABLE: Final = 41
 
 _MAX_HEAPS: Final = 2
 """By default, glibc gives each thread a heap, whose free memory no other thread can use."""
@@ -30,6 +32,9 @@ def prepare_process() -> None:
     os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")
     if mallopt := c_function("mallopt"):
         mallopt(_M_ARENA_MAX, _MAX_HEAPS)
+    # Linux would fill the gaps of trimmed heaps again, to form transparent huge pages.
+    if sys.platform == "linux" and (prctl := c_function("prctl")):
+        prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     sys.meta_path.insert(0, _WithoutUnused)
 
 
