@@ -70,6 +70,12 @@ def seed() -> int:
     return int(os.environ.get("ZEROSTATE_TEST_SEED", "7"))
 
 
+def pytest_collection_finish() -> None:
+    """Keep the stack's caches independent of what earlier tests left in this process."""
+    if budget := sys.modules.get("zerostate.stack.server.memory_budget"):
+        budget.MEMORY.total_bytes = 10**12
+
+
 def pytest_configure(config: pytest.Config) -> None:
     if "CI" in os.environ:
         config.option.rerun_show_tracebacks = True

@@ -12,6 +12,7 @@ import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import DurableStore, MemoryStore, StoreBounds
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import period_sample
@@ -215,7 +216,11 @@ def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
     assert [each.shapes[0].name for each in found] == ["404 5"] * 3
 
 
-def test_of_period_is_independent_of_segments_and_caches(tmp_path):
+@pytest.mark.parametrize("total_bytes", [10**12, 0], ids=["cached", "no spare memory"])
+def test_of_period_is_independent_of_segments_and_caches(
+    tmp_path, monkeypatch, total_bytes
+):
+    monkeypatch.setattr(MEMORY, "total_bytes", total_bytes)
     spans = [
         replace(group, scope_spans=(replace(scope, spans=scope.spans[at::7]),))
         for at in range(7)

@@ -35,7 +35,7 @@ _MIN_CACHED_BYTES: Final = 64 * 10**6
 """Size of all caches that mere growth does not evict, so that live views stay incremental."""
 
 _MIN_TIGHT_CACHED_BYTES: Final = 32 * 10**6
-"""The same while the process has used up a third of `_PEAK_BYTES`."""
+"""The same while `MemoryBudget.is_tight`."""
 
 _LARGE_REQUEST_BYTES: Final = 2 * 1024 * 1024
 
@@ -121,11 +121,15 @@ class MemoryBudget:
         """Return how much the caches may grow. If that is negative, they should shrink."""
         return self.total_bytes - _PEAK_BYTES - used_bytes()
 
+    def is_tight(self) -> bool:
+        """Return whether the process has used up a third of the room for a peak."""
+        return -self.spare_bytes() > _PEAK_BYTES // 3
+
     def make_room(self, needed_bytes: int = 0) -> None:
         """Release free memory and then cached data, until `needed_bytes` are spare. Blocks."""
         trim_allocators()
         if (excess_bytes := needed_bytes - self.spare_bytes()) > 0:
-            is_tight = excess_bytes > _PEAK_BYTES // 3
+            is_tight = self.is_tight()
             min_bytes = _MIN_TIGHT_CACHED_BYTES if is_tight else _MIN_CACHED_BYTES
             shrink_caches(excess_bytes, 0 if needed_bytes else min_bytes)
             trim_allocators()

@@ -30,7 +30,7 @@ _LARGE_STORE_RATIO: Final = 0.4
 there anyway, and the newest segments serve the live views."""
 
 _MIN_BYTES: Final = 20 * 10**6
-"""The newest segment of usual size is cached however busy the process is."""
+"""The newest segment of usual size is cached unless memory is tight."""
 
 _ROW_BYTES: Final = 110
 """Typical size of a decoded row beyond its uncompressed size in Parquet."""
@@ -68,9 +68,10 @@ class SegmentCache(Cache):
 
     @override
     def shrink(self, max_bytes: int) -> None:
+        max_bytes = max(max_bytes, _min_bytes())
         with self._lock:
             for segment in sorted(self._tables, key=lambda each: each.stored_ns):
-                if self.used_bytes > max(max_bytes, _MIN_BYTES):
+                if self.used_bytes > max_bytes:
                     del self._tables[segment]
 
     def table(
@@ -116,11 +117,15 @@ class SegmentCache(Cache):
         limit_bytes = max(spare_bytes, self._max_bytes * _LARGE_STORE_RATIO)
         # Without room in the process, it stays as `shrink` left it, or it would thrash.
         room_bytes = max(0, MEMORY.spare_bytes())
-        limit_bytes = min(limit_bytes, max(_MIN_BYTES, self.used_bytes + room_bytes))
+        limit_bytes = min(limit_bytes, max(_min_bytes(), self.used_bytes + room_bytes))
         admitted = {each for each, size in running_bytes.items() if size <= limit_bytes}
         for segment in set(self._tables) - admitted:
             del self._tables[segment]
         return admitted
+
+
+def _min_bytes() -> int:
+    return 0 if MEMORY.is_tight() else _MIN_BYTES
 
 
 def segment_columns(

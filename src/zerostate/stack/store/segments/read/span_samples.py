@@ -17,6 +17,7 @@ from typing_extensions import override
 
 from zerostate._base.caches import memoise
 from zerostate.stack.otlp import SpanKind, StatusCode, service_name
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.period_sample import (
     KEY_COLUMNS,
@@ -205,7 +206,9 @@ def _rows(
     else:
         table = segment_columns(segment, stored.engine.files, _READ)
         ratio = _MIN_FILE_RATIO if segment.table is None else _MIN_MEMTABLE_RATIO
-        if len(indices) < len(table) * ratio or not is_cached:
+        # Without spare memory, the result would be evicted before its next use.
+        has_room = is_cached and MEMORY.spare_bytes() > 0
+        if len(indices) < len(table) * ratio or not has_room:
             return _convert(table.take(indices), [segment])
         whole = _convert(table, [segment])
         size_bytes = whole.rows.nbytes + whole.links.nbytes

@@ -12,7 +12,6 @@ from zerostate.stack.store import MemoryStore, TraceQuery
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.segments.format.parquet import to_parquet
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.read import segment_cache
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.write.signal import SPANS
 from zerostate.stack.traceql import parse
@@ -42,9 +41,8 @@ def batches():
 
 
 @pytest.fixture(params=["in memory", "cached"])
-def assert_agrees(request, tmp_path, monkeypatch):
+def assert_agrees(request, tmp_path):
     """Yield a function that compares a search with that of the reference store."""
-    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 10**12)
     files, reference, segments = SegmentFiles(tmp_path), MemoryStore(), []
     with asyncio.Runner() as runner:
         for number, spans in enumerate(batches(), 1):

@@ -3,6 +3,7 @@
 import pytest
 
 from kit.stack.spans import batch, of_service, span
+from zerostate.stack.server.memory_budget import MemoryBudget
 from zerostate.stack.store.segments.format.parquet import to_parquet
 from zerostate.stack.store.segments.read import segment_cache
 from zerostate.stack.store.segments.write.signal import SPANS
@@ -28,20 +29,22 @@ def stored(tmp_path):
     return segments, files
 
 
-def test_shrunk_cache_keeps_the_newest_segment_until_there_is_room(stored, monkeypatch):
+@pytest.mark.parametrize(("spare_mb", "is_newest_kept"), [(-50, True), (-51, False)])
+def test_shrunk_cache_keeps_the_newest_segment_unless_memory_is_tight(
+    stored, monkeypatch, spare_mb, is_newest_kept
+):
     segments, files = stored
     cache = segment_cache.SegmentCache()
 
     def cached():
         return [cache.table(each, segments, files) is not None for each in segments]
 
-    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 10**12)
     assert cached() == [True, True, True]
 
-    monkeypatch.setattr(segment_cache, "_MIN_BYTES", cache.used_bytes // 3)
-    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 0)
-    cache.shrink(0)
-    assert cached() == [False, False, True]
+    with monkeypatch.context() as patch:
+        patch.setattr(segment_cache, "_MIN_BYTES", cache.used_bytes // 3)
+        patch.setattr(MemoryBudget, "spare_bytes", lambda _: spare_mb * 10**6)
+        cache.shrink(0)
+        assert cached() == [False, False, is_newest_kept]
 
-    monkeypatch.setattr(segment_cache.MEMORY, "total_bytes", 10**12)
     assert cached() == [True, True, True]
