@@ -63,7 +63,7 @@ def test_stacks_share_data_and_recover_from_outage(server, tmp_path):
     assert read_response.status_code == 503
     assert read_response.json()["errors"] == [{"code": 503, "msg": message}]
     assert health.json() == {"status": "unavailable", "problem": message}
-    assert code == 0
+    assert code == 0, errors
     assert errors.splitlines() == [
         f"storing requests failed: {message}; retrying",
         "storing requests has recovered",
