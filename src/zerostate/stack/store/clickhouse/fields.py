@@ -20,6 +20,7 @@ from zerostate.stack.store.model.sampling_weight import CLICKHOUSE_WEIGHT
 from zerostate.stack.store.queries.backend import CLIENTS
 from zerostate.stack.store.queries.expressions import (
     Test,
+    call,
     indexable,
     indexable_unless,
     not_null,
@@ -131,7 +132,7 @@ class ClickHouseFields:
         if (values := self._list(field)) is not None:
             if may_be_array:
                 nested = _array_function("arrayMap", _elements(_ITEM), values)
-                values = _call("arrayConcat", values, _call("arrayFlatten", nested))
+                values = call("arrayConcat", values, call("arrayFlatten", nested))
             return _any_of(values, test)
         value = self.first_value(field, kind)
         matches = _null_as_false(test(value.copy()))
@@ -147,8 +148,8 @@ class ClickHouseFields:
         if kind is not _kind(field):
             return exp.null()
         if (values := self._list(field)) is not None:
-            first = _call("arrayElement", values, exp.convert(1))
-            return exp.case().when(_call("notEmpty", values), first)
+            first = call("arrayElement", values, exp.convert(1))
+            return exp.case().when(call("notEmpty", values), first)
         if isinstance(field, Field):
             return self._intrinsic(field.intrinsic)
         if field.scope is Scope.ANY:
@@ -178,13 +179,13 @@ class ClickHouseFields:
             this=_null_as_false(substitute(where, singletons)),
             expressions=[exp.to_identifier("kept"), *items],
         )
-        kept = {name: _call("arrayFilter", test, name, *columns) for name in columns}
+        kept = {name: call("arrayFilter", test, name, *columns) for name in columns}
         return substitute(sql, kept)
 
     def mentions(self, text: str) -> exp.Expr:
-        position = _call("positionCaseInsensitiveUTF8", _ITEM, exp.convert(text))
+        position = call("positionCaseInsensitiveUTF8", _ITEM, exp.convert(text))
         predicate = exp.Lambda(this=position > 0, expressions=[_ITEM.this.copy()])
-        return _call("arrayExists", predicate, _sql(_SEARCHABLE_STRINGS))
+        return call("arrayExists", predicate, _sql(_SEARCHABLE_STRINGS))
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
         return self._tags[tag].copy()
@@ -194,7 +195,7 @@ class ClickHouseFields:
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
         prefix = "" if _SIMPLE_PATTERN.fullmatch(pattern) else "(?-i)"
-        return _call("match", text, exp.convert(prefix + anchored(pattern)))
+        return call("match", text, exp.convert(prefix + anchored(pattern)))
 
     def _list(self, field: Attribute | Field) -> exp.Expr | None:
         """Return the array of values of an event or link field, or None for other fields."""
@@ -205,7 +206,7 @@ class ClickHouseFields:
             return None
         maps = exp.column("Attributes", LISTS[field.scope])
         name = exp.convert(field.name)
-        has_key = _call("mapContains", _ITEM, name)
+        has_key = call("mapContains", _ITEM, name)
         value = exp.Bracket(this=_ITEM.copy(), expressions=[name.copy()])
         return _array_function(
             "arrayMap", value, _array_function("arrayFilter", has_key, maps)
@@ -245,11 +246,11 @@ def _in_map(attributes: exp.Expr, name: str) -> exp.Expr:
     """Look up a map key, yielding null instead of an empty string if it is missing."""
     key = exp.convert(name)
     value = exp.Bracket(this=attributes, expressions=[key])
-    return exp.case().when(_call("mapContains", attributes, key), value)
+    return exp.case().when(call("mapContains", attributes, key), value)
 
 
 def _elements(text: exp.Expr) -> exp.Expr:
-    is_array = _call("match", text, exp.convert(ARRAY_START.pattern))
+    is_array = call("match", text, exp.convert(ARRAY_START.pattern))
     array = exp.case().when(is_array, text).else_(exp.convert(""))
     return substitute(_ELEMENTS.copy(), {_JSON: array})
 
@@ -260,17 +261,11 @@ def _any_of(values: exp.Expr, test: Test) -> exp.Expr:
 
 def _array_function(function: str, value: exp.Expr, array: exp.Expr) -> exp.Expr:
     mapper = exp.Lambda(this=value, expressions=[_ITEM.this.copy()])
-    return _call(function, mapper, array)
+    return call(function, mapper, array)
 
 
 def _null_as_false(predicate: exp.Expr) -> exp.Expr:
     return exp.func("coalesce", predicate, exp.false())
-
-
-def _call(name: str, *arguments: exp.Expr) -> exp.Expr:
-    return exp.Anonymous(
-        this=name, expressions=[argument.copy() for argument in arguments]
-    )
 
 
 def _sql(text: str) -> exp.Expr:
@@ -290,9 +285,9 @@ def _nearest_rank(values: exp.Expr, share: str) -> exp.Expr:
     select = exp.Lambda(
         this=_sql(f"sorted[{rank}]"), expressions=[exp.to_identifier("sorted")]
     )
-    ordered = _call("arraySort", _call("groupArray", values))
-    results = _call("arrayMap", select, exp.Array(expressions=[ordered]))
-    return _call("arrayElement", results, exp.convert(1))
+    ordered = call("arraySort", call("groupArray", values))
+    results = call("arrayMap", select, exp.Array(expressions=[ordered]))
+    return call("arrayElement", results, exp.convert(1))
 
 
 def _rewrite_node(node: exp.Expr) -> exp.Expr:
@@ -300,7 +295,7 @@ def _rewrite_node(node: exp.Expr) -> exp.Expr:
         case exp.TryCast() if node.to.is_type("BOOLEAN"):
             return exp.EQ(this=node.this, expression=exp.convert("true"))
         case exp.TryCast():
-            return _call("toFloat64OrNull", node.this)
+            return call("toFloat64OrNull", node.this)
         case exp.PercentileDisc():
             return _nearest_rank(node.this, node.expression.sql())
     return node

@@ -38,7 +38,7 @@ _OWN: Final = "own_"
 
 MAX_FEW_SPANS: Final = 10_000
 """Maximum number of spans that are compared in Python. SQL needs several statements,
-each of which costs as much as loading a thousand spans."""
+whose fixed cost dominates for few spans."""
 
 _MAX_BATCH_FIELDS: Final = 8
 _MAX_BATCH_VALUES: Final = 500_000

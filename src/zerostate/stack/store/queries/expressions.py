@@ -203,6 +203,13 @@ def not_null(value: exp.Expr) -> exp.Expr:
     return value.copy().is_(exp.null()).not_()
 
 
+def call(name: str, *arguments: exp.Expr) -> exp.Expr:
+    """Build a function call that sqlglot does not translate between dialects."""
+    return exp.Anonymous(
+        this=name, expressions=[argument.copy() for argument in arguments]
+    )
+
+
 def substitute(sql: exp.Expr, columns: Mapping[exp.Column, exp.Expr]) -> exp.Expr:
     """Replace `columns` in `sql`, which is consumed."""
     result = exp.Paren(this=sql)

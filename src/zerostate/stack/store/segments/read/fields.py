@@ -20,6 +20,7 @@ from zerostate.stack.store.model.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.queries.backend import CLIENTS
 from zerostate.stack.store.queries.expressions import (
     Test,
+    call,
     indexable,
     indexable_unless,
     not_null,
@@ -170,10 +171,10 @@ class SegmentFields:
                 _for_each(item, item, exp.column("events")),
                 lambda event: exp.or_(
                     _contains(
-                        _call("struct_extract", event, exp.convert("name")), needle
+                        call("struct_extract", event, exp.convert("name")), needle
                     ),
                     _contains(
-                        _call("struct_extract", event, exp.convert("attributes")),
+                        call("struct_extract", event, exp.convert("attributes")),
                         escaped,
                     ),
                 ),
@@ -188,7 +189,7 @@ class SegmentFields:
         return exp.Left(this=text, expression=exp.convert(chars))
 
     def matches(self, text: exp.Expr, pattern: str) -> exp.Expr:
-        return _call("regexp_full_match", text, exp.convert(anchored(pattern)))
+        return call("regexp_full_match", text, exp.convert(anchored(pattern)))
 
     def _column_test(
         self, field: Attribute | Field, kind: Type, test: Test
@@ -228,7 +229,7 @@ class SegmentFields:
         if field.scope is not Scope.SPAN:
             return []
         return [
-            exp.case().when(_call("isfinite", column), column)
+            exp.case().when(call("isfinite", column), column)
             if suffix == "d"
             else column
             for suffix in _SUFFIXES.get(kind, "")
@@ -277,7 +278,7 @@ def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:
 def _contains(value: exp.Expr, text: str) -> exp.Expr:
     """Return a non-null, case-insensitive test for the lower-case substring `text`."""
     lowered = exp.func("lower", exp.cast(value, "VARCHAR"))
-    return _or_false(_call("contains", lowered, exp.convert(text)))
+    return _or_false(call("contains", lowered, exp.convert(text)))
 
 
 def _scoped(field: Attribute) -> tuple[Attribute, Attribute]:
@@ -306,7 +307,7 @@ def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
             return _for_each(values[intrinsic], item, column(name))
     kinds, codes = (exp.convert(max(enum)) for enum in (SpanKind, StatusCode))
     return {
-        Intrinsic.DURATION: _call("greatest", column("duration_ns"), exp.convert(0)),
+        Intrinsic.DURATION: call("greatest", column("duration_ns"), exp.convert(0)),
         Intrinsic.ID: _hex(column("span_id")),
         Intrinsic.INSTRUMENTATION_NAME: _text_in_scope("name"),
         Intrinsic.INSTRUMENTATION_VERSION: _text_in_scope("version"),
@@ -330,7 +331,7 @@ def _has_no_parent() -> exp.Expr:
 def _shares_id() -> exp.Expr:
     """Return a test for server spans that share their id with their parent client span."""
     # Comparing hashes takes half the time.
-    id_ = _call("hash", exp.column("trace_id"), exp.column("span_id"))
+    id_ = call("hash", exp.column("trace_id"), exp.column("span_id"))
     is_server = exp.column("kind").eq(int(SpanKind.SERVER))
     return exp.and_(is_server, id_.isin(query=select(id_.copy()).from_(CLIENTS)))
 
@@ -341,7 +342,7 @@ def _clamp_enum(number: exp.Expr, last: exp.Expr) -> exp.Expr:
 
 
 def _text_in_scope(name: str) -> exp.Expr:
-    text = _call("json_extract_string", exp.column("scope"), exp.convert(f"/{name}"))
+    text = call("json_extract_string", exp.column("scope"), exp.convert(f"/{name}"))
     return _or_empty(text)
 
 
@@ -349,19 +350,19 @@ def _member(text: exp.Expr, key: str, *parents: str) -> exp.Expr:
     """Extract an object member with a JSON Pointer, which can express any key."""
     key = "$" + key if key.startswith("$") else key
     escaped = key.replace("~", "~0").replace("/", "~1")
-    return _call("json_extract", text, exp.convert("/" + "/".join((*parents, escaped))))
+    return call("json_extract", text, exp.convert("/" + "/".join((*parents, escaped))))
 
 
 def _member_if_named(column: str, key: str, *parents: str) -> exp.Expr:
     """Like `_member`, with a substring test that avoids parsing the JSON of most rows."""
     text, name = exp.column(column), exp.convert(f"{key_text(key)}:")
-    return exp.case().when(_call("contains", text, name), _member(text, key, *parents))
+    return exp.case().when(call("contains", text, name), _member(text, key, *parents))
 
 
 def _nested(column: str, key: str) -> exp.Expr:
     item = exp.to_identifier("one")
     each = _elements(_member(_field(item, "attributes"), key))
-    return _call("flatten", _for_each(each, item, exp.column(column)))
+    return call("flatten", _for_each(each, item, exp.column(column)))
 
 
 def _elements(value: exp.Expr) -> exp.Expr:
@@ -371,7 +372,7 @@ def _elements(value: exp.Expr) -> exp.Expr:
     separately, and retain the parsed documents of each.
     """
     item = exp.to_identifier("member")
-    is_array = _call("json_type", item).eq("ARRAY")
+    is_array = call("json_type", item).eq("ARRAY")
     elements = (
         exp.case()
         .when(is_array, exp.cast(item.copy(), "JSON[]", dialect="duckdb"))
@@ -383,12 +384,12 @@ def _elements(value: exp.Expr) -> exp.Expr:
 
 def _is_type(value: exp.Expr, *kinds: Type) -> exp.Expr:
     names = itertools.chain(*(_JSON_TYPES.get(kind, ()) for kind in kinds))
-    return _call("json_type", value).isin(*names)
+    return call("json_type", value).isin(*names)
 
 
 def _value(value: exp.Expr, kind: Type) -> exp.Expr:
     if kind is Type.STRING:
-        return _call("json_extract_string", value, exp.convert("$"))
+        return call("json_extract_string", value, exp.convert("$"))
     # DuckDB may also cast values of other types, although the result is unused.
     kind_name = "BOOLEAN" if kind is Type.BOOLEAN else "DOUBLE"
     return exp.TryCast(this=value.copy(), to=exp.DataType.build(kind_name))
@@ -397,7 +398,7 @@ def _value(value: exp.Expr, kind: Type) -> exp.Expr:
 def _any_of(values: exp.Expr, test: Test) -> exp.Expr:
     item = exp.to_identifier("found")
     matching = _for_each(exp.convert(1), item, values, test(item))
-    return _or_false(_call("len", matching) > 0)
+    return _or_false(call("len", matching) > 0)
 
 
 def _for_each(
@@ -420,7 +421,7 @@ def _first_scalar(values: exp.Expr, kind: Type) -> exp.Expr:
 
 
 def _first(values: exp.Expr) -> exp.Expr:
-    return _call("list_extract", values, exp.convert(1))
+    return call("list_extract", values, exp.convert(1))
 
 
 def _field(struct: exp.Identifier, name: str) -> exp.Expr:
@@ -428,7 +429,7 @@ def _field(struct: exp.Identifier, name: str) -> exp.Expr:
 
 
 def _hex(value: exp.Expr) -> exp.Expr:
-    return exp.func("lower", _call("hex", value))
+    return exp.func("lower", call("hex", value))
 
 
 def _or_empty(text: exp.Expr) -> exp.Expr:
@@ -437,10 +438,3 @@ def _or_empty(text: exp.Expr) -> exp.Expr:
 
 def _or_false(condition: exp.Expr) -> exp.Expr:
     return exp.func("coalesce", condition, exp.false())
-
-
-def _call(name: str, *arguments: exp.Expr) -> exp.Expr:
-    """Build a function call that sqlglot does not translate between dialects."""
-    return exp.Anonymous(
-        this=name, expressions=[argument.copy() for argument in arguments]
-    )

@@ -16,6 +16,7 @@ from sqlglot import exp
 
 from zerostate._base.caches import LruCache, deep_size_bytes
 from zerostate.stack.otlp import AnyValue, Attributes
+from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.format.json_text import (
     resource_from_text,
     scope_from_text,
@@ -89,15 +90,15 @@ class AttributeLookup:
         # Each list is one literal. A node for every element would take longer to build and
         # parse than most statements take to run, and would be cyclic garbage afterwards.
         values = list(by_text.values())
-        listed = _call(
+        listed = call(
             "from_json",
             exp.convert(json.dumps(values, ensure_ascii=False)),
             exp.convert(json.dumps([_sql_type(values)])),
         )
         # The keys are JSON, in which newlines are escaped.
-        keys = _call("string_split", exp.convert("\n".join(by_text)), exp.convert("\n"))
-        position = _call("list_position", keys, exp.column(self.column))
-        return [_call("list_extract", listed, position)]
+        keys = call("string_split", exp.convert("\n".join(by_text)), exp.convert("\n"))
+        position = call("list_position", keys, exp.column(self.column))
+        return [call("list_extract", listed, position)]
 
 
 @final
@@ -136,10 +137,6 @@ class OriginLookups:
 def _sql_type(values: Sequence[AnyValue]) -> str:
     types = set(map(type, values))
     return _SQL_TYPES[types.pop() if len(types) == 1 else float]
-
-
-def _call(name: str, *arguments: exp.Expr) -> exp.Expr:
-    return exp.Anonymous(this=name, expressions=list(arguments))
 
 
 def _names_of_scope(text: str) -> Attributes:
