@@ -6,7 +6,7 @@ from collections import defaultdict
 from dataclasses import replace
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kit.stack.incidents import watched
@@ -68,9 +68,11 @@ async def _run(exports, end_s, *, is_live=False, restarts=()):
 
 
 # An example evaluates half an hour of traffic four times.
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @settings(max_examples=max(3, settings().max_examples // 10), deadline=None)
 @given(_faults, st.integers(0, 2**16), st.booleans())
+# The chart's last messages are consumed after the minute in which the chart ends.
+@example([(217, 40, {"query": 400}), (217, 900, {"wait": 40_000})], 357, False)
 def test_live_imported_shuffled_and_restarted_runs_agree(faults, seed, is_linked):
     rng = random.Random(seed)
     spans = traffic(

@@ -27,6 +27,7 @@ from zerostate.trace_analysis.changes.incidents import (
     clusters,
     window_s,
 )
+from zerostate.trace_analysis.changes.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.changes.outlines import (
     chart_of,
     chart_step_s,
@@ -57,8 +58,17 @@ class _Explained(NamedTuple):
 
 
 class _Charted(NamedTuple):
+    """A chart, with what it was computed from.
+
+    Attributes:
+        version: Its step, its end, and the version of its summaries.
+        later_version: The version of the following minutes, whose spans may end its
+            requests or consume its messages.
+    """
+
     version: tuple[int, int, int]
     chart: Chart
+    later_version: int = 0
 
 
 @final
@@ -303,16 +313,17 @@ class Explainer:
             last_s,
             self._archive.version(2 * start_s - end_s - BASELINE_S, last_s),
         )
+        later_version = self._archive.version(last_s, last_s + 60 * CONTEXT_MINUTES)
         old = self._charts.get(incident.id)
+        # Once its own spans expire, later ones cannot improve a chart.
         if (
             old is not None
             and old.version[:2] == version[:2]
-            and old.version >= version
+            and (old.version, old.later_version) >= (version, later_version)
         ):
             return old
-        return _Charted(
-            version, chart_of(incident.main.track, start_s, end_s, self._archive)
-        )
+        chart = chart_of(incident.main.track, start_s, end_s, self._archive)
+        return _Charted(version, chart, later_version)
 
 
 def _timeline(parts: Sequence[Charges], change: Change, now_s: float) -> Timeline:
