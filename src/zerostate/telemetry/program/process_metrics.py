@@ -33,7 +33,10 @@ class ProcessMetric(NamedTuple):
 
 def process_metrics() -> list[ProcessMetric]:
     metrics = [ProcessMetric("process.cpu.time", "s", is_monotonic=True, read=_cpu)]
-    readers = {("process.thread.count", "{thread}"): _threads}
+    readers: dict[tuple[str, str], Callable[[], _Points]] = {}
+    # On Windows, /proc would be a directory of the current drive.
+    if sys.platform == "linux":
+        readers["process.thread.count", "{thread}"] = _threads
     with suppress(ImportError):
         from zerostate._base.platform.memory import used_bytes  # noqa: PLC0415  # Python may lack ctypes
 
