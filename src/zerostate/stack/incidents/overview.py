@@ -9,9 +9,11 @@ from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
 from zerostate.stack.store.context.omissions import collect_omissions
+from zerostate.stack.store.context.result_memory import ResultMemory
 from zerostate.units import NS_PER_S
 
 INTERVAL_S: Final = 300
@@ -27,6 +29,8 @@ class OverviewAnalysis:
     ) -> None:
         self._reader, self._evaluator, self._errors = reader, evaluator, errors
         self._ranker = FindingRanker(reader, evaluator.clock)
+        # It loads what a viewer would, so it has the same limits.
+        self._memory = ResultMemory(pool=MEMORY.results)
 
     async def run(self) -> None:
         """Analyse until cancelled."""
@@ -36,7 +40,11 @@ class OverviewAnalysis:
         now_ns = self._evaluator.clock.wall_ns()
         # A store that is too busy loses nothing: a viewer computes what is missing.
         # Only collected omissions keep a result that timed out from being stored.
-        with suppress(QueryDeadlineError, StoreUnavailableError), collect_omissions():
+        with (
+            suppress(QueryDeadlineError, StoreUnavailableError),
+            collect_omissions(),
+            self._memory.request(),
+        ):
             window = await Window.load(self._reader, (now_ns - _RANGE_NS, now_ns))
             window = replace(window, results=await self._evaluator.stored.open())
             await self._errors.grouper.groups(window)

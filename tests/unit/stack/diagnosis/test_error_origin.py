@@ -1,6 +1,7 @@
 """Tests for ``/api/zs/traces/{trace_id}/error-origin``."""
 
 import asyncio
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -141,10 +142,12 @@ def test_propagated_error_outranks_failed_recovery(error_type, expected):
     assert line.startswith(expected)
 
 
-@pytest.fixture
-def diagnose_both(monkeypatch):
+@pytest.fixture(params=["in a request", "in the background"])
+def diagnose_both(request, monkeypatch):
     """Return a function that diagnoses a trace in full, and from at most 12 of its spans."""
     located, locate = [], error_origin._locate
+    is_request = request.param == "in a request"
+    memory = ResultMemory().request() if is_request else nullcontext()
 
     def recording(outlines, *rest):
         located.append(len(outlines))
@@ -162,7 +165,7 @@ def diagnose_both(monkeypatch):
             monkeypatch.setattr(error_origin, "_locate", recording)
             for module in (error_origin, error_excerpt):
                 monkeypatch.setattr(module, "MAX_SPANS", 12)
-            with ResultMemory().request(), collect_omissions() as omissions:
+            with memory, collect_omissions() as omissions:
                 reduced = await diagnoser.diagnose(trace_id(1))
         assert max(located) <= 13  # With the root.
         assert reduced == whole

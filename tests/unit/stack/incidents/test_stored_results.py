@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kit.stack.incidents import erase
+from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.diagnosis import findings
 from zerostate.stack.diagnosis.error_groups import ErrorGrouper
@@ -22,7 +23,7 @@ from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.overview import OverviewAnalysis
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import DurableStore
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
@@ -55,7 +56,7 @@ def _request(number):
 
 class _Stack:
     def __init__(self, path):
-        self.store = DurableStore.open(path)
+        self.store = open_sharing_duckdb(path)
         self.reader, self.clock = self.store.reader, FakeClock(_HOUR[1])
         sources = Sources(
             samples=self.reader.samples,
@@ -287,6 +288,26 @@ def test_overview_does_not_store_an_investigation_that_timed_out(
         assert finding["subject"] == "tenant = globex"
 
     with_stack(scenario)
+
+
+def test_overview_reserves_memory_like_a_request(with_stack, monkeypatch):
+    load, reserved = SqlAnalysis.traces, []
+
+    async def record_load(analysis, trace_ids):
+        traces = await load(analysis, trace_ids)
+        reserved.append(MEMORY.results.reserved_bytes)
+        return traces
+
+    async def scenario(stack):
+        errors = ErrorTriage(stack.reader, stack.evaluator)
+        await OverviewAnalysis(stack.reader, stack.evaluator, errors).analyse()
+
+    monkeypatch.setattr(SqlAnalysis, "traces", record_load)
+    before_bytes = MEMORY.results.reserved_bytes
+
+    with_stack(scenario)
+
+    assert min(reserved) > before_bytes == MEMORY.results.reserved_bytes
 
 
 def test_deletion_removes_all_results_and_those_under_way(with_stack):

@@ -189,8 +189,14 @@ def max_reservations(size_bytes: int) -> int | None:
 
 @contextmanager
 def limited(limit_bytes: int) -> Iterator[None]:
-    """Lower the limit of the request in the block, for a result that has a fallback."""
-    reservation = _current.get() or _Reservation(ResultMemory())
+    """Lower the limit of the request in the block, for a result that has a fallback.
+
+    Outside of a request, as in background work, the block is a request of its own.
+    """
+    if (reservation := _current.get()) is None:
+        with ResultMemory().request(), limited(limit_bytes):
+            yield
+        return
     before_bytes = reservation.limit_bytes
     reservation.limit_bytes = min(limit_bytes, before_bytes)
     try:
