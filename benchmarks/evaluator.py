@@ -7,29 +7,24 @@ imports simulated hours of 100 services, with 5 and with 50 operations each.
 """
 
 import argparse
-import json
 import random
 import shutil
 import sqlite3
 import statistics
 import tempfile
 import time
-import urllib.request
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import overview
 import soak
-from incident_api import TIMEOUT_S, export
-from servers import Server, cpu_s, cpu_when_idle_s, running_stack
+from incident_api import POLL_S, await_evaluation, export, listing
+from servers import cpu_s, cpu_when_idle_s, running_stack
 from workloads import Span, protobuf_request, protobuf_span
 
 IDLE_S = 60
 BACKLOG_S = 150
 BUSY_S = 180
-POLL_S = 20
-"""Notifications read the incidents this often."""
-
 RESTARTS = 3
 
 SERVICES = 100
@@ -64,17 +59,6 @@ def cpu(checkouts: list[Path | None]) -> None:
             time.sleep(30)
             measure(f"{soak.SPANS_PER_S:,} spans per second", BUSY_S)
             measure(f"the same, read every {POLL_S} s", BUSY_S, POLL_S)
-
-
-def listing(server: Server, since: str = "7d") -> dict:
-    url = f"{server.query_url}/api/zs/incidents?since={since}"
-    with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
-        return json.load(response)
-
-
-def await_evaluation(server: Server) -> None:
-    while listing(server).get("state") == "lagging":
-        time.sleep(POLL_S)
 
 
 def restart(checkouts: list[Path | None]) -> None:

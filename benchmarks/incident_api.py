@@ -12,6 +12,8 @@ from servers import Server
 
 TIMEOUT_S = 300
 LAG_BACKOFF_S = 1
+POLL_S = 20
+"""Notifications read the incidents this often."""
 
 
 @dataclass(frozen=True)
@@ -70,3 +72,14 @@ def reports(stack: Server, start_s: float, end_s: float) -> list[Report]:
         for incident in incidents
     )
     return sorted(found, key=lambda report: report.start_s)
+
+
+def listing(server: Server, since: str = "7d") -> dict:
+    url = f"{server.query_url}/api/zs/incidents?since={since}"
+    with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
+        return json.load(response)
+
+
+def await_evaluation(server: Server) -> None:
+    while listing(server).get("state") == "lagging":
+        time.sleep(POLL_S)

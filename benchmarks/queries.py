@@ -30,6 +30,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import numpy as np
+from incident_api import await_evaluation
 from ingest import WIDE, add_recording_option, chosen_recording
 from senders import HttpSender, send_all
 from servers import Server, cpu_when_idle_s, running_jaeger, running_stack
@@ -184,6 +185,9 @@ def compare(workload: Workload | Recording, options: argparse.Namespace) -> None
             requests = (HttpSender.encode(b, workload.content_type) for b in bodies)
             send_all(server, requests, 4)
             cpu_when_idle_s(server.pid)
+        # Otherwise the evaluator's next round would compete with the queries to both servers.
+        await_evaluation(servers["stack"])
+        cpu_when_idle_s(servers["stack"].pid)
         report(servers, bodies, options.runs)
 
 
