@@ -1,6 +1,7 @@
 """Every backend yields the incidents, deployments and causes of the reference implementation."""
 
 import asyncio
+from functools import cache
 from math import inf
 
 import pytest
@@ -43,19 +44,29 @@ async def _diagnose(reader):
     return await finder.incidents((T0_NS, T0_NS + 400 * 10**9)), causes
 
 
-async def _reference():
-    store = MemoryStore()
-    await store.write(_TRAFFIC)
-    return await _diagnose(store.reader)
+@cache
+def _reference(max_spans):
+    async def run():
+        store = MemoryStore()
+        await store.write(_TRAFFIC)
+        return await _diagnose(store.reader)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(period_sample, "STEP_SPANS", max_spans)
+        return asyncio.run(run())
 
 
 @pytest.mark.parametrize("max_spans", [5_000, 100], ids=["complete", "sampled"])
-def test_diagnoses_equal_the_reference(query_shared_store, monkeypatch, max_spans):
+def test_diagnoses_equal_the_reference(
+    backend, query_shared_store, monkeypatch, max_spans
+):
+    if backend[0] == "memory":
+        pytest.skip("the memory store is the reference")
     monkeypatch.setattr(period_sample, "STEP_SPANS", max_spans)
 
     body, causes = query_shared_store([_TRAFFIC], _diagnose)
 
-    assert (body, causes) == asyncio.run(_reference())
+    assert (body, causes) == _reference(max_spans)
     names = [each["causes"][0]["name"] for each in body["incidents"]]
     assert names[-2:] == ["api", DATABASE]
     slow, failing = body["incidents"][-2:]

@@ -85,6 +85,11 @@ def _contents(spans):
     return sorted(rows), sorted(spans.links.tolist())
 
 
+@cache
+def _expected_of_busy(*times_s):
+    return _contents(_reference(_busy(), _period(*times_s)))
+
+
 def _totals(spans):
     """Return the number of rows and their weight, by service and name."""
     counts, weights = Counter(), Counter()
@@ -129,10 +134,13 @@ def test_of_period_reads_a_step_at_the_limit_completely(query_store):
 
 
 @pytest.mark.parametrize("times_s", [(0, 30), (10, 20), (3, 17)])
-def test_of_period_equals_the_reference(query_shared_store, times_s):
+def test_of_period_equals_the_reference(backend, query_shared_store, times_s):
+    if backend[0] == "memory":
+        pytest.skip("the memory store is the reference")
+
     found = query_shared_store(_busy(), _period(*times_s))
 
-    assert _contents(found) == _contents(_reference(_busy(), _period(*times_s)))
+    assert _contents(found) == _expected_of_busy(*times_s)
     assert found.rows["weight"].max() > 1
 
 
@@ -170,8 +178,9 @@ def test_of_period_gives_earlier_parents_the_weight_of_their_children(query_stor
     assert (found.parents == np.arange(len(found.rows))).sum() * 4 == len(found.rows)
 
 
-@pytest.mark.parametrize("others", [4_000, 6_000])
-def test_of_period_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, others):
+@cache
+def _huge_trace_beside(others):
+    """Return the batches, their reference sample, and the counts of the others alone."""
     rows = [
         span(_HUGE, number, "row", parent=9**9, start_ms=number, error=number % 9 == 0)
         for number in range(1, 12_000)
@@ -182,16 +191,22 @@ def test_of_period_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, ot
     ]
     job = batch(of_service("job", *rows, *calls, span(_HUGE, 9**9, "import")))
     shop = batch(_requests("shop", others, start_ms=10_000))
+    expected = _contents(_reference([job, shop], _period(0, 20)))
+    return [job, shop], expected, _totals(_reference([shop], _period(0, 20)))[0]
 
-    found = query_store([job, shop], _period(0, 20))
+
+@pytest.mark.parametrize("others", [4_000, pytest.param(6_000, marks=pytest.mark.slow)])
+def test_of_period_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, others):
+    stored, expected, alone = _huge_trace_beside(others)
+
+    found = query_store(stored, _period(0, 20))
 
     counts, weights = _totals(found)
-    alone = _totals(_reference([shop], _period(0, 20)))[0]
     # The second step has 2,000 spans of the job, which are all kept.
     kept = {("job", "import"): 1, ("job", "call"): 499, ("job", "row"): 500 + 2_000}
     assert counts == alone + Counter(kept)
     assert {key: weights[key] for key in kept} == kept
-    assert _contents(found) == _contents(_reference([job, shop], _period(0, 20)))
+    assert _contents(found) == expected
 
 
 def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
@@ -238,8 +253,7 @@ def test_of_period_is_independent_of_segments_and_caches(
         finally:
             await store.aclose()
 
-    expected = _contents(_reference(_busy(), _period(0, 30)))
-    assert list(map(_contents, asyncio.run(run()))) == [expected] * 2
+    assert list(map(_contents, asyncio.run(run()))) == [_expected_of_busy(0, 30)] * 2
 
 
 def test_of_period_decodes_a_file_with_long_spans_once(tmp_path, monkeypatch):
