@@ -18,6 +18,7 @@ from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
 from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser, TraceError
 from zerostate.stack.diagnosis.error_signature import Failure
+from zerostate.stack.diagnosis.fitting import fitting_traces
 from zerostate.stack.diagnosis.logged_errors import (
     MAX_LOADED_SHAPES,
     Listing,
@@ -37,6 +38,7 @@ from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS, SCHEMA
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
+from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.conventions import first_text
@@ -261,11 +263,12 @@ class FailureSearch:
         sizes: dict[bytes, TraceSize],
     ) -> dict[bytes, tuple[Failure | None, float]]:
         small = [key for key in sizes if sizes[key].span_count <= MAX_READ_SPANS]
-        traces = await self._analysis.traces(small)
+        traces = await fitting_traces(self._analysis, small)
         await asyncio.to_thread(diagnoser.addresses.observe, traces.values())
         causes = {}
         for key in sizes:
-            with suppress(TraceNotFoundError):
+            # A trace that has too many spans leaves the search incomplete.
+            with suppress(TraceNotFoundError, TooManySpansError):
                 causes[key] = await (
                     diagnoser.diagnose_loaded(traces[key])
                     if key in traces

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, TypeAlias, final
 
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
+from zerostate.stack.diagnosis.fitting import fitting_traces
 from zerostate.stack.diagnosis.latency_findings import LatencyAnalyser
 from zerostate.stack.diagnosis.schemas import (
     Finding,
@@ -182,7 +183,7 @@ class FindingRanker:
 
         if missing := [each for each in sizes if each not in digests]:
             with attempt(keep=False):
-                traces = await self._analysis.traces(missing)
+                traces = await fitting_traces(self._analysis, missing)
                 digests |= await asyncio.to_thread(analyse, traces)
         return {each: digests[each] for each in sizes if each in digests}
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, TypeAlias
 
+from zerostate.stack.diagnosis.fitting import fitting_page
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog
 from zerostate.stack.store.metrics.charts import is_selected
@@ -100,11 +101,13 @@ async def log_changes(
         query = replace(scope.query, severity_min=severity, limit=MAX_RECORDS)
         (first_ns, last_ns), (start_ns, end_ns) = periods.before, periods.during
         pages = (
-            await logs.find(
-                replace(query, start_ns=first_ns, end_ns=max(first_ns, last_ns - 1))
+            await fitting_page(
+                logs,
+                replace(query, start_ns=first_ns, end_ns=max(first_ns, last_ns - 1)),
             ),
-            await logs.find(
-                replace(query, start_ns=start_ns, end_ns=end_ns, oldest_first=True)
+            await fitting_page(
+                logs,
+                replace(query, start_ns=start_ns, end_ns=end_ns, oldest_first=True),
             ),
         )
         if any(page.is_partial for page in pages):

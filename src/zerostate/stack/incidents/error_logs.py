@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.diagnosis.fitting import fitting_page
 from zerostate.stack.diagnosis.log_changes import exception_of, message_in
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery, LogReader
@@ -84,15 +85,25 @@ async def summarise_errors(
 
 
 async def _summarise(logs: LogReader, query: LogQuery) -> Summary:
-    page = await logs.find(query)
-    if page.is_partial:
-        raise QueryDeadlineError("reading the log records timed out")
     series: dict[Series, int] = {}
-    cells = np.zeros(len(page.logs), CELL)
-    cells["series"] = encode(map(_series, page.logs), series)
-    cells["start_s"] = [each.record.time_ns / NS_PER_S for each in page.logs]
+    codes: list[int] = []
+    starts_s: list[float] = []
+    after = None
+    while len(codes) < _MAX_RECORDS:
+        rest = replace(query, after=after, limit=_MAX_RECORDS - len(codes))
+        page = await fitting_page(logs, rest)
+        if page.is_partial:
+            raise QueryDeadlineError("reading the log records timed out")
+        codes += encode(map(_series, page.logs), series).tolist()
+        starts_s += [each.record.time_ns / NS_PER_S for each in page.logs]
+        after = page.after
+        del page  # Otherwise two pages would be in memory.
+        if after is None:
+            break
+    cells = np.zeros(len(codes), CELL)
+    cells["series"], cells["start_s"] = codes, starts_s
     cells["count"] = cells["weight"] = 1
-    if len(page.logs) == _MAX_RECORDS:
+    if len(codes) == _MAX_RECORDS:
         volume = await logs.volume(query, MINUTE_NS)
         total = sum(sum(each.values()) for each in volume.values())
         cells["weight"] = max(1, total / _MAX_RECORDS)
@@ -103,7 +114,7 @@ async def log_episode(logs: LogReader | None, change: Change) -> Episode:
     """Describe a change of `Signal.LOG`, with the span and the exception of its first records."""
     minute, series = int(change.start_s // 60), change.track.series
     query = replace(_query(minute, minute + 1), oldest_first=True)
-    page = (await logs.find(query)).logs if logs else ()
+    page = (await fitting_page(logs, query)).logs if logs else ()
     own = [each for each in page if _series(each) == series][:_MAX_EXAMPLES]
     examples = [
         Example(each.record.trace_id.hex(), each.record.span_id.hex())

@@ -1,0 +1,99 @@
+"""Diagnoses in the background stay within the memory limit of a request."""
+
+import asyncio
+from math import inf
+
+import pytest
+
+from kit.stack.incidents import watched
+from kit.stack.logs import log_request, text_record
+from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from zerostate.stack.diagnosis import fitting
+from zerostate.stack.diagnosis.trace_sample import Window, sample_traces
+from zerostate.stack.incidents.error_logs import summarise_errors
+from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.store import LogQuery
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.queries import outlines
+
+_PROMPT = "word " * 20_000
+
+
+@pytest.fixture(autouse=True)
+def limit_of_three_prompts(monkeypatch):
+    monkeypatch.setattr(fitting, "MAX_RESULT_BYTES", int(3.5 * len(_PROMPT)))
+
+
+def _chats(count):
+    return (
+        span(n, 1, f"chat {n}", attributes=(("prompt", f"{n}{_PROMPT}"),), error=True)
+        for n in range(1, count + 1)
+    )
+
+
+def _run(scenario, *spans):
+    async def run():
+        async with watched(batch(of_service("api", *spans))) as stack:
+            await stack.store._spans.flush()
+            stack.clock.now_s = 100
+            return await scenario(stack)
+
+    return asyncio.run(run())
+
+
+async def _errors(stack):
+    errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
+    assert await errors.history.catch_up(inf)
+    window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
+    return (await errors.grouper.groups(window))[0]
+
+
+def test_sample_has_the_first_traces_that_fit():
+    ids = [trace_id(number) for number in range(1, 9)]
+
+    traces = _run(lambda s: sample_traces(s.store.reader.analysis, ids), *_chats(8))
+
+    assert [each.trace_id for each in traces] == ids[:2]
+
+
+def test_errors_of_traces_that_do_not_fit_are_still_counted():
+    body = _run(_errors, *_chats(8))
+
+    assert sum(each["count"] for each in body["groups"]) == 8
+
+
+def test_trace_with_too_many_spans_hides_no_other_error(monkeypatch):
+    monkeypatch.setattr(outlines, "MAX_OUTLINES", 5)
+    huge = (
+        span(9, n, "row", attributes=(("prompt", f"{n}{_PROMPT}"),), error=True)
+        for n in range(1, 8)
+    )
+
+    body = _run(_errors, span(1, 1, "GET /", error=True), *huge)
+
+    assert [each["count"] for each in body["groups"]] == [1]
+
+
+def test_logged_errors_that_do_not_fit_are_read_in_pages():
+    minute = T0_NS // MINUTE_NS
+    records = (
+        text_record(
+            f"{n} {_PROMPT}",
+            (minute + n % 2) * MINUTE_NS + n,
+            severity_number=SEVERITY_NUMBERS["ERROR"],
+        )
+        for n in range(8)
+    )
+
+    async def scenario(stack):
+        logs = stack.store.logs
+        await logs.write_protobuf(log_request(*records))
+        page = await fitting.fitting_page(logs, LogQuery(limit=8))
+        assert (len(page.logs), page.after is not None) == (2, True)
+        counts = {minute: 4, minute + 1: 4}
+        return await summarise_errors(logs, list(counts), counts)
+
+    summaries = _run(scenario, span(1, 1))
+
+    assert [each.cells["count"].sum() for each in summaries.values()] == [4, 4]
