@@ -44,16 +44,16 @@ def export(stack: Server, signal: str, body: bytes, encoding: str = "x-protobuf"
             return
 
 
-def evaluated_incidents(url: str) -> list[dict]:
+def evaluated_incidents(url: str, timeout_s: float = TIMEOUT_S) -> list[dict]:
     """Query until the evaluation has caught up, because a replay can outrun it."""
-    deadline_s = time.monotonic() + TIMEOUT_S
+    deadline_s = time.monotonic() + timeout_s
     while True:
         with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
             result = json.load(response)
         if result.get("state") != "lagging":
             return result["incidents"]
         if time.monotonic() >= deadline_s:
-            raise SystemExit(f"The evaluation still lags after {TIMEOUT_S} s: {url}")
+            raise SystemExit(f"The evaluation still lags after {timeout_s} s: {url}")
         time.sleep(LAG_BACKOFF_S)
 
 
@@ -81,5 +81,4 @@ def listing(server: Server, since: str = "7d") -> dict:
 
 
 def await_evaluation(server: Server) -> None:
-    while listing(server).get("state") == "lagging":
-        time.sleep(POLL_S)
+    evaluated_incidents(f"{server.query_url}/api/zs/incidents?since=7d", math.inf)

@@ -176,8 +176,7 @@ def test_evaluated_incidents_skips_lagging_responses(load, monkeypatch):
 
 def test_evaluated_incidents_fails_if_lag_outlasts_timeout(load, monkeypatch):
     api = load("incident_api")
-    monkeypatch.setattr(api, "TIMEOUT_S", 0)
     _respond_with(monkeypatch, {"state": "lagging", "incidents": []})
 
     with pytest.raises(SystemExit, match="still lags"):
-        api.evaluated_incidents("unused")
+        api.evaluated_incidents("unused", timeout_s=0)
