@@ -9,6 +9,7 @@ from kit.stack.logs import log_request, text_record
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
+from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.logs import LogReader
 
@@ -270,3 +271,16 @@ def test_clickhouse_rejects_records_after_2106(clickhouse_addresses):
     assert (accepted.span_count, accepted.rejected_spans) == (2, 1)
     assert "2106" in accepted.rejected_because
     assert bodies == ['{"n":1}', "in time"]
+
+
+def test_find_rejects_records_that_exceed_the_memory_limit(with_store):
+    records = [text_record(f"{n} {'word ' * 20_000}", n) for n in range(1, 5)]
+
+    async def scenario(store):
+        await store.logs.write_protobuf(log_request(*records))
+        with limited(250_000):
+            assert len((await store.logs.find(LogQuery(limit=1))).logs) == 1
+        with limited(250_000), pytest.raises(ResultTooLargeError):
+            await store.logs.find(LogQuery(limit=4))
+
+    with_store(scenario)

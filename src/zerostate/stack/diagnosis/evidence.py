@@ -15,6 +15,7 @@ import numpy as np
 
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.diagnosis import incident_schemas as schemas
+from zerostate.stack.diagnosis.fitting import fitting_page
 from zerostate.stack.diagnosis.log_changes import (
     MAX_RECORDS,
     Periods,
@@ -148,10 +149,10 @@ class EvidenceReader:
             end_ns=max(each.end_ns for each in spans),
             limit=MAX_RECORDS,
         )
-        pages = [await self.logs.find(query)]
+        pages = [await fitting_page(self.logs, query)]
         if pages[0].after:
-            ids = (trace.spans[0].span.trace_id for trace in traces)
-            pages = [await self.logs.find(replace(query, trace_id=e)) for e in ids]
+            queries = (replace(query, trace_id=trace.trace_id) for trace in traces)
+            pages = [await fitting_page(self.logs, each) for each in queries]
         for record in (log.record for page in pages for log in page.logs):
             key = record.trace_id, record.span_id
             found.setdefault(key, []).append(dict(record.attributes))

@@ -14,6 +14,8 @@ from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.running.table import Entry, RunningSpans
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
+from zerostate.stack.store.model.records import END_OF_TIME_NS
+from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.store.writing.failure_log import FailureLog
 from zerostate.trace_analysis.span_state import SpanState
 from zerostate.units import NS_PER_S
@@ -59,7 +61,7 @@ class Maintenance:
         is_read_only: bool = False,
     ) -> None:
         self._running = running
-        self._stored = stored
+        self._stored = adapt_reader(stored)
         self._path = directory / FILE_NAME
         self._keep_ns = round(keep_s * NS_PER_S)
         self._is_read_only = is_read_only
@@ -100,11 +102,14 @@ class Maintenance:
         entries = self._running.of_trace(trace_id)
         for entry in entries:
             entry.check_ns = now_ns + max(NS_PER_S, (now_ns - entry.seen_ns) // 2)
+        span_ids = [entry.key[1] for entry in entries]
         try:
-            table = await self._stored.outline_table(trace_id)
+            rows = await self._stored.trace_part(
+                trace_id, span_ids, (0, END_OF_TIME_NS)
+            )
         except ZeroStateError:  # the store reports its own failures; retried later
             return
-        stored = set(table["stored_id"].to_pylist())
+        stored = {row.span.span_id for row in rows}
         self._running.finish(entry.key for entry in entries if entry.key[1] in stored)
 
     async def erase_deleted(self) -> None:

@@ -16,6 +16,7 @@ from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.queries import outlines
+from zerostate.stack.store.queries.analysis import SqlAnalysis
 
 _PROMPT = "word " * 20_000
 
@@ -57,10 +58,20 @@ def test_sample_has_the_first_traces_that_fit():
     assert [each.trace_id for each in traces] == ids[:2]
 
 
-def test_errors_of_traces_that_do_not_fit_are_still_counted():
+def test_errors_of_traces_that_do_not_fit_are_still_counted(monkeypatch):
+    load, counts = SqlAnalysis.traces, []
+
+    async def traces(self, trace_ids):
+        loaded = await load(self, trace_ids)
+        counts.append(len(loaded))
+        return loaded
+
+    monkeypatch.setattr(SqlAnalysis, "traces", traces)
+
     body = _run(_errors, *_chats(8))
 
     assert sum(each["count"] for each in body["groups"]) == 8
+    assert 0 < max(counts) <= 3
 
 
 def test_trace_with_too_many_spans_hides_no_other_error(monkeypatch):

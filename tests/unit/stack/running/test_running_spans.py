@@ -1,4 +1,5 @@
 import asyncio
+from contextlib import aclosing
 from dataclasses import replace
 
 import httpx
@@ -28,7 +29,8 @@ from zerostate.stack.running import (
     maintenance,
     table,
 )
-from zerostate.stack.store import MemoryStore
+from zerostate.stack.store import DurableStore, MemoryStore
+from zerostate.stack.store.queries import outlines
 from zerostate.telemetry.running_spans import heartbeats
 from zerostate.testing import FakeClock
 
@@ -157,6 +159,29 @@ def test_span_is_abandoned_after_three_missed_heartbeats_unless_stored(stack):
     )
     stack.beat(replace(ROOT, end_ns=T0_NS + 18_000 * MS_NS))
     assert stack.listed() == [("GET /report", 18)]
+
+
+def test_finished_span_of_a_trace_with_too_many_spans_is_not_abandoned(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(outlines, "MAX_OUTLINES", 1)
+    clock = FakeClock()
+    running = RunningSpans(clock)
+
+    async def run():
+        async with aclosing(DurableStore.open(tmp_path / "data")) as store:
+            processors = RunningProcessors(DEFAULT.pipelines, "otlp")
+            intake = RunningIntake(running, store, processors.process)
+            reported = heartbeat(of_service("orders", ROOT), "heartbeat")
+            await intake.take_heartbeats(logs_request(reported))
+            await store.write(batch(of_service("orders", ROOT, QUERY)))
+            assert len(list(running)) == 1
+            clock.advance(14)
+            await Maintenance(running, store.reader, tmp_path, keep_s=7200).sweep()
+
+    asyncio.run(run())
+
+    assert list(running) == []
 
 
 def test_stop_event_keeps_the_span_in_its_trace_until_it_expires(stack):

@@ -26,6 +26,7 @@ from zerostate.stack.store.aggregates.exception_shapes import (
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import map_matches, started_between
 from zerostate.stack.store.clickhouse.insert import log_rows, min_start_ns, outcomes_of
+from zerostate.stack.store.clickhouse.rows import row_bytes
 from zerostate.stack.store.clickhouse.schema import (
     LOGS,
     MaxAge,
@@ -34,6 +35,7 @@ from zerostate.stack.store.clickhouse.schema import (
     log_statements,
 )
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
+from zerostate.stack.store.context.result_memory import reserve
 from zerostate.stack.store.model.log_severity import severity_sql
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
@@ -163,6 +165,8 @@ class LogsTable:
         except QueryDeadlineError:
             return LogPage((), is_partial=True)
         page, after = rows[: query.limit], None
+        body = 1 + columns.index("Body")
+        reserve(sum(row_bytes(row) + len(row[body]) for row in page))
         if len(rows) > query.limit:
             last_ns = page[-1][0]
             same = sum(row[0] == last_ns for row in page)

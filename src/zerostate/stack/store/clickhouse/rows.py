@@ -78,7 +78,7 @@ _ENTRY_BYTES: Final = 200
 
 
 def row_bytes(row: tuple[Any, ...]) -> int:
-    """Estimate the memory of a row of `span_columns` and of its span."""
+    """Estimate the memory of a row and of its span or log record, without a body."""
     nested = (item for value in row if isinstance(value, list) for item in value)
     maps = [value for value in (*row, *nested) if isinstance(value, dict)]
     return ROW_BYTES + sum(
