@@ -3,8 +3,9 @@
 import itertools
 import os
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Annotated
 
@@ -94,6 +95,14 @@ Verbose = Annotated[
 ]
 
 
+@cache
+def _command() -> Callable[..., object]:
+    """Build the parser once per process, because it inspects every command."""
+    command = typer.main.get_command(app)
+    expand_path_parameters(command)
+    return command
+
+
 def main(arguments: Sequence[str]) -> int:
     """Run one command and return its exit code (`zerostate.cli.failures`)."""
     prepare_output()
@@ -107,8 +116,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         with json_errors(as_json="--json" in cli_arguments):
             check_system(cli_arguments)
-        command = typer.main.get_command(app)
-        expand_path_parameters(command)
+        command = _command()
         result = command(list(arguments), prog_name="zerostate", standalone_mode=False)
         flush_output()
     except ZeroStateError as exc:
