@@ -195,7 +195,7 @@ def _huge_trace_beside(others):
     return [job, shop], expected, _totals(_reference([shop], _period(0, 20)))[0]
 
 
-@pytest.mark.parametrize("others", [4_000, pytest.param(6_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("others", [4_000, 6_000])
 def test_of_period_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, others):
     stored, expected, alone = _huge_trace_beside(others)
 

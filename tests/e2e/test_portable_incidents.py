@@ -1,7 +1,6 @@
 """Backup, restore and read-only use of stored incidents, also on macOS and Windows."""
 
 import sqlite3
-import sys
 from contextlib import closing
 
 import pytest
@@ -10,9 +9,6 @@ from kit.processes.installed import ZEROSTATE, Stack, run
 from kit.stack.incident_traffic import CAUSES, FAULTS, causes_of, export, incidents_at
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
-if sys.platform == "linux":
-    # `make test-windows` selects no slow tests.
-    pytestmark.append(pytest.mark.slow)
 
 
 def _contents(directory):

@@ -67,9 +67,9 @@ async def _run(exports, end_s, *, is_live=False, restarts=()):
         return await stack.incidents(end_s)
 
 
-# An example evaluates half an hour of traffic four times, so `make test` generates one.
+# An example evaluates half an hour of traffic four times.
 @pytest.mark.timeout(1800)
-@settings(max_examples=50 if settings().max_examples > 25 else 1, deadline=None)
+@settings(max_examples=max(3, settings().max_examples // 10), deadline=None)
 @given(_faults, st.integers(0, 2**16), st.booleans())
 # The chart's last messages are consumed after the minute in which the chart ends.
 @example([(217, 40, {"query": 400}), (217, 900, {"wait": 40_000})], 357, False)

@@ -22,11 +22,7 @@ pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture(
-    params=[
-        "b74bf3b1",
-        pytest.param("09cf0318", marks=pytest.mark.slow),
-        pytest.param("14f290e9", marks=pytest.mark.slow),
-    ]
+    params=["b74bf3b1", "09cf0318", pytest.param("14f290e9", marks=pytest.mark.slow)]
 )
 def commit(request):
     return request.param

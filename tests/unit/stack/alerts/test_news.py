@@ -302,7 +302,6 @@ def test_outage_whose_spans_stop_keeps_firing_for_a_day(tmp_path):
     assert ended["annotations"]["outcome"] == "no_data"
 
 
-@pytest.mark.slow
 def test_known_intermittent_fault_does_not_flap(tmp_path):
     def fault(at_s, request):
         is_failing = 100 <= at_s < 700 and (at_s - 100) % 180 < 30
