@@ -38,7 +38,7 @@ from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS, SCHEMA
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
-from zerostate.stack.store.context.result_memory import TooManySpansError
+from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.conventions import first_text
@@ -268,7 +268,7 @@ class FailureSearch:
         causes = {}
         for key in sizes:
             # A trace that has too many spans leaves the search incomplete.
-            with suppress(TraceNotFoundError, TooManySpansError):
+            with suppress(TraceNotFoundError, TooManySpansError), attempt(keep=False):
                 causes[key] = await (
                     diagnoser.diagnose_loaded(traces[key])
                     if key in traces

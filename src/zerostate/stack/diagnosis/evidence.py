@@ -15,7 +15,7 @@ import numpy as np
 
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.diagnosis import incident_schemas as schemas
-from zerostate.stack.diagnosis.fitting import fitting_page
+from zerostate.stack.diagnosis.fitting import fitting_page, fitting_pages
 from zerostate.stack.diagnosis.log_changes import (
     MAX_RECORDS,
     Periods,
@@ -26,8 +26,9 @@ from zerostate.stack.diagnosis.log_changes import (
 from zerostate.stack.diagnosis.trace_sample import sample_traces
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import LogQuery, LogReader, Trace
+from zerostate.stack.store import LogPage, LogQuery, LogReader, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.store.metrics.curves import Curve
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.trace_analysis.changes.detector.records import Reason
@@ -149,13 +150,21 @@ class EvidenceReader:
             end_ns=max(each.end_ns for each in spans),
             limit=MAX_RECORDS,
         )
-        pages = [await fitting_page(self.logs, query)]
-        if pages[0].after:
-            queries = (replace(query, trace_id=trace.trace_id) for trace in traces)
-            pages = [await fitting_page(self.logs, each) for each in queries]
-        for record in (log.record for page in pages for log in page.logs):
-            key = record.trace_id, record.span_id
-            found.setdefault(key, []).append(dict(record.attributes))
+
+        def add(page: LogPage) -> None:
+            for record in (log.record for log in page.logs):
+                key = record.trace_id, record.span_id
+                found.setdefault(key, []).append(dict(record.attributes))
+
+        with attempt(keep=False):
+            page = await fitting_page(self.logs, query)
+        if page.after is None:
+            add(page)
+            return found
+        for trace in traces:
+            of_trace = replace(query, trace_id=trace.trace_id)
+            async for page in fitting_pages(self.logs, of_trace):
+                add(page)
         return found
 
     async def _log_changes(self, case: Case) -> list[LogChange]:

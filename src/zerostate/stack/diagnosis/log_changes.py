@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 from zerostate.stack.diagnosis.fitting import fitting_page
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog
+from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.store.metrics.charts import is_selected
 from zerostate.stack.store.model.attribute_text import attribute_text
 from zerostate.stack.store.model.log_severity import is_warning_text
@@ -100,16 +101,10 @@ async def log_changes(
     for severity in (SEVERITY_NUMBERS["WARN"], 0):
         query = replace(scope.query, severity_min=severity, limit=MAX_RECORDS)
         (first_ns, last_ns), (start_ns, end_ns) = periods.before, periods.during
-        pages = (
-            await fitting_page(
-                logs,
-                replace(query, start_ns=first_ns, end_ns=max(first_ns, last_ns - 1)),
-            ),
-            await fitting_page(
-                logs,
-                replace(query, start_ns=start_ns, end_ns=end_ns, oldest_first=True),
-            ),
-        )
+        before = replace(query, start_ns=first_ns, end_ns=max(first_ns, last_ns - 1))
+        during = replace(query, start_ns=start_ns, end_ns=end_ns, oldest_first=True)
+        with attempt(keep=False):
+            pages = await fitting_page(logs, before), await fitting_page(logs, during)
         if any(page.is_partial for page in pages):
             is_complete = False
             continue

@@ -16,7 +16,6 @@ from zerostate._base.caches import LruCache
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.diagnosis.error_origin import TraceError, exception_text, shortened
 from zerostate.stack.diagnosis.error_signature import Failure
-from zerostate.stack.diagnosis.fitting import fitting_page
 from zerostate.stack.diagnosis.schemas import ErrorOrigin
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
@@ -117,7 +116,7 @@ class LoggedErrors:
             end_ns=time_ns,
             limit=_MAX_SIMULTANEOUS,
         )
-        return (await fitting_page(self._logs, query)).logs if self._logs else ()
+        return (await self._logs.find(query)).logs if self._logs else ()
 
     async def _load(self, listed: Mapping[str, Any]) -> StoredLog | None:
         """Find a listed record. Clocks may have a resolution of a millisecond or a second."""

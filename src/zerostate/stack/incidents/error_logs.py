@@ -8,7 +8,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.diagnosis.fitting import fitting_page
+from zerostate.stack.diagnosis.fitting import fitting_pages
 from zerostate.stack.diagnosis.log_changes import exception_of, message_in
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery, LogReader
@@ -88,18 +88,11 @@ async def _summarise(logs: LogReader, query: LogQuery) -> Summary:
     series: dict[Series, int] = {}
     codes: list[int] = []
     starts_s: list[float] = []
-    after = None
-    while len(codes) < _MAX_RECORDS:
-        rest = replace(query, after=after, limit=_MAX_RECORDS - len(codes))
-        page = await fitting_page(logs, rest)
+    async for page in fitting_pages(logs, query):
         if page.is_partial:
             raise QueryDeadlineError("reading the log records timed out")
         codes += encode(map(_series, page.logs), series).tolist()
         starts_s += [each.record.time_ns / NS_PER_S for each in page.logs]
-        after = page.after
-        del page  # Otherwise two pages would be in memory.
-        if after is None:
-            break
     cells = np.zeros(len(codes), CELL)
     cells["series"], cells["start_s"] = codes, starts_s
     cells["count"] = cells["weight"] = 1
@@ -114,8 +107,11 @@ async def log_episode(logs: LogReader | None, change: Change) -> Episode:
     """Describe a change of `Signal.LOG`, with the span and the exception of its first records."""
     minute, series = int(change.start_s // 60), change.track.series
     query = replace(_query(minute, minute + 1), oldest_first=True)
-    page = (await fitting_page(logs, query)).logs if logs else ()
-    own = [each for each in page if _series(each) == series][:_MAX_EXAMPLES]
+    own: list[StoredLog] = []
+    if logs:
+        async for page in fitting_pages(logs, query):
+            own += [each for each in page.logs if _series(each) == series]
+            del own[_MAX_EXAMPLES:]
     examples = [
         Example(each.record.trace_id.hex(), each.record.span_id.hex())
         for each in own

@@ -1,6 +1,7 @@
 """Diagnoses in the background stay within the memory limit of a request."""
 
 import asyncio
+from dataclasses import replace
 from math import inf
 
 import pytest
@@ -9,21 +10,27 @@ from kit.stack.incidents import watched
 from kit.stack.logs import log_request, text_record
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.diagnosis import fitting
+from zerostate.stack.diagnosis.error_search import FailureSearch
+from zerostate.stack.diagnosis.findings import FindingRanker
+from zerostate.stack.diagnosis.log_changes import Periods, Scope, log_changes
 from zerostate.stack.diagnosis.trace_sample import Window, sample_traces
 from zerostate.stack.incidents.error_logs import summarise_errors
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.context.result_memory import ResultMemory, reserved_bytes
 from zerostate.stack.store.queries import outlines
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 
 _PROMPT = "word " * 20_000
+_SHARE_BYTES = int(3.5 * len(_PROMPT))
 
 
 @pytest.fixture(autouse=True)
 def limit_of_three_prompts(monkeypatch):
-    monkeypatch.setattr(fitting, "MAX_RESULT_BYTES", int(3.5 * len(_PROMPT)))
+    monkeypatch.setattr(fitting, "_TRACES_BYTES", _SHARE_BYTES)
+    monkeypatch.setattr(fitting, "_PAGE_BYTES", _SHARE_BYTES)
 
 
 def _chats(count):
@@ -55,7 +62,50 @@ def test_sample_has_the_first_traces_that_fit():
 
     traces = _run(lambda s: sample_traces(s.store.reader.analysis, ids), *_chats(8))
 
-    assert [each.trace_id for each in traces] == ids[:2]
+    assert [each.trace_id for each in traces] == ids[:3]
+
+
+def _oversized(number):
+    return (
+        span(number, n, "row", attributes=(("prompt", f"{n}{_PROMPT}"),), error=True)
+        for n in range(1, 8)
+    )
+
+
+def test_sample_omits_only_the_trace_that_does_not_fit():
+    ids = [trace_id(number) for number in range(1, 30)]
+    small = (span(number, 1) for number in range(2, 30))
+
+    traces = _run(
+        lambda s: sample_traces(s.store.reader.analysis, ids), *_oversized(1), *small
+    )
+
+    assert [each.trace_id for each in traces] == ids[1:]
+
+
+def test_findings_omit_only_the_trace_that_does_not_fit():
+    async def scenario(stack):
+        window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
+        return await FindingRanker(stack.store.reader, stack.clock).findings(window)
+
+    body = _run(scenario, *_oversized(1), *(span(n, 1) for n in range(2, 30)))
+
+    assert body["analysedTraces"] == 28
+
+
+def test_request_diagnoses_more_errors_than_fit_at_once():
+    async def scenario(stack):
+        reader = stack.store.reader
+        window = await Window.load(reader, (T0_NS, T0_NS + MINUTE_NS))
+        with ResultMemory(2 * _SHARE_BYTES).request():
+            return await FailureSearch(reader, None, stack.clock).search(window)
+
+    chats = (
+        replace(each, name=name)
+        for each, name in zip(_chats(12), "abcdefghijkl", strict=True)
+    )
+
+    assert len(_run(scenario, *chats).diagnosed) == 12
 
 
 def test_errors_of_traces_that_do_not_fit_are_still_counted(monkeypatch):
@@ -76,12 +126,8 @@ def test_errors_of_traces_that_do_not_fit_are_still_counted(monkeypatch):
 
 def test_trace_with_too_many_spans_hides_no_other_error(monkeypatch):
     monkeypatch.setattr(outlines, "MAX_OUTLINES", 5)
-    huge = (
-        span(9, n, "row", attributes=(("prompt", f"{n}{_PROMPT}"),), error=True)
-        for n in range(1, 8)
-    )
 
-    body = _run(_errors, span(1, 1, "GET /", error=True), *huge)
+    body = _run(_errors, span(1, 1, "GET /", error=True), *_oversized(9))
 
     assert [each["count"] for each in body["groups"]] == [1]
 
@@ -108,3 +154,43 @@ def test_logged_errors_that_do_not_fit_are_read_in_pages():
     summaries = _run(scenario, span(1, 1))
 
     assert [each.cells["count"].sum() for each in summaries.values()] == [4, 4]
+
+
+def test_pages_end_at_the_limit_of_the_query_and_leave_nothing_reserved():
+    records = (text_record(f"{n} {_PROMPT}", T0_NS + n) for n in range(12))
+
+    async def scenario(stack):
+        logs = stack.store.logs
+        await logs.write_protobuf(log_request(*records))
+        query = LogQuery(limit=9, oldest_first=True)
+        with ResultMemory(2 * _SHARE_BYTES).request():
+            pages = [page async for page in fitting.fitting_pages(logs, query)]
+            return pages, reserved_bytes()
+
+    pages, held_bytes = _run(scenario, span(1, 1))
+
+    times_ns = [log.record.time_ns - T0_NS for page in pages for log in page.logs]
+    assert (times_ns, held_bytes) == (list(range(9)), 0)
+    assert max(len(page.logs) for page in pages) <= 3
+
+
+def test_request_reads_both_periods_of_both_severities():
+    records = (
+        text_record(
+            f"{'new' if n >= 8 else 'old'} {_PROMPT}",
+            T0_NS + n * 10**9,
+            severity_number=SEVERITY_NUMBERS["ERROR"],
+        )
+        for n in range(16)
+    )
+    middle_ns = T0_NS + 8 * 10**9
+    periods = Periods((T0_NS, middle_ns), (middle_ns, T0_NS + 16 * 10**9))
+
+    async def scenario(stack):
+        logs = stack.store.logs
+        await logs.write_protobuf(log_request(*records))
+        scope = Scope("api", LogQuery(), lambda _log: True)
+        with ResultMemory(2 * _SHARE_BYTES).request():
+            return (await log_changes(logs, scope, periods))[1], reserved_bytes()
+
+    assert _run(scenario, span(1, 1)) == (True, 0)
