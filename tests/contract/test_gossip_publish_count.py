@@ -21,7 +21,7 @@ async def test_publish_returns_subscribed_neighbour_count(open_hosts):
         assert await alice.publish("nobody/is/here", b"to nobody") == 0
 
 
-async def test_publish_excludes_neighbour_with_full_queue():
+async def test_publish_excludes_neighbour_with_full_queue(monkeypatch):
     """py-libp2p drops such a message silently."""
     config = P2PConfig()
     recorder = Recorder(BOB)
@@ -33,6 +33,8 @@ async def test_publish_excludes_neighbour_with_full_queue():
         for host in (alice, bob):
             await host.subscribe(TOPIC)
         await eventually(lambda: alice.topic_peers(TOPIC))
+        # Otherwise the router may resend the dropped message from its cache.
+        monkeypatch.setattr(alice._router.mcache, "put", lambda _message: None)
         (queue,) = alice._pubsub.peer_queues.values()
         max_size = queue._queue.max_size
         queue._queue.max_size = 0
