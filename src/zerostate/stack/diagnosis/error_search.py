@@ -82,6 +82,8 @@ class Failures(NamedTuple):
         sampled: The indices of diagnosed traces whose shape has undiagnosed traces.
         undercounted: The indices of diagnosed traces that may represent more traces.
         is_complete: Whether every failed trace in the window was attributed.
+        has_gap: Whether a limit kept the search from listing all failures, or from
+            loading one that it had chosen to represent a shape.
     """
 
     diagnosed: Sequence[Failure]
@@ -91,6 +93,7 @@ class Failures(NamedTuple):
     sampled: set[int]
     undercounted: set[int]
     is_complete: bool
+    has_gap: bool
 
     def joined(self, other: "Failures") -> "Failures":
         offset = len(self.diagnosed)
@@ -102,6 +105,7 @@ class Failures(NamedTuple):
             self.sampled | {index + offset for index in other.sampled},
             self.undercounted | {index + offset for index in other.undercounted},
             self.is_complete and other.is_complete,
+            self.has_gap or other.has_gap,
         )
 
 
@@ -217,14 +221,11 @@ class FailureSearch:
         if is_truncated:
             extra = await asyncio.to_thread(_exemplars, window, table)
         results = await self._diagnose(window, ids + extra, logged)
+        chosen = dict(zip(rows.tolist(), ids, strict=True))
         return await asyncio.to_thread(
             _attribute,
             table,
-            {
-                row: results[key]
-                for row, key in zip(rows.tolist(), ids, strict=True)
-                if key in results
-            },
+            {row: results[key] for row, key in chosen.items() if key in results},
             [
                 failure
                 for failure in map(results.get, extra)
@@ -232,6 +233,7 @@ class FailureSearch:
                 if failure and window.start_ns <= failure.start_ns < window.end_ns
             ],
             is_truncated=is_truncated,
+            chosen_rows=list(chosen),
         )
 
     async def _diagnose(
@@ -346,6 +348,7 @@ def _attribute(
     extra: Sequence[Failure],
     *,
     is_truncated: bool,
+    chosen_rows: Sequence[int] = (),
 ) -> Failures:
     failures = {row: failure for row, failure in by_row.items() if failure}
     rows, diagnosed = np.array(list(failures), np.int64), list(failures.values())
@@ -383,4 +386,5 @@ def _attribute(
         set(sampled.tolist()),
         set(range(count) if is_truncated else undercounted.tolist()),
         not (is_truncated or is_open.any()),
+        is_truncated or bool(is_open[list(chosen_rows)].any()),
     )

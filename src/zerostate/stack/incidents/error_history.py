@@ -23,6 +23,7 @@ from zerostate.stack.incidents.error_table import (
 )
 from zerostate.stack.incidents.evaluator import INTERVAL_S, Evaluator
 from zerostate.stack.incidents.summariser import LIVE_S, RECENT_S, SLICE_S
+from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import LogQuery, Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -199,6 +200,8 @@ class ErrorHistory:
         failures = await self._search.search(await Window.load(self._reader, times_ns))
         if failures.is_complete or len(numbers) == 1:
             found = await asyncio.to_thread(list, _occurrences(failures, numbers))
+            if failures.has_gap:
+                found += await _gaps(self._reader, numbers[0])
             await asyncio.to_thread(self.table.store, periods, found)
             return
         middle = len(numbers) // 2
@@ -246,6 +249,17 @@ def _next_batch(
             break
         batch[number] = due.pop(number)
     return batch
+
+
+async def _gaps(reader: Reader, number: int) -> list[tuple[int, Occurrences]]:
+    """Return a gap for each service that has failed spans in a period."""
+    start_ns = number * PERIOD_NS
+    # The rollups of a window include the minute in which it ends.
+    window = await Window.load(reader, (start_ns, start_ns + PERIOD_NS - 1))
+    failing = {
+        row.identity.name for row in window.rows if row.status == StatusCode.ERROR
+    }
+    return [(number, Occurrences.gap(service, number)) for service in failing]
 
 
 def _occurrences(

@@ -3,7 +3,7 @@
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, Self, final
 
 from zerostate.stack.incidents.database import Database
 from zerostate.units import NS_PER_S
@@ -13,6 +13,11 @@ PERIOD_NS: Final = 600 * NS_PER_S
 
 _COLUMNS: Final = "id, environment, service, version, first_ns, last_ns"
 _EXPIRED: Final = "(select period from error_periods where is_expired)"
+
+_GAP_PREFIX: Final = "gap:"
+"""A gap is stored like a group of its service, so that it expires and is erased like one."""
+
+_IS_GAP: Final = f"id glob '{_GAP_PREFIX}*'"
 
 
 class Occurrences(NamedTuple):
@@ -24,6 +29,12 @@ class Occurrences(NamedTuple):
     version: str
     first_ns: int
     last_ns: int
+
+    @classmethod
+    def gap(cls, service: str, period: int) -> Self:
+        """Return the record that some errors of a service in a period are unknown."""
+        start_ns = period * PERIOD_NS
+        return cls(_GAP_PREFIX + service, "", service, "", start_ns, start_ns)
 
 
 class Period(NamedTuple):
@@ -81,6 +92,11 @@ class ErrorTable:
         )
         return _by_group(rows)
 
+    def first_gaps_ns(self) -> dict[str, int]:
+        """Return the start of the first period in which errors of each service are unknown."""
+        query = f"select service, min(first_ns) from errors where {_IS_GAP} group by 1"  # noqa: S608  # constants
+        return dict(self._database.rows(query))
+
     def after(self, times_ns: Mapping[str, int]) -> dict[str, list[Occurrences]]:
         """Return the periods' occurrences of each group that last beyond a time."""
         rows = self._database.rows(
@@ -94,7 +110,8 @@ class ErrorTable:
     def new_since(self, time_ns: int) -> dict[tuple[str, str], int]:
         """Return the first time of each group and environment, if it is not before a time."""
         rows = self._database.rows(
-            "select id, environment, min(first_ns) from errors as own where period >= ?1"
+            "select id, environment, min(first_ns) from errors as own where period >= ?1"  # noqa: S608  # constants
+            f" and not {_IS_GAP}"
             " and not exists (select 1 from errors where id = own.id and period < ?1"
             " and environment = own.environment) group by 1, 2 having min(first_ns) >= ?2",
             *(time_ns // PERIOD_NS, time_ns),
