@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.diagnosis.changes import Pairs
 from zerostate.stack.diagnosis.evidence import EvidenceReader, reason_json
-from zerostate.stack.diagnosis.fitting import fitting_page
+from zerostate.stack.diagnosis.fitting import fitting_records
 from zerostate.stack.diagnosis.incident_schemas import ComparedCause
 from zerostate.stack.diagnosis.trace_sample import within_budget
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
@@ -146,7 +146,7 @@ async def _logs(logs: LogReader | None, times: tuple[int, int]) -> list[Log]:
     if logs is not None:
         with suppress(StoreUnavailableError, QueryDeadlineError):
             query = LogQuery(start_ns=times[0], end_ns=times[1], limit=MAX_LOGS)
-            records = (each.record for each in (await fitting_page(logs, query)).logs)
+            records = (each.record for each in await fitting_records(logs, query))
             return [
                 (
                     each.trace_id,

@@ -13,7 +13,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv.spans import TASK_RUN
 from zerostate.stack.diagnosis.addresses import URL_PARTS, AddressResolver
 from zerostate.stack.diagnosis.error_excerpt import MAX_SPANS, excerpt
-from zerostate.stack.diagnosis.fitting import fitting_page
+from zerostate.stack.diagnosis.fitting import fitting_records
 from zerostate.stack.diagnosis.schemas import ErrorOrigin, Impact
 from zerostate.stack.diagnosis.task_errors import (
     ProgramError,
@@ -267,7 +267,7 @@ async def _logged_exceptions(
     query = LogQuery(trace_id=trace_id, has_exception=True, limit=MAX_LOGS)
     return {
         (log.record.span_id, log.origin.service_name): log.record.attributes
-        for log in reversed((await fitting_page(reader, query)).logs if reader else ())
+        for log in reversed(await fitting_records(reader, query) if reader else ())
         if exception_text(log.record.attributes)
     }
 

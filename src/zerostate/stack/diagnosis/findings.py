@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, TypeAlias, final
 
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
-from zerostate.stack.diagnosis.fitting import fitting_traces
+from zerostate.stack.diagnosis.fitting import fitting_sample
 from zerostate.stack.diagnosis.latency_findings import LatencyAnalyser
 from zerostate.stack.diagnosis.schemas import (
     Finding,
@@ -183,7 +183,7 @@ class FindingRanker:
 
         if missing := [each for each in sizes if each not in digests]:
             with attempt(keep=False):
-                traces = await fitting_traces(self._analysis, missing)
+                traces = await fitting_sample(self._analysis, missing)
                 digests |= await asyncio.to_thread(analyse, traces)
         return {each: digests[each] for each in sizes if each in digests}
 

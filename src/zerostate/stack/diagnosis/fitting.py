@@ -9,8 +9,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from zerostate.stack.store import LogPage, LogQuery, LogReader, Trace
+from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import (
     MAX_RESULT_BYTES,
     ResultTooLargeError,
@@ -23,7 +24,7 @@ _TRACES_BYTES: Final = MAX_RESULT_BYTES // 2
 _PAGE_BYTES: Final = MAX_RESULT_BYTES // 4
 
 _MAX_FAILED_READS: Final = 20
-"""Enough to isolate two oversized traces among a thousand."""
+"""Isolating one oversized trace among a thousand takes about ten failed reads."""
 
 
 async def fitting_traces(
@@ -44,21 +45,48 @@ async def fitting_traces(
     return traces
 
 
+async def fitting_sample(
+    analysis: Analysis, trace_ids: Sequence[bytes]
+) -> dict[bytes, Trace]:
+    """Like `fitting_traces`, but mark the response as partial if a trace is missing."""
+    traces = await fitting_traces(analysis, trace_ids)
+    if traces.keys() < set(trace_ids):
+        report_omission("large traces", "some traces were too large to be analysed")
+    return traces
+
+
 async def fitting_page(logs: LogReader, query: LogQuery) -> LogPage:
     """Like `LogReader.find`, but lower the limit until the records fit."""
-    while query.limit > 1:
-        with suppress(ResultTooLargeError), limited(reserved_bytes() + _PAGE_BYTES):
-            return await logs.find(query)
-        query = replace(query, limit=query.limit // 2)
-    return await logs.find(query)
+    return (await _page_and_limit(logs, query))[0]
+
+
+async def fitting_records(logs: LogReader, query: LogQuery) -> Sequence[StoredLog]:
+    """Return the first records that fit, and mark the response as partial if others do not."""
+    page, limit = await _page_and_limit(logs, query)
+    if limit < query.limit and page.after is not None:
+        report_omission("large logs", "some log records were too large to be analysed")
+    return page.logs
 
 
 async def fitting_pages(logs: LogReader, query: LogQuery) -> AsyncIterator[LogPage]:
     """Yield the result of `LogReader.find` in pages, which the caller must not keep."""
-    while query.limit > 0:
+    remaining = query.limit
+    while remaining > 0:
         with attempt(keep=False):
-            page = await fitting_page(logs, query)
+            page, limit = await _page_and_limit(logs, query)
         yield page
         if page.after is None or page.is_partial:
             return
-        query = replace(query, after=page.after, limit=query.limit - len(page.logs))
+        remaining -= len(page.logs)
+        if limit == query.limit:
+            # Otherwise one large record would keep all later pages small.
+            limit *= 2
+        query = replace(query, after=page.after, limit=min(limit, remaining))
+
+
+async def _page_and_limit(logs: LogReader, query: LogQuery) -> tuple[LogPage, int]:
+    while query.limit > 1:
+        with suppress(ResultTooLargeError), limited(reserved_bytes() + _PAGE_BYTES):
+            return await logs.find(query), query.limit
+        query = replace(query, limit=query.limit // 2)
+    return await logs.find(query), query.limit

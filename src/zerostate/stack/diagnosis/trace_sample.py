@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Self, cast
 
-from zerostate.stack.diagnosis.fitting import fitting_traces
+from zerostate.stack.diagnosis.fitting import fitting_sample
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader, Trace
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange, TraceSize
@@ -123,5 +123,5 @@ def within_budget(
 async def sample_traces(analysis: Analysis, trace_ids: Sequence[bytes]) -> list[Trace]:
     """Load as many of the traces as `MAX_READ_SPANS` and memory allow, in their order."""
     chosen = within_budget(trace_ids, await analysis.sizes(trace_ids), MAX_READ_SPANS)
-    traces = await fitting_traces(analysis, list(chosen))
+    traces = await fitting_sample(analysis, list(chosen))
     return [traces[key] for key in chosen if key in traces]

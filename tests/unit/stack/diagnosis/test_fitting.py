@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from math import inf
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,10 +16,12 @@ from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.log_changes import Periods, Scope, log_changes
 from zerostate.stack.diagnosis.trace_sample import Window, sample_traces
 from zerostate.stack.incidents.error_logs import summarise_errors
+from zerostate.stack.incidents.error_table import PERIOD_NS
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.context.omissions import collect_omissions
 from zerostate.stack.store.context.result_memory import ResultMemory, reserved_bytes
 from zerostate.stack.store.queries import outlines
 from zerostate.stack.store.queries.analysis import SqlAnalysis
@@ -65,6 +68,32 @@ def test_sample_has_the_first_traces_that_fit():
     assert [each.trace_id for each in traces] == ids[:3]
 
 
+@pytest.mark.parametrize(("count", "causes"), [(3, []), (4, ["large traces"])])
+def test_only_a_reduced_sample_is_marked(count, causes):
+    ids = [trace_id(number) for number in range(1, 9)]
+
+    with collect_omissions() as omissions:
+        _run(lambda s: sample_traces(s.store.reader.analysis, ids), *_chats(count))
+
+    assert list(omissions) == causes
+
+
+@pytest.mark.parametrize(
+    ("count", "limit", "causes"), [(3, 8, []), (8, 2, []), (8, 8, ["large logs"])]
+)
+def test_only_reduced_records_are_marked(count, limit, causes):
+    records = (text_record(f"{n} {_PROMPT}", T0_NS + n) for n in range(count))
+
+    async def scenario(stack):
+        await stack.store.logs.write_protobuf(log_request(*records))
+        await fitting.fitting_records(stack.store.logs, LogQuery(limit=limit))
+
+    with collect_omissions() as omissions:
+        _run(scenario, span(1, 1))
+
+    assert list(omissions) == causes
+
+
 def _oversized(number):
     return (
         span(number, n, "row", attributes=(("prompt", f"{n}{_PROMPT}"),), error=True)
@@ -88,9 +117,10 @@ def test_findings_omit_only_the_trace_that_does_not_fit():
         window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
         return await FindingRanker(stack.store.reader, stack.clock).findings(window)
 
-    body = _run(scenario, *_oversized(1), *(span(n, 1) for n in range(2, 30)))
+    with collect_omissions() as omissions:
+        body = _run(scenario, *_oversized(1), *(span(n, 1) for n in range(2, 30)))
 
-    assert body["analysedTraces"] == 28
+    assert (body["analysedTraces"], list(omissions)) == (28, ["large traces"])
 
 
 def test_request_diagnoses_more_errors_than_fit_at_once():
@@ -118,8 +148,10 @@ def test_errors_of_traces_that_do_not_fit_are_still_counted(monkeypatch):
 
     monkeypatch.setattr(SqlAnalysis, "traces", traces)
 
-    body = _run(_errors, *_chats(8))
+    with collect_omissions() as omissions:
+        body = _run(_errors, *_chats(8))
 
+    assert not omissions
     assert sum(each["count"] for each in body["groups"]) == 8
     assert 0 < max(counts) <= 3
 
@@ -130,6 +162,42 @@ def test_trace_with_too_many_spans_hides_no_other_error(monkeypatch):
     body = _run(_errors, span(1, 1, "GET /", error=True), *_oversized(9))
 
     assert [each["count"] for each in body["groups"]] == [1]
+
+
+def test_history_is_incomplete_after_a_skipped_trace_of_the_service(monkeypatch):
+    monkeypatch.setattr(outlines, "MAX_OUTLINES", 5)
+
+    def failed(number, name, period):
+        each, shift_ns = span(number, 1, name, error=True), period * PERIOD_NS
+        return replace(
+            each, start_ns=each.start_ns + shift_ns, end_ns=each.end_ns + shift_ns
+        )
+
+    spans = batch(
+        of_service("api", failed(1, "before", -1), failed(2, "after", 1)),
+        of_service("api", *_oversized(9)),
+        of_service("mail", failed(3, "send", 1)),
+    )
+
+    async def scenario():
+        async with watched(spans) as stack:
+            await stack.store._spans.flush()
+            errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
+            times_ns = T0_NS - PERIOD_NS, T0_NS + 2 * PERIOD_NS
+            window = await Window.load(stack.store.reader, times_ns)
+            groups = (await errors.groups(window)).body["groups"]
+            histories = [await errors.history_of(each["id"]) for each in groups]
+            return groups, histories, await errors.appearances(0)
+
+    groups, histories, appearances = asyncio.run(scenario())
+
+    assert {each["operation"]: each["history"]["complete"] for each in groups} == {
+        "before": True,
+        "after": False,
+        "send": True,
+    }
+    assert histories == [each["history"] for each in groups]
+    assert {each.group_id for each in appearances} == {each["id"] for each in groups}
 
 
 def test_logged_errors_that_do_not_fit_are_read_in_pages():
@@ -172,6 +240,29 @@ def test_pages_end_at_the_limit_of_the_query_and_leave_nothing_reserved():
     times_ns = [log.record.time_ns - T0_NS for page in pages for log in page.logs]
     assert (times_ns, held_bytes) == (list(range(9)), 0)
     assert max(len(page.logs) for page in pages) <= 3
+
+
+@pytest.mark.parametrize(("large_count", "max_reads"), [(32, 2 * 32), (4, 14)])
+def test_pages_keep_a_size_that_fits_and_grow_again(large_count, max_reads):
+    records = (
+        text_record(f"{n} {_PROMPT if n < large_count else ''}", T0_NS + n)
+        for n in range(40)
+    )
+    limits = []
+
+    async def scenario(stack):
+        await stack.store.logs.write_protobuf(log_request(*records))
+
+        async def find(query):
+            limits.append(query.limit)
+            return await stack.store.logs.find(query)
+
+        query = LogQuery(limit=64, oldest_first=True)
+        pages = fitting.fitting_pages(SimpleNamespace(find=find), query)
+        return sum([len(page.logs) async for page in pages])
+
+    assert _run(scenario, span(1, 1)) == 40
+    assert len(limits) <= max_reads
 
 
 def test_request_reads_both_periods_of_both_severities():
