@@ -84,6 +84,7 @@ class Failures(NamedTuple):
         is_complete: Whether every failed trace in the window was attributed.
         has_gap: Whether a limit kept the search from listing all failures, or from
             loading one that it had chosen to represent a shape.
+        has_log_gap: Whether that happened to log records.
     """
 
     diagnosed: Sequence[Failure]
@@ -94,6 +95,7 @@ class Failures(NamedTuple):
     undercounted: set[int]
     is_complete: bool
     has_gap: bool
+    has_log_gap: bool = False
 
     def joined(self, other: "Failures") -> "Failures":
         offset = len(self.diagnosed)
@@ -106,6 +108,7 @@ class Failures(NamedTuple):
             self.undercounted | {index + offset for index in other.undercounted},
             self.is_complete and other.is_complete,
             self.has_gap or other.has_gap,
+            self.has_log_gap or other.has_log_gap,
         )
 
 
@@ -189,14 +192,20 @@ class FailureSearch:
     async def _search_logs(self, window: Window, logged: Listing) -> Failures:
         table = logged.table
         rows = await asyncio.to_thread(_representatives, table, [], 1)
-        by_row = await self._logged.diagnose(table, rows[:MAX_LOADED_SHAPES].tolist())
+        chosen: list[int] = rows[:MAX_LOADED_SHAPES].tolist()
+        by_row = await self._logged.diagnose(table, chosen)
         table = table.append_column("last_ns", table["time_ns"])
         table = table.append_column("weight", [np.ones(len(table))])
         failures = await asyncio.to_thread(
-            _attribute, table, by_row, [], is_truncated=logged.is_truncated
+            _attribute,
+            table,
+            by_row,
+            [],
+            is_truncated=logged.is_truncated,
+            chosen_rows=chosen,
         )
         # Unlike a trace, a record has the same cause as all others of its shape.
-        failures = failures._replace(sampled=set())
+        failures = failures._replace(sampled=set(), has_log_gap=failures.has_gap)
         if not window.environment:
             return failures
         is_wanted = [f.environment == window.environment for f in failures.diagnosed]

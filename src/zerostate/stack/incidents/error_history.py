@@ -147,6 +147,9 @@ class ErrorHistory:
             oldest_s = self._now_s() - self._evaluator.retention.keep_s
             deleted_from = oldest_s * NS_PER_S / PERIOD_NS + 1
         expired, due = _changes(stored, current, deleted_from)
+        for number in await asyncio.to_thread(self.table.periods_with_gaps):
+            if number not in expired and _may_retry(number, stored, self._now_s()):
+                due.setdefault(number, current[number])
         if expired:
             await asyncio.to_thread(self.table.store, expired)
         while due and monotonic() < deadline_s:
@@ -200,7 +203,10 @@ class ErrorHistory:
         failures = await self._search.search(await Window.load(self._reader, times_ns))
         if failures.is_complete or len(numbers) == 1:
             found = await asyncio.to_thread(list, _occurrences(failures, numbers))
-            if failures.has_gap:
+            if failures.has_log_gap:
+                # Any service may have logged the records that are missing.
+                found.append((numbers[0], Occurrences.gap(numbers[0])))
+            elif failures.has_gap:
                 found += await _gaps(self._reader, numbers[0])
             await asyncio.to_thread(self.table.store, periods, found)
             return
@@ -237,6 +243,18 @@ def _changes(
     return expired, due
 
 
+def _may_retry(number: int, stored: Mapping[int, Period], now_s: float) -> bool:
+    """Whether to search a period with a gap again, which may be due to a timeout.
+
+    The delay doubles with each search, because a gap may also be permanent.
+    """
+    period = stored.get(number)
+    if period is None or period.is_expired:
+        return False
+    age_s = period.searched_s - (number + 1) * PERIOD_NS / NS_PER_S
+    return now_s - period.searched_s >= max(RECENT_S, age_s)
+
+
 def _next_batch(
     due: dict[int, Period], current: Mapping[int, Period]
 ) -> dict[int, Period]:
@@ -256,10 +274,9 @@ async def _gaps(reader: Reader, number: int) -> list[tuple[int, Occurrences]]:
     start_ns = number * PERIOD_NS
     # The rollups of a window include the minute in which it ends.
     window = await Window.load(reader, (start_ns, start_ns + PERIOD_NS - 1))
-    failing = {
-        row.identity.name for row in window.rows if row.status == StatusCode.ERROR
-    }
-    return [(number, Occurrences.gap(service, number)) for service in failing]
+    failing = (row for row in window.rows if row.status == StatusCode.ERROR)
+    gaps = {Occurrences.gap(number, row.service, row.environment) for row in failing}
+    return [(number, each) for each in gaps]
 
 
 def _occurrences(

@@ -19,6 +19,9 @@ _GAP_PREFIX: Final = "gap:"
 
 _IS_GAP: Final = f"id glob '{_GAP_PREFIX}*'"
 
+_GAP_REACH_PERIODS: Final = 144
+"""An error that first occurs more than a day after a gap is taken to be new."""
+
 
 class Occurrences(NamedTuple):
     """The first and the last time at which a version of a service reported a group's error."""
@@ -31,10 +34,10 @@ class Occurrences(NamedTuple):
     last_ns: int
 
     @classmethod
-    def gap(cls, service: str, period: int) -> Self:
-        """Return the record that some errors of a service in a period are unknown."""
+    def gap(cls, period: int, service: str = "", environment: str = "") -> Self:
+        """Return the record that some errors of a period are unknown. Empty names match all."""
         start_ns = period * PERIOD_NS
-        return cls(_GAP_PREFIX + service, "", service, "", start_ns, start_ns)
+        return cls(_GAP_PREFIX + service, environment, service, "", start_ns, start_ns)
 
 
 class Period(NamedTuple):
@@ -92,10 +95,21 @@ class ErrorTable:
         )
         return _by_group(rows)
 
-    def first_gaps_ns(self) -> dict[str, int]:
-        """Return the start of the first period in which errors of each service are unknown."""
-        query = f"select service, min(first_ns) from errors where {_IS_GAP} group by 1"  # noqa: S608  # constants
-        return dict(self._database.rows(query))
+    def after_gaps(self, group_ids: Collection[str]) -> set[str]:
+        """Return the groups whose first occurrence in an environment may be in a gap."""
+        rows = self._database.rows(
+            "select id from (select id, environment, service, min(period) as period"
+            " from errors where id in (select value from json_each(?1)) group by 1, 2) as own"
+            " where exists (select 1 from errors where id in (?2, ?2 || own.service)"
+            " and period between own.period - ?3 and own.period"
+            " and environment in ('', own.environment))",
+            *(json.dumps(list(group_ids)), _GAP_PREFIX, _GAP_REACH_PERIODS),
+        )
+        return {key for (key,) in rows}
+
+    def periods_with_gaps(self) -> set[int]:
+        query = f"select distinct period from errors where {_IS_GAP}"  # noqa: S608  # constants
+        return {number for (number,) in self._database.rows(query)}
 
     def after(self, times_ns: Mapping[str, int]) -> dict[str, list[Occurrences]]:
         """Return the periods' occurrences of each group that last beyond a time."""
@@ -143,6 +157,8 @@ class ErrorTable:
         with self._database.transaction():
             self._database.rows(
                 f"delete from errors where (id, environment) not in (select id, environment {live})"  # noqa: S608  # constants
+                f" and not ({_IS_GAP} and (service = ''"
+                f" or (service, environment) in (select service, environment {live})))"
             )
             self._database.rows(
                 "update or replace errors set version = ''"  # noqa: S608  # constants

@@ -8,7 +8,6 @@ so the decision follows its occurrences to another id.
 import asyncio
 import dataclasses
 import logging
-import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import attrgetter
@@ -79,9 +78,9 @@ class ErrorTriage:
             totals = await asyncio.to_thread(
                 self.history.table.totals, grouping.digests
             )
-            gaps_ns = await asyncio.to_thread(self.history.table.first_gaps_ns)
+            doubtful = await asyncio.to_thread(self.history.table.after_gaps, totals)
         except StoreError:  # The history's own task reports the failure.
-            totals, gaps_ns, is_complete = {}, {}, False
+            totals, doubtful, is_complete = {}, set(), False
         decisions = dict(self.decisions())
         _adopt(decisions, grouping)
         resolved = _times_ns(decisions, "resolved", totals)
@@ -100,7 +99,10 @@ class ErrorTriage:
         groups = [
             _with_history(
                 _with_status(group, decisions.get(group["id"])),
-                _history(totals.get(group["id"], ()), gaps_ns, is_complete=is_complete),
+                _history(
+                    totals.get(group["id"], ()),
+                    is_complete=is_complete and group["id"] not in doubtful,
+                ),
                 window.environment,
             )
             for group in grouping.body["groups"]
@@ -111,13 +113,14 @@ class ErrorTriage:
         """Return the history of a group. It has no environments if it has expired."""
         is_complete = await self.history.catch_up()
         totals = await asyncio.to_thread(self.history.table.totals, [group_id])
-        gaps_ns = await asyncio.to_thread(self.history.table.first_gaps_ns)
-        return _history(totals.get(group_id, ()), gaps_ns, is_complete=is_complete)
+        if await asyncio.to_thread(self.history.table.after_gaps, totals):
+            is_complete = False
+        return _history(totals.get(group_id, ()), is_complete=is_complete)
 
     async def environments(self, group_id: str) -> list[EnvironmentHistory]:
         """Like `history_of`, but without waiting for new data."""
         totals = await asyncio.to_thread(self.history.table.totals, [group_id])
-        return _history(totals.get(group_id, ()), {}, is_complete=False)["environments"]
+        return _history(totals.get(group_id, ()), is_complete=False)["environments"]
 
     async def appearances(self, since_ns: int) -> list[Appearance]:
         """Return the appearances since a time, oldest first. `history` must have caught up.
@@ -270,19 +273,11 @@ def _mark_regressed(
             )
 
 
-def _history(
-    totals: Sequence[Occurrences], gaps_ns: Mapping[str, int], *, is_complete: bool
-) -> ErrorGroupHistory:
-    """Describe a group. A gap before a first occurrence may hide an earlier one."""
-    firsts: dict[str, Occurrences] = {}
-    for each in sorted(totals, key=attrgetter("first_ns")):
-        firsts.setdefault(each.environment, each)
-    is_complete &= all(
-        each.first_ns < gaps_ns.get(each.service, math.inf) for each in firsts.values()
-    )
+def _history(totals: Sequence[Occurrences], *, is_complete: bool) -> ErrorGroupHistory:
     environments: list[EnvironmentHistory] = []
-    for name, first in sorted(firsts.items()):
+    for name in sorted({each.environment for each in totals}):
         own = [each for each in totals if each.environment == name]
+        first = min(own, key=attrgetter("first_ns"))
         last = max(own, key=attrgetter("last_ns"))
         environments.append(
             {

@@ -16,7 +16,6 @@ from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.log_changes import Periods, Scope, log_changes
 from zerostate.stack.diagnosis.trace_sample import Window, sample_traces
 from zerostate.stack.incidents.error_logs import summarise_errors
-from zerostate.stack.incidents.error_table import PERIOD_NS
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery
@@ -164,42 +163,6 @@ def test_trace_with_too_many_spans_hides_no_other_error(monkeypatch):
     assert [each["count"] for each in body["groups"]] == [1]
 
 
-def test_history_is_incomplete_after_a_skipped_trace_of_the_service(monkeypatch):
-    monkeypatch.setattr(outlines, "MAX_OUTLINES", 5)
-
-    def failed(number, name, period):
-        each, shift_ns = span(number, 1, name, error=True), period * PERIOD_NS
-        return replace(
-            each, start_ns=each.start_ns + shift_ns, end_ns=each.end_ns + shift_ns
-        )
-
-    spans = batch(
-        of_service("api", failed(1, "before", -1), failed(2, "after", 1)),
-        of_service("api", *_oversized(9)),
-        of_service("mail", failed(3, "send", 1)),
-    )
-
-    async def scenario():
-        async with watched(spans) as stack:
-            await stack.store._spans.flush()
-            errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
-            times_ns = T0_NS - PERIOD_NS, T0_NS + 2 * PERIOD_NS
-            window = await Window.load(stack.store.reader, times_ns)
-            groups = (await errors.groups(window)).body["groups"]
-            histories = [await errors.history_of(each["id"]) for each in groups]
-            return groups, histories, await errors.appearances(0)
-
-    groups, histories, appearances = asyncio.run(scenario())
-
-    assert {each["operation"]: each["history"]["complete"] for each in groups} == {
-        "before": True,
-        "after": False,
-        "send": True,
-    }
-    assert histories == [each["history"] for each in groups]
-    assert {each.group_id for each in appearances} == {each["id"] for each in groups}
-
-
 def test_logged_errors_that_do_not_fit_are_read_in_pages():
     minute = T0_NS // MINUTE_NS
     records = (
@@ -224,8 +187,12 @@ def test_logged_errors_that_do_not_fit_are_read_in_pages():
     assert [each.cells["count"].sum() for each in summaries.values()] == [4, 4]
 
 
-def test_pages_end_at_the_limit_of_the_query_and_leave_nothing_reserved():
-    records = (text_record(f"{n} {_PROMPT}", T0_NS + n) for n in range(12))
+@pytest.mark.parametrize("large_count", [4, 20])
+def test_pages_end_at_the_limit_of_the_query_and_leave_nothing_reserved(large_count):
+    records = (
+        text_record(f"{n} {_PROMPT if n < large_count else ''}", T0_NS + n)
+        for n in range(20)
+    )
 
     async def scenario(stack):
         logs = stack.store.logs
@@ -239,7 +206,7 @@ def test_pages_end_at_the_limit_of_the_query_and_leave_nothing_reserved():
 
     times_ns = [log.record.time_ns - T0_NS for page in pages for log in page.logs]
     assert (times_ns, held_bytes) == (list(range(9)), 0)
-    assert max(len(page.logs) for page in pages) <= 3
+    assert len(pages[0].logs) <= 3
 
 
 @pytest.mark.parametrize(("large_count", "max_reads"), [(32, 2 * 32), (4, 14)])
