@@ -18,7 +18,7 @@ RUNTIME := $(VENV)/.installed-runtime
 FULL := $(VENV)/.installed
 SETUP_SCRIPTS := tools/setup_venv.sh tools/check_prerequisites.sh
 
-.PHONY: help setup demo test test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt bench docs docs-site proto lock tasks release
+.PHONY: help setup demo test test-expensive test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt bench docs docs-site proto lock tasks release
 
 help: ## Show these targets
 	@echo "ZeroState: one task across real processes, one trace."
@@ -48,10 +48,13 @@ EXCLUDED_MARKS = slow or collector
 
 PYTEST = $(VENV)/bin/pytest -m "not ($(EXCLUDED_MARKS))" $(WORKERS) --tmpfs
 
-test: $(FULL) ## Run the tests (without the slow ones)
-	@$(PYTEST) $(ARGS)
+test: $(FULL) ## Run the cheap tests, and an end-to-end test of each part
+	@$(PYTEST) --cost cheap $(ARGS)
 
-# These four divide `make test` among them, as tests/kit/areas.py defines.
+test-expensive: $(FULL) ## Run the other tests of CI, which tests/expensive.txt lists
+	@$(PYTEST) --cost expensive $(ARGS)
+
+# These four divide the tests of both targets among them, as tests/kit/areas.py defines.
 .PHONY: test-library test-stack test-network test-project
 
 test-library: $(FULL) ## Test the telemetry library and `zerostate run`
@@ -69,11 +72,11 @@ test-project: $(FULL) ## Test the documentation, the packaging and the architect
 # Listed explicitly, because collecting all tests takes 15 s.
 SLOW_TESTS = tests/property $(shell grep -rl --include='test_*.py' 'mark\.slow' tests)
 
-test-slow: $(FULL) ## Run the slow and property tests (SEED sets the random seed)
+test-slow: $(FULL) ## Run the slow and property tests (SEED sets the random seed, SHARD=2/6 a part)
 	@seed=$(or $(SEED),$$RANDOM); echo "To reproduce: make test-slow SEED=$$seed"; \
 	ZEROSTATE_TEST_SEED=$$seed $(VENV)/bin/pytest -m "slow or property" \
 	    $(WORKERS) --hypothesis-profile=thorough --hypothesis-seed=$$seed \
-	    $(or $(ARGS),$(SLOW_TESTS))
+	    --shard $(or $(SHARD),1/1) $(or $(ARGS),$(SLOW_TESTS))
 
 test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which is built once
 	@PYTHONPATH=tests $(VENV)/bin/python -m interop.collector_program

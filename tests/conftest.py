@@ -1,4 +1,4 @@
-"""Settings for all tests: Hypothesis profiles, memory management and retries in CI."""
+"""Settings for all tests: Hypothesis profiles, timeouts and memory management."""
 
 import gc
 import os
@@ -30,8 +30,9 @@ settings.register_profile(
     # The tests share the machine with worker and peer processes.
     suppress_health_check=[HealthCheck.too_slow],
 )
+# `make test-slow` sets a new seed for each run, in CI too.
 settings.register_profile(
-    "thorough", settings.get_profile("zerostate"), max_examples=500
+    "thorough", settings.get_profile("zerostate"), max_examples=500, derandomize=False
 )
 settings.load_profile("zerostate")
 
@@ -42,10 +43,10 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 pytest_plugins = [
     "kit.areas",
+    "kit.selection",
     "kit.shared_tls_context",
     "kit.tmpfs",
     "kit.workers",
-    "pytest_rerunfailures",
 ]
 
 THOROUGH_TIMEOUT_S = 1800.0
@@ -59,9 +60,6 @@ SLOW_TIMEOUT_S = 600.0
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
 _PROPERTIES = Path(__file__).parent / "property"
-_RETRIED_DIRECTORIES = {
-    Path(__file__).parent / name for name in ("integration", "contract")
-}
 
 
 @pytest.fixture(scope="session")
@@ -74,11 +72,6 @@ def pytest_collection_finish() -> None:
     """Keep the stack's caches independent of what earlier tests left in this process."""
     if budget := sys.modules.get("zerostate.stack.server.memory_budget"):
         budget.MEMORY.total_bytes = 10**12
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    if "CI" in os.environ:
-        config.option.rerun_show_tracebacks = True
 
 
 @pytest.hookimpl(wrapper=True)
@@ -106,10 +99,7 @@ def pytest_runtest_setup() -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark property tests, and in CI retry once the tests that use real processes or sockets.
-
-    Such tests can fail under machine load, although that is still a bug in the test.
-    """
+    """Mark property tests, and give long tests their timeouts."""
     is_thorough = settings.default is settings.get_profile("thorough")
     for item in items:
         is_property = _PROPERTIES in item.path.parents
@@ -120,20 +110,3 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
         if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S))
-    if "CI" not in os.environ:
-        return
-    for item in items:
-        is_marked = item.get_closest_marker("e2e") is not None
-        if is_marked or not _RETRIED_DIRECTORIES.isdisjoint(item.path.parents):
-            item.add_marker(pytest.mark.flaky(reruns=1))
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """List the retried tests after their failure reports."""
-    reports = terminalreporter.stats.get("rerun", [])
-    names = dict.fromkeys(report.nodeid for report in reports)
-    if names:
-        terminalreporter.section("retried tests, each a bug to fix", yellow=True)
-    for name in names:
-        terminalreporter.line(name)

@@ -28,7 +28,6 @@ FOR_TESTS: Final = (
     "opentelemetry-propagator-b3",
     "pip",
     "pytest",
-    "pytest-rerunfailures",
     "pytest-timeout",
     "pytest-trio",
     "structlog",

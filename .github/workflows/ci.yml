@@ -13,7 +13,7 @@ jobs:
   test:
     runs-on: ubuntu-latest
     container: debian:12 # has all that the tests drive; Ubuntu has no chromium-headless-shell
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - name: Install what a fresh clone needs
         run: apt-get update -qq && apt-get install -y -qq ca-certificates git python3-dev python3-venv

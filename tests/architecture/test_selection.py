@@ -1,0 +1,101 @@
+"""The division of the tests by cost and into shards."""
+
+import os
+import re
+import subprocess
+import sys
+from fnmatch import filter as matching
+
+import pytest
+import yaml
+
+from architecture.repository import ROOT
+from kit.areas import TESTS
+from kit.selection import cost_of, patterns
+
+_FILES = [
+    f"{folder}/test_{folder}{n}.py" for folder in ("unit", "e2e") for n in range(5)
+]
+
+
+def test_every_pattern_matches_a_test():
+    files = [each.relative_to(TESTS).as_posix() for each in TESTS.rglob("test_*.py")]
+
+    def matches(pattern):
+        file, _, name = pattern.removeprefix("!").partition("::")
+        text = f"def {name}(" if name.isidentifier() else name.strip("*")
+        return any(text in (TESTS / each).read_text() for each in matching(files, file))
+
+    assert [each for each in patterns() if not matches(each)] == []
+
+
+@pytest.mark.parametrize(
+    ("name", "cost"),
+    [
+        ("unit/test_new.py::test_new", "cheap"),
+        ("e2e/page/test_new.py::test_new", "expensive"),
+        ("e2e/test_demo.py::test_task", "cheap"),
+        ("e2e/test_tutorials.py::test_incident", "cheap"),
+        ("e2e/test_run.py::test_script", "cheap"),
+        ("contract/test_new.py::test_new[embedded]", "cheap"),
+        ("contract/test_new.py::test_new[clickhouse-1]", "expensive"),
+        ("unit/guild/test_log.py::test_joins_per_log_are_limited[1]", "expensive"),
+        ("unit/guild/test_log.py::test_new", "cheap"),
+    ],
+)
+def test_cost_follows_the_last_matching_pattern(name, cost):
+    assert cost_of(f"tests/{name}") == cost
+
+
+@pytest.fixture
+def selected(tmp_path):
+    """Return a function that lists the files that pytest's options select of `_FILES`."""
+    for name in _FILES:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("def test_one(): pass")
+    (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p kit.selection --co -q")
+    variables = {"PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    def run(*options):
+        output = subprocess.run(
+            [sys.executable, "-m", "pytest", *options],
+            cwd=tmp_path,
+            env=os.environ | variables,
+            stdout=subprocess.PIPE,
+            text=True,
+            check=True,
+        ).stdout
+        return re.findall(r"(\S+)::test_one", output)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "options", [("--cost=cheap", "--cost=expensive"), ("--shard=1/2", "--shard=2/2")]
+)
+def test_parts_have_every_test_once(selected, options):
+    first, second = map(selected, options)
+
+    assert sorted(first + second) == sorted(_FILES)
+
+
+@pytest.mark.parametrize("option", ["e2e/test_e2e1.py", "-ktest_e2e1"])
+def test_named_test_runs_whatever_it_costs(selected, option):
+    assert selected("--cost=cheap", option) == ["e2e/test_e2e1.py"]
+
+
+def test_ci_runs_both_classes():
+    makefile, script = ((ROOT / name).read_text() for name in ("Makefile", ".ci/run"))
+    costs = dict(re.findall(r"(?m)^([\w-]+):.*\n\t.*--cost (\w+) ", makefile))
+
+    targets = re.findall(r"(?m)^make (\S+) .*\|\| failed=1$", script)
+
+    assert [costs[each] for each in targets if each in costs] == ["cheap", "expensive"]
+
+
+def test_nightly_workflow_runs_every_shard():
+    workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
+
+    shards = workflow["jobs"]["slow"]["strategy"]["matrix"]["shard"]
+
+    assert shards == [f"{n + 1}/{len(shards)}" for n in range(len(shards))]

@@ -1,0 +1,82 @@
+"""pytest plugin that runs a part of the tests: ``--cost CLASS`` and ``--shard I/N``.
+
+Every test has exactly one class and one shard, so the parts add up to the whole suite.
+"""
+
+import re
+import zlib
+from argparse import ArgumentTypeError
+from fnmatch import fnmatchcase
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+EXPENSIVE_TESTS: Final = Path(__file__).parents[1] / "expensive.txt"
+
+
+@cache
+def patterns() -> list[str]:
+    lines = EXPENSIVE_TESTS.read_text(encoding="utf-8").splitlines()
+    return [line for line in lines if line and not line.startswith("#")]
+
+
+@cache
+def _rules_of(file: str) -> list[tuple[str, str]]:
+    """Return the patterns of test names that apply to a file, each with its class."""
+    rules = []
+    for pattern in patterns():
+        files, _, names = pattern.removeprefix("!").partition("::")
+        if fnmatchcase(file, files):
+            cost = "cheap" if pattern.startswith("!") else "expensive"
+            rules.append((names or "*", cost))
+    return rules
+
+
+def cost_of(node_id: str) -> str:
+    """Return the class of a test. The last matching pattern wins."""
+    file, _, name = node_id.removeprefix("tests/").partition("::")
+    function = name.partition("[")[0]
+    for names, cost in reversed(_rules_of(file)):
+        if names == function or fnmatchcase(name, names):
+            return cost
+    return "cheap"
+
+
+def shard_of(node_id: str, count: int) -> int:
+    """Return a number from 1 to `count`. The tests of a file share fixtures, and so a shard."""
+    return 1 + zlib.crc32(node_id.partition("::")[0].encode()) % count
+
+
+def _parse_shard(text: str) -> tuple[int, int]:
+    match = re.fullmatch(r"([0-9]+)/([0-9]+)", text)
+    if not match or not 1 <= int(match[1]) <= int(match[2]):
+        raise ArgumentTypeError(f"expected I/N with I from 1 to N, not {text!r}")
+    return int(match[1]), int(match[2])
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--cost",
+        choices=("cheap", "expensive"),
+        help="run only the tests of this class, unless paths or -k select tests",
+    )
+    parser.addoption(
+        "--shard", type=_parse_shard, default=(1, 1), help="run one part, such as 2/6"
+    )
+
+
+def pytest_collection_modifyitems(
+    config: pytest.Config, items: list[pytest.Item]
+) -> None:
+    option = config.option
+    cost = None if option.file_or_dir or option.keyword else option.cost
+    shard, count = option.shard
+    selected, deselected = [], []
+    for item in items:
+        has_cost = cost in (None, cost_of(item.nodeid))
+        is_selected = has_cost and shard_of(item.nodeid, count) == shard
+        (selected if is_selected else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected
