@@ -1,0 +1,1 @@
+"""A fault laboratory of open-source applications; see `record_application.py`."""
