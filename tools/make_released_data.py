@@ -15,6 +15,8 @@ dependencies of the current environment. Writes to tests/data/released/COMMIT:
     stack, config         data directory and configuration of a tracing stack
     incidents             data directory of a stack with incidents and triage state
     incidents.json.gz     that stack's notifications and API responses
+    history               the same after its spans have expired, with a queued notification
+    history.json.gz       that stack's API responses
     spool                 spans that the library could not export
 
 Large files, which are mostly empty SQLite pages, are stored with gzip as NAME.gz.
@@ -31,6 +33,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from released_history import run_history
 from released_incidents import run_incidents
 from released_install import ROOT, Installation
 from released_stack import run_stack
@@ -47,6 +50,7 @@ DIRECTORIES: Final = (
     "killed",
     "stack",
     "incidents",
+    "history",
     "config",
     "spool",
 )
@@ -82,6 +86,7 @@ def _generate(release: Installation, target: Path) -> None:
     routes = re.findall(r"(?m)^/.*", surface.partition("[wire protocols]")[0])
     facts, responses = run_stack(release, routes)
     incidents = run_incidents(release)
+    history = run_history(release, incidents["start_unix_s"])
 
     shutil.rmtree(target, ignore_errors=True)
     for name in DIRECTORIES:
@@ -94,6 +99,7 @@ def _generate(release: Installation, target: Path) -> None:
     (target / "facts.json").write_text(json.dumps(facts, indent=1) + "\n")
     _write_gzip(target / "responses.json", json.dumps(responses).encode())
     _write_gzip(target / "incidents.json", json.dumps(incidents).encode())
+    _write_gzip(target / "history.json", json.dumps(history).encode())
 
 
 def _write_gzip(path: Path, data: bytes) -> None:
@@ -108,7 +114,7 @@ def _transient_files(directory: str, names: list[str]) -> set[str]:
     return {
         name
         for name in names
-        if name in {"node.lock", "LOCK", "modules", ".gitignore"}
+        if name in {"node.lock", "incidents.lock", "LOCK", "modules", ".gitignore"}
         or Path(directory, name).is_socket()
     }
 

@@ -26,6 +26,7 @@ from zerostate.units import NS_PER_S
 RELEASES = sorted(path.parent for path in ROOT.glob("tests/data/released/*/facts.json"))
 
 HOUR_S = 3600
+ALERT_TIMEOUT_S = 60
 
 FAST_FORWARD_FACTOR = 10
 FAST_FORWARD_NS = 100 * NS_PER_S
@@ -59,6 +60,19 @@ def run_stack_at(start_unix_s):
     return stack_main()
 
 
+def wait_for_alert(webhook, status, service):
+    """Wait for a notification about `service`, and return all that were received."""
+    while True:
+        requests = list(webhook.requests)
+        alerts = [a for each in requests for a in json.loads(each.payload)["alerts"]]
+        if any(
+            (each["status"], each["labels"].get("service")) == (status, service)
+            for each in alerts
+        ):
+            return alerts
+        assert webhook.wait_for_requests(len(requests) + 1, ALERT_TIMEOUT_S), alerts
+
+
 class Released:
     """Copy of a release's data, decompressed and with owner-only permissions."""
 
@@ -79,10 +93,10 @@ class Released:
         env = {**os.environ, "ZEROSTATE_KEEP": "50y", **environ}
         return StackProcess(self.directory / "stack", *arguments, env=env)
 
-    def incident_stack(self, start_unix_s, *arguments):
+    def incident_stack(self, start_unix_s, *arguments, data="incidents"):
         """Return a stack on the data with incidents, whose clock starts at the given time."""
         return StackProcess(
-            self.directory / "incidents",
+            self.directory / data,
             *arguments,
             env={**os.environ, "ZEROSTATE_KEEP": "50y"},
             main=partial(run_stack_at, start_unix_s),

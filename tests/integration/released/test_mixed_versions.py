@@ -22,7 +22,12 @@ pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture(
-    params=["b74bf3b1", "09cf0318", pytest.param("14f290e9", marks=pytest.mark.slow)]
+    params=[
+        "c0f3b40e",
+        "b74bf3b1",
+        "09cf0318",
+        pytest.param("14f290e9", marks=pytest.mark.slow),
+    ]
 )
 def commit(request):
     return request.param

@@ -13,7 +13,7 @@ import pytest
 from architecture.repository import ROOT
 from kit.export.receiver import Receiver
 from kit.public_surface import import_tool
-from kit.released import RELEASES
+from kit.released import RELEASES, wait_for_alert
 
 pytestmark = pytest.mark.e2e
 
@@ -153,19 +153,6 @@ def test_error_groups_keep_their_status_and_silences_are_listed(released, record
 
     assert silence.items() >= silences["silences"][0].items()
     assert errors["statusCounts"] == {"open": 1, "resolved": 1, "ignored": 1}
-
-
-def wait_for_alert(webhook, status, service):
-    """Wait for a notification about `service`, and return all that were received."""
-    while True:
-        requests = list(webhook.requests)
-        alerts = [a for each in requests for a in json.loads(each.payload)["alerts"]]
-        if any(
-            (each["status"], each["labels"].get("service")) == (status, service)
-            for each in alerts
-        ):
-            return alerts
-        assert webhook.wait_for_requests(len(requests) + 1, TIMEOUT_S), alerts
 
 
 def test_reported_incident_is_resolved_without_being_reported_again(
