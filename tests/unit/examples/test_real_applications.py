@@ -1,0 +1,112 @@
+"""The schedule, labels and scores of the laboratory of real applications."""
+
+import importlib
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+_FAULT = {
+    "start": 1000,
+    "end": 1100,
+    "cause": "postgres",
+    "reason": "lock",
+    "description": "",
+}
+
+
+@pytest.fixture
+def load(monkeypatch):
+    monkeypatch.syspath_prepend(Path(__file__).parents[3] / "benchmarks")
+    return importlib.import_module
+
+
+@pytest.fixture
+def label(load):
+    """Label one request per second, around a fault from 100 s to 200 s."""
+    labels = load("real_applications.labels")
+    fault = labels.Event("lock", 100, 200, labels.Label("A lock.", "postgres", "lock"))
+
+    def label_results(failed=(), slow=()):
+        results = [
+            labels.Result(
+                "GET /", time_s, 2 if time_s in slow else 0.1, time_s in failed
+            )
+            for time_s in range(600)
+        ]
+        return labels.label_events([fault], results)
+
+    return label_results
+
+
+def test_plan_depends_only_on_seed(load):
+    plan = load("real_applications.schedule").plan
+
+    assert plan("abcde", 5, seed=1) == plan("abcde", 5, seed=1)
+    assert plan("abcde", 5, seed=1) != plan("abcde", 5, seed=2)
+
+
+def test_plan_alternates_harmless_events_and_faults_without_overlap(load):
+    harmless = load("real_applications.faults").HARMLESS_EVENTS
+
+    steps = load("real_applications.schedule").plan("abcde", 12, seed=1)
+
+    assert len(steps) == 24
+    assert {step.kind for step in steps[::2]} == set(harmless)
+    assert sorted(step.kind for step in steps[1:10:2]) == list("abcde")
+    for earlier, later in pairwise(steps):
+        assert earlier.offset_s + earlier.duration_s < later.offset_s
+
+
+def test_applications_have_known_faults_and_applicable_edits(load):
+    for name in load("record_application").APPLICATIONS:
+        application = load(f"real_applications.{name}.definition").APPLICATION
+
+        assert set(application.faults) <= set(load("real_applications.faults").FAULTS)
+        for edit in filter(None, (application.failing_edit, application.slow_edit)):
+            source = (application.source_dir / "site" / edit.file).read_text()
+            assert source.count(edit.old) == 1
+
+
+def test_incident_lasts_from_first_affected_request_until_queue_drains(label):
+    [incident] = label(slow=range(130, 220))["incidents"]
+
+    assert (incident["earliest"], incident["start"], incident["end"]) == (100, 130, 221)
+
+
+@pytest.mark.parametrize("failed", [(), range(0, 600, 15)], ids=["none", "as usual"])
+def test_fault_without_unusual_failures_is_not_an_incident(label, failed):
+    assert label(failed=failed)["incidents"] == []
+
+
+def test_disturbance_without_fault_is_accidental(label):
+    [event] = label(failed=range(100, 200), slow=range(400, 410))["benign"]
+
+    assert (event["start"], event["end"]) == (400, 411)
+    assert event["description"].startswith("accidental")
+
+
+@pytest.mark.parametrize(
+    ("reports", "expected"),
+    [
+        pytest.param([(1000, 1100, "postgresql", "lock")], (1, 1, 0), id="right"),
+        pytest.param([(1000, 1100, "postgresql", "slow")], (1, 0, 0), id="no reason"),
+        pytest.param([(1000, 1100, "web", "lock")], (0, 0, 0), id="wrong cause"),
+        pytest.param([(900, 1100, "postgresql", "lock")], (0, 0, 1), id="too early"),
+        pytest.param([(1000, 1200, "postgresql", "lock")], (0, 0, 1), id="too long"),
+        pytest.param([(1000, 1100, "postgresql", "lock")] * 2, (1, 1, 1), id="twice"),
+        pytest.param([(2000, 2050, "web", "")], (0, 0, 0), id="accident"),
+        pytest.param([(3000, 3050, "web", "")], (0, 0, 1), id="harmless release"),
+    ],
+)
+def test_score_counts_causes_reasons_and_extra_reports(load, reports, expected):
+    scorer = load("score_recordings")
+    benign = [
+        {"start": 2000, "end": 2050, "description": "accidental: a busy host"},
+        {"start": 3000, "end": 3050, "description": "A release"},
+    ]
+    found = [scorer.Report("id", *report) for report in reports]
+
+    totals = scorer.score({"incidents": [_FAULT], "benign": benign}, found)
+
+    assert (totals["right"], totals["reasons"], totals["extra"]) == expected
