@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
+from _thread import get_ident  # bound before gevent patches it
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final, NoReturn, final
@@ -155,19 +156,28 @@ class _Termination:
         self._callback = callback
         self._set, self._get = signal.signal, signal.getsignal
         self._watcher = SignalWatcher(self._terminate_if_unhandled)
+        self._pid, self._main_thread_id = os.getpid(), get_ident()
         self.handler = self._handle  # bound once, to be compared by identity
 
     def install(self, number: int, handler: Any) -> object:  # noqa: ANN401  # passed on
-        if number == signal.SIGTERM:
+        # The call fails on other threads, where it must not erase a received signal.
+        is_watched = number == signal.SIGTERM and get_ident() == self._main_thread_id
+        if is_watched:
             self._watcher.disable()
         try:
             with HIDDEN_FRAME:
                 return self._set(number, handler)
         finally:
-            if number == signal.SIGTERM and self._get(number) is self.handler:
+            if is_watched and self._get(number) is self.handler:
                 self._watcher.enable()
 
     def watch(self) -> None:
+        """Start watching, at start-up and as the tracer's last hook in a forked child."""
+        self._pid, self._main_thread_id = os.getpid(), get_ident()
+        if self._watcher.has_received():
+            # Python has discarded the signal. Or the parent received it before the fork,
+            # in which case this child would not exist without the tracer.
+            _die(signal.SIGTERM)
         caller = sys._getframe().f_back  # noqa: SLF001  # documented
         # A `preexec_fn` may need to be the only thread, and ``exec`` follows it.
         if caller is None or caller.f_globals is not vars(subprocess):
@@ -176,6 +186,8 @@ class _Termination:
     def _handle(self, number: int, _frame: object) -> None:
         # Restored first, so that a second signal ends the process at once.
         self.install(number, signal.SIG_DFL)
+        if os.getpid() != self._pid:
+            _die(number)  # this new child still has the parent's spans and locks
         self._callback(signal.Signals(number).name, functools.partial(_die, number))
 
     def _terminate_if_unhandled(self) -> None:
@@ -185,6 +197,7 @@ class _Termination:
 
 
 def _die(number: int) -> None:
+    restore_default(number)  # `faulthandler` may have reinstalled its handler since
     os.kill(os.getpid(), number)
     os._exit(128 + number)  # process 1 of a container ignores the signal
 
