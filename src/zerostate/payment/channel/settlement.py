@@ -56,7 +56,11 @@ class Settler:
 
     def __init__(self, ctx: ChannelContext) -> None:
         self._ctx = ctx
-        self._has_claimed_all = False
+        self._unclaimed_settlements = 0
+        """Number of settlements that this process has saved without a claim."""
+
+        self._retried_settlements: int | None = None
+        """That number at the start of the last successful `claim_outstanding`."""
 
     async def settle_cooperatively(
         self, channel_id: ChannelId, signed: SignedFinal
@@ -145,7 +149,12 @@ class Settler:
                         await self._mark_settled(batch)
                 await self._mark_settled(paid[:MAX_LINKS])
                 settlement = _settlement(channel_id, outcome, await self._try_claim())
-                await self._save(channel_id, settlement, outcome.nonce)
+                try:
+                    await self._save(channel_id, settlement, outcome.nonce)
+                finally:
+                    # Counted only now, because `claim_outstanding` reads the store.
+                    if not settlement.claimed:
+                        self._unclaimed_settlements += 1
         return settlement
 
     async def _ensure_settled(
@@ -203,7 +212,6 @@ class Settler:
         try:
             return await self.claim()
         except ChainError as exc:
-            self._has_claimed_all = False
             _log.warning("channel settled, but claiming the funds failed: %s", exc)
             return Minor(0)
 
@@ -213,11 +221,12 @@ class Settler:
         Raises:
             ChainError: The claim failed again.
         """
-        if self._has_claimed_all:
+        unclaimed = self._unclaimed_settlements
+        if unclaimed == self._retried_settlements:
             return
         if await self._ctx.ledger.store.read(_any_unclaimed):
             await self.claim()
-        self._has_claimed_all = True
+        self._retried_settlements = unclaimed
 
     async def retry_dropped_claim(self) -> None:
         """Claim again if a reorganisation dropped a claim.

@@ -4,6 +4,8 @@ import pytest
 
 from kit.payment.chain_parties import MemoryWorld
 from zerostate.errors import InsufficientGasError
+from zerostate.payment.channel import watcher
+from zerostate.payment.channel.settlement import Settler
 
 
 @pytest.fixture
@@ -43,6 +45,30 @@ async def test_channel_is_settled_even_if_claim_fails(world):
         assert settled.attributes["channel.id"] == channel_id
         view = await pair.view("payee", channel_id)
         assert view.settlement.claimed == 0
+
+
+async def test_failed_claim_is_retried_if_a_check_precedes_its_record(
+    world, monkeypatch
+):
+    save = Settler._save
+
+    async def check_then_save(settler, *arguments):
+        await settler.claim_outstanding()
+        await save(settler, *arguments)
+
+    monkeypatch.setattr(watcher, "CLAIM_TICKS", 2)
+    async with world.started() as pair:
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        await pair.payer.close(channel_id)
+        monkeypatch.setattr(Settler, "_save", check_then_save)
+        without_gas(pair.chains["payee"])
+        async with pair.watching("payee"):
+            await pair.until("payee", channel_id, "settled")
+            pair.chains["payee"].before = lambda _name: None
+            await pair.eventually(lambda: not world.claimable("payee"))
+
+        assert world.wallet("payee") == 250
 
 
 async def test_failed_claim_is_retried_after_restart(world):
