@@ -10,7 +10,9 @@ from kit.payment.chain_parties import WINDOW_S
 from kit.payment.chain_world import config
 from kit.payment.provider import running_provider
 from zerostate.payment import PaymentTracer
+from zerostate.payment.chain import Claimed
 from zerostate.payment.chain.account import open_chain
+from zerostate.payment.chain.follower import find_event
 from zerostate.payment.channel.closure import newest_state
 from zerostate.payment.watchtower.app import open_tower
 from zerostate.payment.watchtower.config import WatchtowerConfig
@@ -24,6 +26,13 @@ TIMEOUT_S = 60
 
 @pytest.fixture
 def provider(embedded):
+    with running_provider(embedded.url) as provider:
+        yield provider
+
+
+@pytest.fixture
+def tower_provider(embedded):
+    """A separate provider: the tower's polling must not use up the payee's retries."""
     with running_provider(embedded.url) as provider:
         yield provider
 
@@ -78,16 +87,28 @@ async def nonce_becomes_2(pair, channel_id):
 
 
 async def settled(accounts, pair, channel_id):
-    """Skip the challenge window, and return the amount that the payee claims."""
+    """Skip the challenge window, and return the amount that the payee claims.
+
+    Concurrent requests can interleave so that the provider rejects every attempt of one.
+    If that fails the first claim, the settlement records 0 and the payee claims later,
+    so the amount is read from the chain.
+    """
+    chain, payee = pair.chains["payer"], pair.chains["payee"].address
     await accounts.travel(WINDOW_S + 1)
     with trio.fail_after(TIMEOUT_S):
-        while (view := await pair.view("payee", channel_id)).settlement is None:  # noqa: ASYNC110  # what others write has no event
+        while (await pair.view("payee", channel_id)).settlement is None:  # noqa: ASYNC110  # what others write has no event
             await trio.sleep(0.05)
-    return view.settlement.claimed
+        while await chain.claimable(payee):  # noqa: ASYNC110  # the chain has no event
+            await trio.sleep(0.05)
+    claim = await find_event(
+        chain,
+        lambda event: isinstance(event.fact, Claimed) and event.fact.owner == payee,
+    )
+    return claim.fact.amount
 
 
 async def test_peer_challenges_stale_close_and_claims_full_amount(accounts, provider):
-    async with accounts.started() as pair:
+    async with accounts.started(request_timeout_s=TIMEOUT_S) as pair:
         channel_id, old = await pay_700(pair)
         await close_with(old, channel_id, pair, accounts)
 
@@ -100,11 +121,13 @@ async def test_peer_challenges_stale_close_and_claims_full_amount(accounts, prov
 
 
 async def test_watchtower_challenges_stale_close_for_offline_payee(
-    accounts, provider, tmp_path
+    accounts, tower_provider, tmp_path
 ):
-    tower = running_tower(accounts, tmp_path / "tower", provider.url)
+    tower = running_tower(accounts, tmp_path / "tower", tower_provider.url)
     async with tower as url:
-        async with accounts.started(watchtowers=(url,)) as pair:
+        async with accounts.started(
+            watchtowers=(url,), request_timeout_s=TIMEOUT_S
+        ) as pair:
             channel_id, old = await pay_700(pair)
             async with pair.watching("payee"):
                 await pair.eventually(lambda: pair.payee.handed_in[0].submitted)
