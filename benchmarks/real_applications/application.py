@@ -53,6 +53,8 @@ class Application:
     """
 
     name: str
+    replaced_files: Mapping[str, str] = field(default_factory=dict)
+    """New contents for files of the installation."""
     setup_commands: Sequence[str]
     web_command: str
     replicas: int = 1

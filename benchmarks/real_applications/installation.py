@@ -17,6 +17,12 @@ def install(application: Application, build_dir: Path) -> None:
         _run("micromamba", "create", "-y", "-p", tools_dir, "-c", "conda-forge", *TOOLS)
 
     target_dir = build_dir / application.name
+    _install_packages(application, target_dir)
+    for name, content in application.replaced_files.items():
+        (target_dir / name).write_text(content)
+
+
+def _install_packages(application: Application, target_dir: Path) -> None:
     name = "requirements.txt" if application.is_python else "package.json"
     pins, installed_pins = application.source_dir / name, target_dir / "installed"
     if installed_pins.exists() and installed_pins.read_text() == pins.read_text():

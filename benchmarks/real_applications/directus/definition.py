@@ -108,6 +108,12 @@ def populate(send: Callable[[Route], None]) -> None:
 
 APPLICATION = Application(
     name="directus",
+    # No setting disables the update check of this version.
+    replaced_files={
+        "node_modules/@directus/update-check/dist/index.js": (
+            "export const isUpToDate = async () => null;"
+        )
+    },
     setup_commands=(
         "mkdir uploads",
         f"node {MODULES}/@directus/api/dist/cli/run.js bootstrap",
