@@ -277,7 +277,7 @@ sections:
       body: [application/json]
       returns: DeletionPreview
     /api/zs/delete:
-      summary: Permanently deletes the `traces` or `logs` in the body, given as the keys of a preview. Waits up to 10 s for completion.
+      summary: Permanently deletes the `traces` or `logs` in the body, given as the keys of a preview. If `history` is true, also deletes the text of incidents whose spans have expired. Waits up to 10 s for completion.
       body: [application/json]
       returns: DeletionStatus
     /api/zs/delete/{deletion_id}:

@@ -80,7 +80,7 @@ def test_damaged_database_is_skipped_by_backup_and_rebuilt(tmp_path, capsys, dam
     damaged = damage(path.read_bytes())
     path.write_bytes(damaged)
 
-    assert main(["backup", str(copy), "--data", str(data)]) == 0
+    assert main(["backup", str(copy), "--data", str(data)]) == 3
     assert "incidents.db: damaged; skipped" in capsys.readouterr().err
     assert list(copy.glob("incidents*")) == []
     assert main(["repair", "--data", str(data)]) == 0
@@ -88,6 +88,11 @@ def test_damaged_database_is_skipped_by_backup_and_rebuilt(tmp_path, capsys, dam
 
     with Stack(data) as stack:
         assert incidents_at(stack.urls["ui"]) == expected
+        assert stack.get("/healthz")["status"] == "degraded"
+        kept = data / "incidents.db.damaged-1"
+        # Opening a file updates the counters in SQLite's header.
+        assert kept.read_bytes()[100:] == damaged[100:]
+        kept.unlink()
         assert stack.get("/healthz")["status"] == "ok"
         stack.press_ctrl_c()
         assert b"rebuilding it" in stack.log.result()

@@ -21,6 +21,12 @@ URL_VARIABLE: Final = "ZEROSTATE_URL"
 Json = Annotated[bool, option("--json", "Print the result as JSON.")]
 Yes = Annotated[bool, option("--yes", "Delete without confirmation.")]
 DryRun = Annotated[bool, option("--dry-run", "Only show what would be deleted.")]
+History = Annotated[
+    bool,
+    option(
+        "--history", "Also delete the text of all incidents whose spans have expired."
+    ),
+]
 StackUrl = Annotated[
     str, option("URL", "URL of the stack's web UI.", envvar=URL_VARIABLE)
 ]

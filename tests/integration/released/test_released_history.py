@@ -4,6 +4,8 @@ Nothing can be detected again from this data, so ids, causes and figures must st
 """
 
 import json
+import sqlite3
+from contextlib import closing
 from functools import partial
 
 import pytest
@@ -13,6 +15,8 @@ from kit.export.receiver import Receiver
 from kit.processes.namespaces import wait_until
 from kit.public_surface import import_tool
 from kit.released import RELEASES, wait_for_alert
+from kit.stack.deletion import files_with
+from zerostate.cli.main import main
 
 pytestmark = pytest.mark.e2e
 
@@ -108,3 +112,40 @@ def test_queued_notification_is_delivered_once_and_no_other_is_repeated(
         ("firing", "bakery"),
     ]
     assert alerts[0]["labels"]["id"] in facts_by_id(recorded["incidents"])
+
+
+def test_damaged_history_is_kept_and_reported_until_it_is_deleted(
+    released, recorded, capsys
+):
+    data = released.directory / "history"
+    window = {"start": recorded["start_unix_s"], "end": recorded["stopped_unix_s"]}
+    with closing(sqlite3.connect(data / "incidents.db")) as db, db:
+        db.execute("insert into facts values ('changes', 'unreadable', x'00')")
+        errors = db.execute("select * from errors").fetchall()
+
+    def back_up(name):
+        return main(["backup", str(released.directory / name), "--data", str(data)])
+
+    with released.incident_stack(recorded["stopped_unix_s"], data="history") as stack:
+        listed = stack.get("/api/zs/incidents", **window)["incidents"]
+        assert facts_by_id(listed) == facts_by_id(recorded["incidents"])
+        stack.get("/api/zs/errors", **window)
+        with closing(sqlite3.connect(data / "incidents.db")) as db:
+            assert db.execute("select * from errors").fetchall() == errors
+        assert "incidents.db.damaged-1" in stack.get("/healthz")["warnings"][0]
+        assert back_up("incomplete") == 3
+
+        (data / "alerts.db").unlink()  # This stack runs without --alerts.
+        delete = ["trace", "delete", "{}", "--yes", "--url", stack.ready["ui"]]
+        assert main([*delete, "--history", "--dry-run"]) == main(delete) == 3
+        assert "damaged-1 is damaged; to remove it" in capsys.readouterr().err
+        assert files_with(data, "price list")
+        assert main([*delete, "--history"]) == main(delete) == 0
+
+        for text in ("price list", "GET /books", "query is slow"):
+            assert files_with(data, text) == []
+        erased = stack.get("/api/zs/incidents", **window)["incidents"]
+        assert facts_by_id(erased).keys() == facts_by_id(listed).keys()
+        for each in erased:
+            assert stack.get(f"/api/zs/incidents/{each['id']}/changes")["complete"]
+        assert back_up("complete") == 0

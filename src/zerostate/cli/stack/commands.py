@@ -263,8 +263,7 @@ def backup(
     print_notes(
         f"warning: {path}: {problem}" for path, problem in result.damaged.items()
     )
-    # The stack rebuilds incidents itself, and 'zerostate repair' would not help.
-    damaged = [path for path in result.damaged if path.name != INCIDENTS_FILE]
+    damaged = result.damaged
     copied = f"{result.size_bytes / _MB:,.1f} MB to {to}"
     if not result.has_traces:
         copied = f"incidents, tokens and alert state to {to}"
@@ -287,6 +286,9 @@ def backup(
         remedy = (
             "Restore the damaged files or run 'zerostate repair', then back up again."
         )
+        if all(path.name.startswith(INCIDENTS_FILE) for path in damaged):
+            # 'zerostate repair' would not help.
+            remedy = "Incidents and errors whose spans have expired may be missing."
         print_text([f"Incomplete backup: copied {copied}. {remedy}"])
     else:
         print_text([f"Backed up {copied}."])

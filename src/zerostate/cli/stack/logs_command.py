@@ -5,7 +5,15 @@ from typing import Annotated
 
 import typer
 
-from zerostate.cli.options import DEFAULT_UI_URL, DryRun, Json, StackUrl, Verbose, Yes
+from zerostate.cli.options import (
+    DEFAULT_UI_URL,
+    DryRun,
+    History,
+    Json,
+    StackUrl,
+    Verbose,
+    Yes,
+)
 from zerostate.cli.output import json_errors, run_async
 from zerostate.cli.parameters import argument, option
 from zerostate.errors import ConfigError
@@ -51,6 +59,7 @@ def logs(
     ] = False,
     yes: Yes = False,
     dry_run: DryRun = False,
+    history: History = False,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
@@ -76,8 +85,8 @@ def logs(
         for name in ("since", "service", "severity", "trace"):
             if is_deletion and is_given(name) and not context.params[name]:
                 raise ConfigError(f"--{name}: an empty value would match every record")
-        if not is_deletion and (yes or dry_run):
-            raise ConfigError("--yes and --dry-run require --delete")
+        if not is_deletion and (yes or dry_run or history):
+            raise ConfigError("--history, --yes and --dry-run require --delete")
     phrases = (f'"{word.replace(chr(34), chr(32))}"' for word in words or ())
     filters = {
         "words": " ".join(phrases),
@@ -95,6 +104,7 @@ def logs(
             url=url,
             is_confirmed=yes,
             is_dry_run=dry_run,
+            erases_history=history,
             sample_lines=lambda sample: (line for line, _ in lines_of(sample)),
             as_json=as_json,
         )

@@ -10,6 +10,7 @@ from zerostate.cli.options import (
     DEFAULT_UI_URL,
     DryRun,
     FileFormat,
+    History,
     Json,
     StackUrl,
     Verbose,
@@ -309,6 +310,7 @@ def trace_delete(
     ] = None,
     yes: Yes = False,
     dry_run: DryRun = False,
+    history: History = False,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
@@ -325,5 +327,6 @@ def trace_delete(
         url=url,
         is_confirmed=yes,
         is_dry_run=dry_run,
+        erases_history=history,
         as_json=as_json,
     )

@@ -26,6 +26,10 @@ _PREVIEW_TIMEOUT_S: Final = 1_300.0
 _PROBLEM_WAIT_S: Final = 120.0
 """How long the command waits for a deletion whose attempts fail."""
 
+_HISTORY: Final = (
+    "the text of all incidents that have outlived their spans or are damaged"
+)
+
 _TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{32}")
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
@@ -54,6 +58,7 @@ def delete(  # the command's options
     is_confirmed: bool,
     is_dry_run: bool,
     as_json: bool,
+    erases_history: bool = False,
     sample_lines: SampleLines = trace_lines,
 ) -> int:
     """Preview, confirm and delete, in as many rounds as the stack's limit requires.
@@ -61,6 +66,7 @@ def delete(  # the command's options
     A filter of None is not set. The stack rejects empty ones, such as unset variables.
     """
     deleted, ids, code = 0, [], EXIT_OK
+    extra = f", and {_HISTORY}" if erases_history else ""
     with json_errors(as_json=as_json):
         if not (is_confirmed or is_dry_run or sys.stdin.isatty()):
             raise ConfigError(
@@ -70,20 +76,27 @@ def delete(  # the command's options
         while True:
             preview = asyncio.run(_preview(url, signal, filters))
             unsearched, count = preview["unsearched"], preview["count"]
-            lines = _preview_lines(signal, preview, sample_lines)
+            lines = list(_preview_lines(signal, preview, sample_lines))
+            if erases_history:
+                lines.append(f"also selected: {_HISTORY}")
             # With --json, standard output is reserved for the result.
             (print_notes if as_json else print_text)(lines)
-            if is_dry_run or not count:
+            if is_dry_run or not (count or erases_history):
                 break
-            if not is_confirmed and not _confirm(signal, count):
+            if not is_confirmed and not _confirm(signal, count, extra):
                 print_notes(["cancelled"])
                 code = EXIT_TASK
                 break
-            status = asyncio.run(_delete(url, signal, preview["keys"]))
+            body: dict[str, object] = {signal: preview["keys"]}
+            if erases_history:  # Earlier releases reject the field.
+                body["history"] = True
+            status = asyncio.run(_delete(url, body))
             deleted, unsearched = deleted + count, status["unsearched"]
             ids.append(status["id"])
             if not as_json:
-                print_text([f"deleted {_amount(signal, count)} ({status['id']})"])
+                print_text(
+                    [f"deleted {_amount(signal, count)}{extra} ({status['id']})"]
+                )
             if not preview["truncated"]:
                 break
     print_notes(f"warning: not searched: {file}" for file in unsearched)
@@ -105,10 +118,10 @@ async def _preview(
     return parse_response(DeletionPreview, response, "a preview", "stack")
 
 
-async def _delete(url: str, signal: Signal, keys: list[str]) -> DeletionStatus:
+async def _delete(url: str, body: Mapping[str, object]) -> DeletionStatus:
     async with open_query(url) as query:
         status = _status(
-            await query.request("/api/zs/delete", content=json.dumps({signal: keys}))
+            await query.request("/api/zs/delete", content=json.dumps(body))
         )
         name, shown, healthy_s = status["id"], None, monotonic()
         while not status["complete"]:
@@ -154,9 +167,11 @@ def _preview_lines(
         yield f"matched: {_amount(signal, count)}{shown}"
 
 
-def _confirm(signal: Signal, count: int) -> bool:
+def _confirm(signal: Signal, count: int, extra: str) -> bool:
     related = ", including log records and exemplars" if signal == "traces" else ""
-    sys.stderr.write(f"Permanently delete {_amount(signal, count)}{related}? [y/N] ")
+    sys.stderr.write(
+        f"Permanently delete {_amount(signal, count)}{related}{extra}? [y/N] "
+    )
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 

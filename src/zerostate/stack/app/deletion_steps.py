@@ -55,10 +55,6 @@ def deletion_service(  # one argument for each place
     async def erase_running(_intent: Intent) -> None:
         await upkeep.erase_deleted()
 
-    async def erase_incidents(_intent: Intent) -> None:
-        await evaluator.erase_deleted()
-        await incidents.errors.history.erase_deleted()
-
     async def erase_alerts(_intent: Intent) -> None:
         if alerting:
             await alerting.erase_orphaned()
@@ -82,7 +78,7 @@ def deletion_service(  # one argument for each place
         clear_memory,
         erase_running,
         partial(_erase_triage, triage),
-        erase_incidents,
+        partial(_erase_incidents, incidents),
         erase_alerts,
         erase_queues,
     ]
@@ -97,6 +93,13 @@ def deletion_service(  # one argument for each place
 async def _erase_triage(triage: TriageStore, intent: Intent) -> None:
     if not intent.passes:
         await triage.erase_text()
+
+
+async def _erase_incidents(incidents: StoredIncidents, intent: Intent) -> None:
+    await incidents.evaluator.erase_deleted()
+    await incidents.errors.history.erase_deleted()
+    if intent.erases_history and not intent.passes:
+        await incidents.evaluator.erase_history()
 
 
 def unused_files(config: StackConfig, alerting: Alerting | None) -> Iterator[str]:

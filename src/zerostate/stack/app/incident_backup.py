@@ -7,20 +7,26 @@ from urllib.parse import quote
 
 from zerostate._base.files import touch_private
 from zerostate._base.platform.files import remove
+from zerostate._base.sqlite import translate_errors
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.incidents.database import INCIDENTS_FILE
+from zerostate.stack.incidents.database import INCIDENTS_FILE, damaged_files
+from zerostate.stack.incidents.salvage import is_readable
 
 
 def copy_incidents(source: Path, to: Path) -> dict[Path, str]:
-    """Copy the database, if any, to the directory `to`; return the problem if it is skipped.
+    """Copy the database, if any, to the directory `to`; return why history is missing.
 
     Raises:
         OSError: A file is inaccessible.
         StoreUnavailableError: SQLite cannot read the file or write the copy.
     """
     path, copy = source / INCIDENTS_FILE, to / INCIDENTS_FILE
+    problems = dict.fromkeys(
+        damaged_files(source),
+        "damaged history that the stack has set aside; skipped it. To accept the loss, remove it",
+    )
     if not path.is_file():
-        return {}
+        return problems
     log, modified_ns = source / f"{INCIDENTS_FILE}-wal", path.stat().st_mtime_ns
     # Without a log, no stack has the file open. A reader would create one, which a
     # read-only file system prevents.
@@ -28,10 +34,21 @@ def copy_incidents(source: Path, to: Path) -> dict[Path, str]:
     is_intact = _copy(path, copy, "immutable=1" if is_closed else "mode=ro")
     if is_closed and (log.exists() or path.stat().st_mtime_ns != modified_ns):
         is_intact = _copy(path, copy, "mode=ro")
-    if is_intact:
-        return {}
-    remove(copy)
-    return {path: "damaged; skipped it, so incidents will be rebuilt from the spans"}
+    remedy = "The stack recovers the rest when it reads the damaged part"
+    if not is_intact:
+        remove(copy)
+        problems[path] = f"damaged; skipped it, with the history of incidents. {remedy}"
+    elif not _has_readable_facts(copy):
+        problems[path] = f"copied, but some incidents are unreadable. {remedy}"
+    return problems
+
+
+def _has_readable_facts(path: Path) -> bool:
+    with translate_errors("incidents", path), closing(sqlite3.connect(path)) as copy:
+        # A stack that is just starting has not created its tables yet.
+        has_table = copy.execute("pragma table_info(facts)").fetchall()
+        rows = copy.execute("select * from facts") if has_table else ()
+        return all(is_readable("facts", row) for row in rows)
 
 
 def _copy(path: Path, copy: Path, parameter: str) -> bool:

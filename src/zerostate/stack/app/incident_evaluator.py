@@ -62,7 +62,7 @@ class StoredIncidents:
         self._resources.close()
 
     def unsearched_files(self) -> Iterator[str]:
-        """Yield the reason, if any, why a deletion may leave data in the database."""
+        """Yield the reasons why a deletion may leave data in the database."""
         if not self._has_file and self._path.exists():
             yield (
                 f"{self._path} belongs to another stack; send deletions to that stack, "
@@ -70,10 +70,11 @@ class StoredIncidents:
             )
         elif self._has_file and self.evaluator.has_expired_history():
             yield (
-                f"{self._path} holds incidents whose spans have expired; to remove them, "
-                f"stop the stack and delete {INCIDENTS_FILE}*, and the other incidents "
-                "will be rebuilt"
+                f"{self._path} holds incidents whose spans have expired; to remove their "
+                "text, repeat the command with --history"
             )
+        for path in self.evaluator.database.damaged_files():
+            yield f"{path} is damaged; to remove it, repeat the command with --history"
 
     def _claim(self, config: StackConfig) -> bool:
         try:

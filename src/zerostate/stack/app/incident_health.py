@@ -23,6 +23,12 @@ def health_warnings(evaluator: Evaluator) -> dict[str, str]:
             "incidents": f"the evaluation of incidents has not caught up for {lag_s:,.0f} s,"
             " so incidents may be missing"
         }
+    if damaged := evaluator.database.damaged_files():
+        return {
+            "incidents": "the history of incidents and errors was damaged, and may be"
+            f" incomplete; the original is kept as {damaged[-1].name} in the data"
+            " directory. Restore a backup or accept the loss, and then remove that file"
+        }
     return {}
 
 

@@ -23,12 +23,14 @@ class Intent:
     Attributes:
         requested_ns: The wall clock time of the request.
         passes: The number of completed passes over the stored data.
+        erases_history: Whether to remove the text of incidents that cannot be searched.
     """
 
     id: str
     deletion: Deletion
     requested_ns: int
     passes: int = 0
+    erases_history: bool = False
 
     def save(self, directory: Path) -> None:
         """Write the intent durably, or raise `StoreUnavailableError`."""
@@ -36,6 +38,7 @@ class Intent:
             "version": FORMAT_VERSION,
             "requested_ns": self.requested_ns,
             "passes": self.passes,
+            "history": self.erases_history,
             "minutes": sorted(self.deletion.minutes),
             "traces": bytes(self.deletion.traces).hex(),
             "logs": bytes(self.deletion.logs).hex(),
@@ -88,6 +91,7 @@ def read_intent(path: Path) -> Intent:
             deletion,
             int(document["requested_ns"]),
             int(document["passes"]),
+            erases_history=document.get("history") is True,
         )
     except (OSError, ValueError, TypeError, KeyError) as error:
         raise StoreCorruptError(

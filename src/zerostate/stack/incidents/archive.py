@@ -7,14 +7,13 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple, final
 
-import numpy as np
-
 from zerostate._base.caches import LruCache
-from zerostate.stack.incidents.database import Database, pack, unpack
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.records import decode_summary, encode_summary
 from zerostate.trace_analysis.changes.charges import Series
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.messages import CONTEXT_MINUTES, with_queue_cells
-from zerostate.trace_analysis.changes.summaries import CELL, MESSAGE, Summary
+from zerostate.trace_analysis.changes.summaries import Summary
 from zerostate.trace_analysis.changes.thresholds import RESOLUTIONS_S, STEP_S
 
 LOGS: Final = 0
@@ -32,12 +31,6 @@ _MIN_STORED_CELLS: Final = 200
 _BATCH_CELLS: Final = 200_000
 _MIN_MINUTE_CELLS: Final = 100
 """The cells that are evaluated at a time. Even a quiet minute has some overhead."""
-
-
-class _Block(NamedTuple):
-    series: list[Series]
-    cells: bytes
-    messages: bytes
 
 
 class Minute(NamedTuple):
@@ -73,7 +66,7 @@ class SummaryArchive:
         }
         self._numbers: list[int] = []
         self._cache = LruCache[tuple[int, int], Summary](_CACHE_BYTES)
-        self._known: dict[Series, Series] = {}
+        self._known = dict[Series, Series]()
 
     def numbers(self, first_s: float = 0, end_s: float = math.inf) -> list[int]:
         """Return the summarised minutes that overlap a range, in ascending order."""
@@ -219,14 +212,7 @@ class SummaryArchive:
             self._cache.discard(key)
 
     def _put(self, step_s: int, summaries: Mapping[int, Summary]) -> None:
-        rows = [
-            (
-                step_s,
-                number,
-                pack((each.series, each.cells.tobytes(), each.messages.tobytes())),
-            )
-            for number, each in summaries.items()
-        ]
+        rows = [(step_s, n, encode_summary(each)) for n, each in summaries.items()]
         self._database.write("replace into summaries values (?, ?, ?)", rows)
         for number, summary in summaries.items():
             self._remember(step_s, number, summary)
@@ -239,14 +225,8 @@ class SummaryArchive:
                 *(step_s, missing[0], missing[-1]),
             ):
                 if cached.get(number, Summary()) is None:
-                    series, cells, messages = unpack(content, _Block)
-                    arrays = (
-                        np.frombuffer(cells, CELL),
-                        np.frombuffer(messages, MESSAGE),
-                    )
-                    cached[number] = self._remember(
-                        step_s, number, Summary(series, *arrays)
-                    )
+                    summary = decode_summary(content)
+                    cached[number] = self._remember(step_s, number, summary)
         return {number: each for number, each in cached.items() if each is not None}
 
     def _remember(self, step_s: int, number: int, summary: Summary) -> Summary:

@@ -3,24 +3,30 @@
 import logging
 import shutil
 import sqlite3
-import zlib
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import RLock
 from typing import Any, Final, TypeVar, final
 
-import msgspec
-import numpy as np
-
 from zerostate._base.files import ensure_private
-from zerostate._base.platform.files import make_private_directory, remove
+from zerostate._base.platform.files import make_private_directory, remove, replace
 from zerostate._base.sqlite import open_store, transaction, translate_errors
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
+from zerostate.stack.incidents.records import (
+    FORMAT_VERSION,
+    DamagedError,
+    decode_fact,
+    encode_fact,
+)
+from zerostate.stack.incidents.salvage import salvage
 
 INCIDENTS_FILE: Final = "incidents.db"
-FORMAT_VERSION: Final = 3
+_DRAFT_FILE: Final = f"{INCIDENTS_FILE}.new"
+
+_DAMAGED_FILES: Final = tuple(f"{INCIDENTS_FILE}.damaged-{n}" for n in range(1, 9))
+"""The names under which damaged files are kept. Recurring damage must not fill the disk."""
 
 _SUFFIXES: Final = ("", "-wal", "-shm")
 
@@ -75,24 +81,9 @@ _Value = TypeVar("_Value")
 _log: Final = logging.getLogger(__name__)
 
 
-class DamagedError(StoreCorruptError):
-    """The file cannot be read, and has to be rebuilt from the telemetry."""
-
-
-def pack(value: object) -> bytes:
-    """Encode a value. The compression includes a checksum."""
-    return zlib.compress(msgspec.msgpack.encode(value, enc_hook=_plain), 1)
-
-
-def _plain(number: np.generic) -> object:
-    return number.item()
-
-
-def unpack(content: bytes, kind: type[_Value]) -> _Value:
-    try:
-        return msgspec.msgpack.decode(zlib.decompress(content), type=kind)
-    except (zlib.error, msgspec.DecodeError, TypeError) as error:
-        raise DamagedError(f"{INCIDENTS_FILE} has a damaged record: {error}") from error
+def damaged_files(directory: Path) -> list[Path]:
+    """Return the files that `Database.recover` has set aside."""
+    return [directory / name for name in _DAMAGED_FILES if (directory / name).exists()]
 
 
 @final
@@ -106,7 +97,7 @@ class Database:
     def __init__(self, directory: Path | None, *, is_read_only: bool = False) -> None:
         """Without a directory, nothing is persisted. A read-only one is used as a copy."""
         self._path = directory and directory / INCIDENTS_FILE
-        self._is_copy = is_read_only
+        self._directory, self._needs_copy = directory, is_read_only
         self._connection: sqlite3.Connection | None = None
         self._resources = ExitStack()
         self._lock = RLock()
@@ -132,7 +123,7 @@ class Database:
 
     def facts(self, name: str, kind: type[_Value]) -> dict[str, _Value]:
         rows = self.rows("select key, content from facts where kind = ?", name)
-        return {key: unpack(content, kind) for key, content in rows}
+        return {key: decode_fact(name, content, kind) for key, content in rows}
 
     def update_facts(
         self, name: str, old: dict[str, _Value], new: dict[str, _Value]
@@ -140,7 +131,7 @@ class Database:
         """Store the difference between two versions of the facts of one kind."""
         removed = [(name, key) for key in old.keys() - new.keys()]
         changed = [
-            (name, key, pack(value))
+            (name, key, encode_fact(name, value))
             for key, value in new.items()
             if value is not old.get(key) and value != old.get(key)
         ]
@@ -156,60 +147,85 @@ class Database:
         if is_busy:
             raise StoreUnavailableError(f"{self._path} is being read by a backup")
 
-    def discard(self) -> None:
-        """Delete the file, so that the next use starts from scratch."""
-        with self._lock:
+    def recover(self) -> None:
+        """Set the damaged file aside, and continue with its readable history in a new one."""
+        with self._guarded():
             self._disconnect()
-            if self._is_copy:
-                self._path = None
-            for suffix in _SUFFIXES if self._path else ():
-                remove(Path(f"{self._path}{suffix}"))
+            if (path := self._path) is None:
+                return
+            names = map(path.with_name, _DAMAGED_FILES)
+            kept = next((each for each in names if not each.exists()), None)
+            if kept is None:
+                raise StoreUnavailableError(
+                    f"{path} is damaged again; check the disk, and move "
+                    f"{INCIDENTS_FILE}.damaged-* out of the data directory"
+                )
+            draft = path.with_name(_DRAFT_FILE)
+            _remove(draft)
+            with closing(_connect(draft)) as target:
+                salvage(path, target)
+            # The log moves first, so that SQLite never applies it to the new file.
+            for suffix in reversed(_SUFFIXES):
+                with suppress(FileNotFoundError):
+                    replace(Path(f"{path}{suffix}"), Path(f"{kept}{suffix}"))
+            replace(draft, path)
+
+    def damaged_files(self) -> list[Path]:
+        return damaged_files(self._directory) if self._directory else []
+
+    def remove_damaged_files(self) -> None:
+        with self._guarded():
+            if self._path:
+                for name in _DAMAGED_FILES:
+                    _remove(self._path.with_name(name))
 
     def close(self) -> None:
         with self._lock:
             self._is_closed = True
             self._disconnect()
+            self._resources.close()
 
     def __del__(self) -> None:
-        self._disconnect()
+        self.close()
 
     def _disconnect(self) -> None:
-        self._connection = None
-        with suppress(sqlite3.Error):
-            self._resources.close()
+        connection, self._connection = self._connection, None
+        if connection:
+            with suppress(sqlite3.Error):
+                connection.close()
 
     @contextmanager
     def _connected(self) -> Iterator[sqlite3.Connection]:
+        with self._guarded():
+            self._connection = self._connection or self._open()
+            yield self._connection
+
+    @contextmanager
+    def _guarded(self) -> Iterator[None]:
         with self._lock:
             if self._is_closed:
                 raise StoreUnavailableError("the stack is stopping")
             try:
                 with translate_errors("incidents", self._path):
-                    self._connection = self._connection or self._open()
-                    yield self._connection
+                    yield
             except StoreCorruptError as error:
                 if isinstance(error.__cause__, sqlite3.Error):
                     raise DamagedError(f"{self._path}: {error.__cause__}") from error
                 raise
             except OSError as error:
                 raise StoreUnavailableError(
-                    f"cannot open {self._path}: {error.strerror}"
+                    f"cannot access {self._path}: {error.strerror}"
                 ) from error
 
     def _open(self) -> sqlite3.Connection:
-        self._disconnect()
-        path = self._copy(self._path) if self._path and self._is_copy else self._path
-        if path:
-            make_private_directory(path.parent)
-            ensure_private(path, *_SUFFIXES[1:])
-        connection = open_store(
-            path or Path(":memory:"),
-            FORMAT_VERSION,
-            lambda _, stored: ";".join(_MIGRATIONS[stored:]),
-            pragmas=_PRAGMAS,
-        )
-        self._resources.callback(connection.close)
-        return connection
+        if self._path and self._needs_copy:
+            self._path, self._needs_copy = self._copy(self._path), False
+        if self._path and (draft := self._path.with_name(_DRAFT_FILE)).exists():
+            # A recovery was interrupted. Its draft is complete once the original has moved.
+            if not self._path.exists():
+                replace(draft, self._path)
+            _remove(draft)
+        return _connect(self._path)
 
     def _copy(self, path: Path) -> Path | None:
         """Copy the file to a temporary directory, or return None to work in memory."""
@@ -223,3 +239,20 @@ class Database:
             _log.warning("cannot copy %s (%s); evaluating the spans again", path, error)
             return None
         return Path(directory, INCIDENTS_FILE)
+
+
+def _connect(path: Path | None) -> sqlite3.Connection:
+    if path:
+        make_private_directory(path.parent)
+        ensure_private(path, *_SUFFIXES[1:])
+    return open_store(
+        path or Path(":memory:"),
+        FORMAT_VERSION,
+        lambda _, stored: ";".join(_MIGRATIONS[stored:]),
+        pragmas=_PRAGMAS,
+    )
+
+
+def _remove(path: Path) -> None:
+    for suffix in reversed(_SUFFIXES):
+        remove(Path(f"{path}{suffix}"))

@@ -14,7 +14,6 @@ import numpy as np
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError, ZeroStateError
 from zerostate.stack.diagnosis.error_search import Failures, FailureSearch
 from zerostate.stack.diagnosis.trace_sample import Window
-from zerostate.stack.incidents.database import DamagedError
 from zerostate.stack.incidents.error_table import (
     PERIOD_NS,
     ErrorTable,
@@ -22,6 +21,7 @@ from zerostate.stack.incidents.error_table import (
     Period,
 )
 from zerostate.stack.incidents.evaluator import INTERVAL_S, Evaluator
+from zerostate.stack.incidents.records import DamagedError
 from zerostate.stack.incidents.summariser import LIVE_S, RECENT_S, SLICE_S
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.periodic import PERIODIC

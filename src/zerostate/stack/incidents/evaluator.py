@@ -13,9 +13,11 @@ from typing import Final, NamedTuple, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
-from zerostate.stack.incidents.database import DamagedError, Database
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.explainer import Explainer
 from zerostate.stack.incidents.presence import Presence
+from zerostate.stack.incidents.records import DamagedError
 from zerostate.stack.incidents.result_table import ResultTable
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, Summariser
@@ -33,7 +35,6 @@ from zerostate.trace_analysis.changes.detector.replay import Replay
 from zerostate.trace_analysis.changes.episodes import Chart
 from zerostate.trace_analysis.changes.incidents import Incident, clusters
 from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, ONSET_S
-from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.units import NS_PER_S
 
 INTERVAL_S: Final = 60
@@ -100,6 +101,10 @@ class _State:
         self.quiet_s = max(stored_s, default=0) - RECENT_S
         """The start of the last round before any deletion that is under way."""
 
+    def eraser(self) -> TextEraser:
+        changes = self.changes.values()
+        return TextEraser(changes, self.summariser, self.explainer.witnessed_s)
+
 
 @final
 class Evaluator:
@@ -134,7 +139,7 @@ class Evaluator:
         self._started_rounds = self._last_complete = 0
         self._last_start_s = -math.inf
         self._erasures = self._done_erasures = 0
-        self._is_closed = False
+        self._is_closed = self._must_erase_text = False
 
     @property
     def health(self) -> Health:
@@ -195,6 +200,15 @@ class Evaluator:
             await asyncio.to_thread(self.stored.erase)
         except DamagedError as error:
             self.damage = error
+        await self._finish_erasure()
+
+    async def erase_history(self) -> None:
+        """Remove what `erase_deleted` cannot search. Call it afterwards; it raises alike."""
+        self._must_erase_text = True
+        await self._finish_erasure()
+        await asyncio.to_thread(self.database.remove_damaged_files)
+
+    async def _finish_erasure(self) -> None:
         if not await self.catch_up(math.inf):
             raise StoreUnavailableError(
                 f"cannot evaluate incidents: {self._health.problem}"
@@ -202,23 +216,20 @@ class Evaluator:
         await asyncio.to_thread(self.database.scrub)
 
     def has_expired_history(self) -> bool:
-        """Return whether incidents outlive their spans, so that no deletion can find them."""
+        """Return whether incidents have text of expired spans, which no deletion can find."""
         if self._state is None:
             return False
-        counts, minutes = (
-            self._state.summariser.counts,
-            self._state.summariser.archive.minutes,
-        )
-        logged = {number for number, each in minutes.items() if each.logs}
+        changes, eraser = self._state.changes.values(), self._state.eraser()
         episodes = (e for each, _ in self.results.incidents for e in each.episodes)
-        return any(
-            not any(
-                int(each.start_s // 60) + offset
-                in (logged if each.effect is Effect.LOGGING else counts)
-                for offset in (-1, 0, 1)
-            )
-            for each in episodes
-        )
+        has_text = any(eraser.episode(each) != each for each in episodes)
+        return has_text or any(eraser.change(each) != each for each in changes)
+
+    def _erase_text(self, state: _State) -> None:
+        eraser = state.eraser()
+        with self.database.transaction():
+            state.explainer.erase_text(eraser)
+            self._save(state, list(map(eraser.change, state.changes.values())))
+        state.is_explained = self._must_erase_text = False
 
     async def accept(self, incident: Incident) -> None:
         """Make the present behaviour of an open incident normal. Raises like `TriageStore.update`."""
@@ -292,7 +303,7 @@ class Evaluator:
 
     def _rebuild(self) -> None:
         """Start a new file, with the incidents that were loaded before the damage showed."""
-        self.database.discard()
+        self.database.recover()
         if state := self._state:
             self.database.update_facts("changes", {}, state.changes)
             state.explainer.save_all()
@@ -320,19 +331,21 @@ class Evaluator:
             }
             touched.update(await state.summariser.shrunken())
             await self._forget(state, sorted(touched), now_s)
+            # After a recovery, explanations exist for minutes that have no summary yet.
+            unknown = set(await self.sources.samples.minute_counts()) - minutes.keys()
+            await asyncio.to_thread(state.explainer.forget, unknown)
             await state.explainer.forget_logs()
             await asyncio.to_thread(self.surveys.keep, ())
             state.is_explained, self._done_erasures = False, erasures
         elif is_upkeep_due and is_shared and math.isfinite(self.retention.keep_s):
             # Another stack may have deleted spans. The database expires only the oldest.
             oldest = (now_s - self.retention.keep_s) // 60 + 1
-            await self._forget(
-                state,
-                [n for n in await state.summariser.shrunken() if n > oldest],
-                now_s,
-            )
+            deleted = [n for n in await state.summariser.shrunken() if n > oldest]
+            await self._forget(state, deleted, now_s)
         has_changed = await state.summariser.refresh(now_s)
         has_changed |= await asyncio.to_thread(self._detect, state, now_s)
+        if self._must_erase_text:
+            await asyncio.to_thread(self._erase_text, state)
         has_changed |= await state.explainer.witness(state.changes.values(), now_s)
         if is_upkeep_due and not (self.health.backlog_spans or self.is_deleting()):
             state.upkeep_s = now_s

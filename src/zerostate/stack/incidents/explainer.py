@@ -13,6 +13,7 @@ import numpy as np
 from zerostate.errors import ZeroStateError
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.error_logs import log_episode
+from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.investigator import Inquiry, Investigator
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, SLICE_S, Summariser
@@ -108,6 +109,39 @@ class Explainer:
         self._database.update_facts("episodes", {}, self._explained)
         self._database.update_facts("charts", {}, self._charts)
         self._database.update_facts("witnesses", {}, self.witnessed_s)
+
+    def erase_text(self, eraser: TextEraser) -> None:
+        """Remove the text of expired telemetry from the stored state. Blocks."""
+        explained = {
+            eraser.key(key): each._replace(
+                inputs=[(eraser.key(own[0]), *own[1:]) for own in each.inputs],
+                episodes=list(map(eraser.episode, each.episodes)),
+            )
+            for key, each in self._explained.items()
+        }
+        charts = {
+            key: each._replace(chart=eraser.chart(each.chart))
+            for key, each in self._charts.items()
+        }
+        witnessed_s = {eraser.key(key): at_s for key, at_s in self.witnessed_s.items()}
+        self._database.update_facts("episodes", self._explained, explained)
+        self._database.update_facts("charts", self._charts, charts)
+        self._database.update_facts("witnesses", self.witnessed_s, witnessed_s)
+        self._explained, self._charts, self.witnessed_s = explained, charts, witnessed_s
+
+    def _storage_key(self, first: Change) -> str:
+        """Return the key of the explanation of a cluster, given its first change.
+
+        Without spans it cannot be made again, so it must survive a new first change.
+        """
+        key, has_spans = first.key, int(first.start_s // 60) in self._summariser.counts
+        if has_spans or key in self._explained:
+            return key
+        for stored_key, each in self._explained.items():
+            followed = (own for episode in each.episodes for own in episode.changes)
+            if key in followed or any(key == own[0] for own in each.inputs):
+                return stored_key
+        return key
 
     async def witness(self, changes: Iterable[Change], now_s: float) -> bool:
         """Update `witnessed_s`, and return whether it has changed."""
@@ -210,7 +244,7 @@ class Explainer:
     ) -> dict[str, _Explained]:
         result = {}
         for cluster in sorted(groups, key=lambda each: -each[0].start_s):
-            key, (first_s, end_s) = cluster[0].key, window_s(cluster)
+            key, (first_s, end_s) = self._storage_key(cluster[0]), window_s(cluster)
             inputs = [
                 (
                     e.key,

@@ -11,7 +11,8 @@ from itertools import accumulate
 from typing import Final, TypeVar, final
 
 from zerostate.errors import ZeroStateError
-from zerostate.stack.incidents.database import Database, pack, unpack
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.records import pack, unpack
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.store.capabilities.stored_results import Result, StoredResults
 

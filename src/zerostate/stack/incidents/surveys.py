@@ -11,7 +11,8 @@ from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.diagnosis.incident_schemas import Incident
 from zerostate.stack.diagnosis.log_changes import Periods
 from zerostate.stack.diagnosis.schemas import ConcurrentChanges
-from zerostate.stack.incidents.database import Database, unpack
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.records import decode_fact
 from zerostate.units import NS_PER_S
 
 _KIND: Final = "surveys"
@@ -75,7 +76,7 @@ class Surveys:
         with suppress(ZeroStateError):
             statement = "select content from facts where kind = ? and key = ?"
             for (content,) in self._database.rows(statement, _KIND, key):
-                return unpack(content, _Survey)
+                return decode_fact(_KIND, content, _Survey)
         return None
 
     def _save(self, key: str, survey: _Survey, generation: int) -> None:

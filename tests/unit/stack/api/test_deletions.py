@@ -79,6 +79,7 @@ def test_preview_above_the_limit_is_marked(app, monkeypatch):
         (LOGS, {"words": '""', "service": "a"}, "must not be empty"),
         (LOGS, {"words": "a", "service": ""}, "must be a non-empty string"),
         ("/api/zs/delete", {}, "must list the keys"),
+        ("/api/zs/delete", {"history": "no"}, "true or false"),
         ("/api/zs/delete", {"traces": ["ab"]}, "32 hex digits"),
         ("/api/zs/delete", {"traces": ["a" * 32]}, "--read-only"),
     ],

@@ -180,9 +180,11 @@ class DeletionsApi:
         )
 
     async def _delete(self, request: Request) -> Response:
-        body = await _json_object(request, ("traces", "logs"))
+        body = await _json_object(request, ("traces", "logs", "history"))
         deletion = Deletion(_keys(body, "traces"), _keys(body, "logs"))
-        if not deletion.traces and not deletion.logs:
+        if not isinstance(erases_history := body.get("history", False), bool):
+            raise InvalidQueryError("'history' must be true or false")
+        if not (deletion.traces or deletion.logs or erases_history):
             raise InvalidQueryError("'traces' or 'logs' must list the keys to delete")
         if self._deleter is None:
             raise InvalidQueryError(
@@ -190,6 +192,7 @@ class DeletionsApi:
             )
         await self._store.eraser.authorise(deletion)
         intent = self._deleter.new_intent(deletion)
+        intent.erases_history = erases_history
 
         def audit(outcome: str) -> None:
             record_deletion(
@@ -198,6 +201,7 @@ class DeletionsApi:
                 outcome=outcome,
                 traces=len(deletion.traces),
                 logs=len(deletion.logs),
+                **({"history": True} if erases_history else {}),
             )
 
         def audit_end(outcome: str) -> None:

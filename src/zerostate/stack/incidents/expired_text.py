@@ -1,0 +1,118 @@
+"""The removal of text from incidents whose telemetry has expired, which no deletion can search."""
+
+import re
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import Final, final
+
+from zerostate.stack.incidents.summariser import Summariser
+from zerostate.trace_analysis.changes.charges import Series
+from zerostate.trace_analysis.changes.detector.records import Change, Status, digest_of
+from zerostate.trace_analysis.changes.episodes import Cause, Chart, Episode, Example
+from zerostate.trace_analysis.changes.incidents import digest
+from zerostate.trace_analysis.changes.mechanisms import STATES
+from zerostate.trace_analysis.changes.tracks import Effect, Track
+
+_KEPT_FIELDS: Final = (
+    *("environment", "resource", "start_s", "end_s", "alarm_s", "known_s", "effect"),
+    *("mechanism", "time_s", "requests", "failed_requests", "abnormal", "is_estimate"),
+)
+"""The fields of an episode that remain. A new field is reset unless it is listed here."""
+
+_NOTICE: Final = "the details were deleted"
+_PLACEHOLDER: Final = re.compile(r"\[deleted [0-9a-f]{8}\]")
+
+
+@final
+class TextEraser:
+    """Idempotent conversions of stored values to those without the text of expired telemetry.
+
+    Times and figures remain, and so do the names of environments, services and other causes,
+    on which the id of an incident depends.
+    """
+
+    def __init__(
+        self,
+        changes: Collection[Change],
+        summariser: Summariser,
+        witnessed_s: Mapping[str, float],
+    ) -> None:
+        self._witnessed_s = witnessed_s
+        self._span_minutes = summariser.counts
+        minutes = list(summariser.archive.minutes.items())
+        self._log_minutes = {number for number, each in minutes if each.logs}
+        # Detection needs these names to follow a long outage, and a deletion can find them.
+        self._current_operations = {
+            series.operation
+            for each in changes
+            if self._is_stored(each.track.effect, each.start_s)
+            or self._is_stored(each.track.effect, each.progress.seen_s)
+            for series in (each.track.series, *dict(each.limits))
+        }
+        self._digests = {
+            digest_of(each.track): digest_of(self._track(each.track))
+            for each in changes
+        }
+
+    def key(self, key: str) -> str:
+        """Return the new key of a change, which depends on the name of its operation."""
+        track, _, rest = key.partition("-")
+        return f"{self._digests.get(track, track)}-{rest}"
+
+    def change(self, change: Change) -> Change:
+        track = self._track(change.track)
+        if track != change.track and track.effect is Effect.SILENT and change.is_open:
+            # Without its name, the return of the operation could never end the silence.
+            end_s = self._witnessed_s.get(change.key, change.progress.end_s)
+            closed = change.progress._replace(status=Status.ADOPTED, end_s=end_s)
+            change = replace(change, checkpoints=(closed,))
+        limits = tuple((self._series(series), level) for series, level in change.limits)
+        return replace(change, track=track, limits=limits)
+
+    def chart(self, chart: Chart) -> Chart:
+        return chart._replace(series=self._series(chart.series))
+
+    def episode(self, episode: Episode) -> Episode:
+        keys = list(map(self.key, episode.changes))
+        if self._is_stored(episode.effect, episode.start_s):
+            return replace(episode, changes=keys)
+        cause = episode.causes[0].name
+        detail = _placeholder(episode.subject.removeprefix(cause).strip())
+        return Episode(
+            **{name: getattr(episode, name) for name in _KEPT_FIELDS},
+            changes=keys,
+            track=self._track(episode.track),
+            subject=f"{cause} {detail}" if detail else cause,
+            state=STATES[episode.effect],
+            circumstance=f": {_NOTICE}",
+            evidence=_NOTICE,
+            error=_placeholder(episode.error),
+            causes=[Cause(each.name, each.kind, _NOTICE) for each in episode.causes],
+            path=[(name, self._operation(step)) for name, step in episode.path],
+            operations=tuple(
+                each._replace(operation=self._operation(each.operation))
+                for each in episode.operations
+            ),
+            example=Example("", ""),
+            chart=self.chart(episode.chart),
+        )
+
+    def _is_stored(self, effect: Effect, at_s: float) -> bool:
+        minutes = self._log_minutes if effect is Effect.LOGGING else self._span_minutes
+        return any(int(at_s // 60) + offset in minutes for offset in (-1, 0, 1))
+
+    def _track(self, track: Track) -> Track:
+        return track._replace(series=self._series(track.series))
+
+    def _series(self, series: Series) -> Series:
+        return series._replace(operation=self._operation(series.operation))
+
+    def _operation(self, name: str) -> str:
+        return name if name in self._current_operations else _placeholder(name)
+
+
+def _placeholder(text: str) -> str:
+    """Replace text with a short hash, so that different faults do not merge."""
+    if not text or _PLACEHOLDER.fullmatch(text):
+        return text
+    return f"[deleted {digest('', text)}]"
