@@ -1,11 +1,13 @@
 """Real peers in real processes, over loopback."""
 
 import json
+import math
 import signal
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from integration.p2p.peer_process import main as peer_main
 from kit.processes.line_process import line_process
@@ -102,14 +104,31 @@ async def test_killed_peer_is_detected_and_can_reconnect(me):
         assert await node.request(BOB.peer_id, "guild_join", b"")
 
 
-async def test_frozen_peer_is_detected_within_five_seconds(me):
+@pytest.fixture
+def clock():
+    """Trio's clock, which follows real time outside `virtual_time`."""
+    return MockClock(rate=1)
+
+
+@contextmanager
+def virtual_time(clock):
+    """Advance `clock` only while all tasks wait, so that no timer is late."""
+    clock.rate, clock.autojump_threshold = 0, 0
+    try:
+        yield
+    finally:
+        clock.rate, clock.autojump_threshold = 1, math.inf
+
+
+async def test_frozen_peer_is_detected_within_five_seconds(me, clock):
     node, _ = me
     async with peer_process(BOB) as (bob, address):
         await node.connect(address)
         await node.request(BOB.peer_id, "guild_join", b"")
         bob.send_signal(signal.SIGSTOP)
 
-        with trio.fail_after(5):
+        # In real time, the watchdog deliberately waits longer on busy cores.
+        with virtual_time(clock), trio.fail_after(5):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(node.wait_lost, BOB.peer_id)
                 with pytest.raises(PeerLostError):
