@@ -109,6 +109,12 @@ def normalise_message(message: str) -> str:
     return "*".join(_constant_parts(message)[0])
 
 
+def message_key(message: str) -> str:
+    """Return the normalised message, or nothing if it is only a status code."""
+    template = normalise_message(message)
+    return "" if re.fullmatch(r"(?:HTTP |gRPC status )?\*?", template) else template
+
+
 def message_pattern(message: str) -> str:
     """Return an RE2 pattern that fully matches the messages that normalise like `message`."""
     parts, is_truncated = _constant_parts(message)

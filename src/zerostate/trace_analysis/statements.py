@@ -41,6 +41,29 @@ _JSON_COMMAND: Final = re.compile(r'\{ ?"(\w+)" ?: ?(?:"([\w.-]+)")?')
 _JSON_BATCH: Final = re.compile(r"""["'](?:\$in|\$gte?|\$lte?|skip)["']""")
 
 
+MAX_UNFOLDED_CHARS: Final = 50_000
+"""The part of a statement that is searched for lists of columns."""
+
+_COLUMN: Final = r'[A-Za-z_"`][A-Za-z0-9_."`]*(?: (?:AS|as) [A-Za-z0-9_."`]+)?'
+COLUMN_LIST: Final = rf"([ (])(?:{_COLUMN},[ \n]*){{4,}}{_COLUMN}"
+"""Five or more columns, after the captured separator. Valid in Python and RE2."""
+
+_TABLE: Final = re.compile(
+    r"(?i)\b(?:EXTRACT ?\(\S+ FROM|DISTINCT FROM)\b|(?:\b(?:FROM|JOIN|INTO)|^UPDATE)"
+    r' (?:ONLY )?(?!LATERAL\b)(?:["`\[]?\w+["`\]]?\.){0,2}["`\[]?(\w+)(?![\w(.])'
+)
+
+
+def fold_columns(statement: str) -> str:
+    """Replace long lists of columns, behind which an ORM's tables would be cut off."""
+    return re.sub(COLUMN_LIST, r"\1…", statement[:MAX_UNFOLDED_CHARS])
+
+
+def tables_of(template: str) -> tuple[str, ...]:
+    """Return the names of the tables in the template of an SQL statement, without schemas."""
+    return tuple(dict.fromkeys(filter(None, _TABLE.findall(template))))
+
+
 class Statement(NamedTuple):
     """A statement; see `Call` for the fields."""
 

@@ -15,6 +15,7 @@ from zerostate.trace_analysis.changes.charges import (
     charges_of,
 )
 from zerostate.trace_analysis.changes.episodes import Cause, Example, kind_of
+from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.log_templates import (
     Deviation,
     Log,
@@ -24,10 +25,10 @@ from zerostate.trace_analysis.changes.log_templates import (
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.scales import Scale
-from zerostate.trace_analysis.changes.sentences import describe, label_of
+from zerostate.trace_analysis.changes.sentences import describe
 from zerostate.trace_analysis.changes.spans import Array, Spans, find, roots
 from zerostate.trace_analysis.changes.statistics import evidence, median
-from zerostate.trace_analysis.changes.symptoms import Symptom, measured
+from zerostate.trace_analysis.changes.symptoms import Symptom, label_of, measured
 from zerostate.trace_analysis.changes.thresholds import MIN_SHARE
 from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
@@ -93,8 +94,8 @@ def attribute(
         for rows in (both.rows[:size], both.rows[size:])
     )
     found = list(_symptoms(now, before))
-    symptoms = [symptom for symptom, _, _ in found]
-    candidates = [_of_symptom(now, before, symptoms, *each) for each in found]
+    losses = [Loss([symptom]) for symptom, _, _ in found]
+    candidates = [_of_symptom(now, before, losses, *each) for each in found]
     if all(logs):
         templates = list(map(templates_by_request, (selection, baseline), logs))
         candidates += _of_logs(now, list(deviations((now, before), templates)))
@@ -205,17 +206,15 @@ def _evidence(tests: Sequence[_Test]) -> float:
 def _of_symptom(  # noqa: PLR0917  # private
     now: Timeline,
     before: Timeline,
-    others: Sequence[Symptom],
+    others: Sequence[Loss],
     symptom: Symptom,
     score: float,
     strength: float,
 ) -> Attribution:
-    blamed = blame(now, symptom, others)
+    blamed = blame(now, Loss([symptom]), others)
     series, server = symptom.series, blamed.server
     name = series.resource if server == series.server else server
-    clause = describe(
-        now.labels, series, symptom.effect, symptom.rows, symptom.baseline
-    )
+    clause = describe(now.labels, symptom)
     usual, requests = (each.of(now.own(symptom.code)) for each in (before, now))
     if symptom.effect is Effect.FAILING:
         figures = [float(each["request_failed"].mean()) for each in (usual, requests)]

@@ -15,8 +15,11 @@ from zerostate.trace_analysis.changes.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
     Confinement,
     Requests,
+    chance_of,
     confinement,
+    typical_values,
 )
+from zerostate.trace_analysis.changes.impact import Loss, new_demand
 from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import (
     STALLING,
@@ -25,7 +28,8 @@ from zerostate.trace_analysis.changes.saturation import (
     Saturation,
 )
 from zerostate.trace_analysis.changes.scales import TIME
-from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.sentences import listed
+from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import median, quantile
 from zerostate.trace_analysis.changes.symptoms import (
     Symptom,
@@ -34,14 +38,12 @@ from zerostate.trace_analysis.changes.symptoms import (
 )
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
-    CERTAIN_SHARE,
     MIN_AFFECTED,
     MIN_BASELINE,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
-_MAX_ROLLOUT_S: Final = 600
 _MIN_VERSION_EVIDENCE: Final = 5.0
 """A version is one candidate, and a likely one."""
 
@@ -86,14 +88,22 @@ class Blame(NamedTuple):
     value: str = ""
     proof: Confinement | None = None
 
+    @property
+    def place(self) -> str:
+        """The value with its kind, such as ``version 2`` or ``hosts a and b``."""
+        kind = "version" if self.mechanism is Mechanism.DEPLOYMENT else self.mechanism
+        is_plural = self.proof is not None and len(self.proof.values) > 1
+        return f"{kind}{'s' if is_plural else ''} {self.value}"
+
 
 def blame(  # noqa: C901, PLR0911  # a list of rules
     timeline: Timeline,
-    symptom: Symptom,
-    others: Sequence[Symptom],
+    loss: Loss,
+    concurrent: Sequence[Loss],
     meters: Meters | None = None,
 ) -> Blame:
-    """Attribute a symptom, given those of its environment that start at about the same time."""
+    """Attribute a loss, given those of its environment that begin with it, itself included."""
+    symptom, others = loss.main, [each.main for each in concurrent]
     series, rows, baseline = symptom.series, symptom.rows, symptom.baseline
     if _is_relay_slow(timeline, symptom, others):
         return Blame(symptom, series.relay)
@@ -105,13 +115,18 @@ def blame(  # noqa: C901, PLR0911  # a list of rules
         return Blame(symptom, series.service)
     is_outgoing = series.signal not in (Signal.OWN, Signal.REQUEST)
     # A callee that also fails its other callers, or itself, is at fault.
-    is_shared = is_outgoing and any(
-        each.series.server == series.server and each.series.service != series.service
-        for each in others
-    )
-    version, proof = confined(timeline, symptom, "origin", "version")
-    if not is_shared and proof and proof.is_new:
-        return Blame(symptom, series.service, Mechanism.DEPLOYMENT, version, proof)
+    sharers = [
+        each
+        for each in concurrent
+        if is_outgoing
+        and each.series.server == series.server
+        and each.series.service != series.service
+    ]
+    is_shared = bool(sharers)
+    if release := _release(timeline, loss, sharers):
+        return release
+    if _is_starved(timeline, loss, concurrent):
+        return Blame(symptom, series.service, Mechanism.MORE_LOAD)
     is_delay = is_outgoing and not is_shared and symptom.effect is Effect.SLOW
     if is_delay and (mechanism := _callers_delay(timeline, symptom, others, meters)):
         return Blame(symptom, series.service, mechanism)
@@ -127,11 +142,34 @@ def blame(  # noqa: C901, PLR0911  # a list of rules
             return Blame(symptom, series.service, Mechanism.POOL)
     elif makes_more_calls(rows, baseline) and not are_retries(rows, baseline):
         return Blame(symptom, series.service, Mechanism.MORE_CALLS)
-    if place := _blamed_place(timeline, symptom, is_shared=is_shared):
+    if place := _blamed_place(timeline, loss, is_shared=is_shared):
         return place
-    if is_outgoing and _is_caller_stalled(timeline, symptom, others):
+    comparable = [each.main for each in concurrent if not each.is_minor(loss)]
+    if is_outgoing and _is_caller_stalled(timeline, symptom, comparable):
         return Blame(symptom, series.service, Mechanism.STALLED_CALLER)
     return Blame(symptom, series.server)
+
+
+def _release(timeline: Timeline, loss: Loss, sharers: Sequence[Loss]) -> Blame | None:
+    """Blame a new version, unless the callee also fails callers that have none."""
+    found = []
+    for each in (loss, *sharers):
+        proof = confined(timeline, each, "origin", "version")
+        is_callee = each is not loss and each.series.service == loss.series.server
+        if is_callee or not (proof and proof.is_new):
+            return None
+        found.append((len(each.rows), each.series.service, proof))
+    _, service, proof = max(found)
+    return Blame(loss.main, service, Mechanism.DEPLOYMENT, listed(proof.values), proof)
+
+
+def _is_starved(timeline: Timeline, loss: Loss, concurrent: Sequence[Loss]) -> bool:
+    """Return whether a service was slow itself while it computed for one route."""
+    service = loss.series.service
+    if not (loss.is_delay and any(e.series.server == service for e in concurrent)):
+        return False
+    demand = new_demand(timeline, service, loss.start_s, loss.end_s)
+    return demand is not None and demand.is_own_work
 
 
 def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
@@ -184,47 +222,51 @@ def commonest(values: Array) -> tuple[str, float]:
 
 
 def confined(
-    timeline: Timeline, symptom: Symptom, side: str, field: str
-) -> tuple[str, Confinement | None]:
-    """Test the commonest value of a field of the ``origin`` or ``callee`` of a symptom's rows."""
-    value, share = commonest(field_of(timeline, field, symptom.rows[side]))
-    if not value or share < CERTAIN_SHARE:
-        return "", None
-    # A call that a release has added has no earlier rows, but its requests do.
-    code = timeline.own(symptom.code) if side == "origin" else symptom.code
-    starts_s = symptom.rows["request_start_s"]
-    rows = timeline.during(
-        code, starts_s.min() - _MAX_ROLLOUT_S, symptom.rows["start_s"][-1]
-    )
-    is_affected = np.isin(rows["request"], symptom.rows["request"])
-    requests = Requests(
-        is_affected,
-        ~is_affected & (rows["request_start_s"] < starts_s.min()),
-        np.ones(len(rows)),
-        rows["series"],
-    )
+    timeline: Timeline, loss: Loss, side: str, field: str
+) -> Confinement | None:
+    """Search the values of a field of the ``origin`` or ``callee`` of a loss's rows."""
     known = field_of(timeline, field, np.append(np.arange(len(timeline.origins)), -1))
-    has_value = (known == value)[rows[side]]
+    names, codes = np.unique(known, return_inverse=True)
+    if not codes[loss.rows[side]].any():
+        return None
+    # A call that a release has added has no earlier rows, but its requests do.
+    series = {
+        timeline.own(e.code) if side == "origin" else e.code for e in loss.symptoms
+    }
+    last_s = loss.rows["start_s"][-1]
+    parts = [timeline.during(code, -np.inf, last_s) for code in sorted(series)]
+    rows = by_start(np.concatenate(parts))
+    is_affected = np.isin(rows["request"], loss.rows["request"])
+    is_earlier = rows["request_start_s"] < loss.rows["request_start_s"].min()
+    requests = Requests(is_affected, is_earlier, np.ones(len(rows)), rows["series"])
+    # The empty name has the code 0.
+    codes = codes[rows[side]]
+    at = np.flatnonzero((codes > 0) & ~is_earlier)
+    if not is_affected[at].any():
+        return None
+    chosen = typical_values(requests, at, codes[at])
     is_version = field == "version"
     min_evidence = _MIN_VERSION_EVIDENCE if is_version else MIN_CONFINEMENT_EVIDENCE
-    return value, confinement(requests, has_value, rows[side] >= 0, min_evidence)
+    min_evidence += chance_of(len(chosen), len(np.unique(codes[at])))
+    proof = confinement(requests, np.isin(codes, chosen), rows[side] >= 0, min_evidence)
+    return proof and proof._replace(values=tuple(names[chosen].tolist()))
 
 
-def _blamed_place(
-    timeline: Timeline, symptom: Symptom, *, is_shared: bool
-) -> Blame | None:
-    """Find the instance, host or zone of either side to which a symptom is confined."""
-    series, sides = symptom.series, {}
+def _blamed_place(timeline: Timeline, loss: Loss, *, is_shared: bool) -> Blame | None:
+    """Find the fewest instances, hosts or zones of either side to which a loss is confined."""
+    series, sides = loss.series, {}
     if series.signal is Signal.TRANSIT:
         sides["callee"] = series.server
     if not is_shared:
         sides["origin"] = series.service
+    found: dict[int, Blame] = {}
     for (side, service), mechanism in product(sides.items(), PLACES):
-        value, proof = confined(timeline, symptom, side, mechanism.value)
+        proof = confined(timeline, loss, side, mechanism.value)
         # Every restart replaces the only instance of a service.
         if proof and not proof.is_against_past:
-            return Blame(symptom, service, mechanism, value, proof)
-    return None
+            place = Blame(loss.main, service, mechanism, listed(proof.values), proof)
+            found.setdefault(len(proof.values), place)
+    return found[min(found)] if found else None
 
 
 def periods_of(symptoms: Sequence[Symptom]) -> Periods:
@@ -277,12 +319,21 @@ def _callers_delay(
 def _is_caller_delayed(
     timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
 ) -> bool:
-    """Return whether a service's responses are as late as its calls, by a constant delay.
+    """Return whether a service's responses are as late as its calls.
 
-    A service whose workers wait for a slow callee also responds late, but its queue makes
-    that delay vary.
+    A service whose workers wait for a slow callee also responds late. But then its queue
+    makes that delay vary, and the callee is slow for its other callers too.
     """
     series = symptom.series
+    serves_others = (
+        sum(
+            len(timeline.during(code, symptom.start_s, symptom.last_s))
+            for code, each in enumerate(timeline.series)
+            if (each.signal, each.server) == (Signal.TRANSIT, series.server)
+            and each.service != series.service
+        )
+        >= MIN_BASELINE
+    )
     added_s = symptom.added_s / max(1, median(symptom.rows["calls"]))
     for inbound in others:
         is_inbound = inbound.series.server == series.service != inbound.series.service
@@ -293,11 +344,13 @@ def _is_caller_delayed(
         times_s = rows["time_s"] / np.maximum(rows["calls"], 1)
         low_s, high_s = (quantile(times_s, rows["weight"], q) for q in (0.25, 0.75))
         calls = timeline.during(inbound.code, *rows["start_s"][[0, -1]])
+        is_constant = high_s - low_s <= delay_s / 2 and len(rows) >= _TOTAL_SHARE * len(
+            calls
+        )
         if (
             inbound.effect is Effect.SLOW
             and max(added_s, delay_s) <= _MAX_DELAY_RATIO * min(added_s, delay_s)
-            and high_s - low_s <= delay_s / 2
-            and len(rows) >= _TOTAL_SHARE * len(calls)
+            and (serves_others or is_constant)
         ):
             return True
     return False

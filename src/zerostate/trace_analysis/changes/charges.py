@@ -66,6 +66,7 @@ class Series(NamedTuple):
 class Label(NamedTuple):
     text: str
     error: str
+    tables: tuple[str, ...] = ()
 
 
 CHARGE: Final = np.dtype(
@@ -73,7 +74,7 @@ CHARGE: Final = np.dtype(
         *((name, "u8") for name in ("trace_high", "trace_low")),
         *((name, "u8") for name in ("request", "caller", "span")),
         *((name, "f8") for name in ("start_s", "request_start_s")),
-        *((name, "f4") for name in ("time_s", "request_time_s", "weight")),
+        *((name, "f4") for name in ("time_s", "step_s", "request_time_s", "weight")),
         *((name, "i4") for name in ("series", "label", "origin", "callee", "calls")),
         *((name, "?") for name in ("failed", "has_error", "request_failed")),
         *((name, "?") for name in ("has_failed_span", "rejected", "request_rejected")),
@@ -84,8 +85,8 @@ CHARGE: Final = np.dtype(
 """What one request spent on one series.
 
 A request is a span at which work enters a service, and ``caller`` is the request above it,
-or 0. ``span``, ``start_s`` and ``label`` describe the step that failed or took most of
-the time. ``callee`` is the origin of the other side, or -1. ``failed`` is set only where
+or 0. ``span``, ``start_s``, ``step_s`` and ``label`` describe the step that failed or took most
+of the time. ``callee`` is the origin of the other side, or -1. ``failed`` is set only where
 a failure originated, and ``has_error`` also where a call passed one on or was retried.
 ``has_failed_span`` includes the rejections that the request handled. ``time_s`` counts
 concurrent calls once.
@@ -337,11 +338,13 @@ class _Forest:
         has_error = failed[at] & ~is_handled
         time_s = np.where(self.fact("is_blocking")[at], 0, self_s[at])
         _, groups = combine(self.request[at], rows["series"])
-        step_s = np.bincount(steps, time_s)[steps]
+        rows["step_s"] = step_s = np.bincount(steps, time_s)[steps]
         rows = rows[largest_of(groups, time_s, step_s, is_failure)]
         is_outer = ~self.is_call[self.parent[at]] | self.is_entry[at]
         rows["time_s"] = np.bincount(groups, time_s)
-        rows["time_s"] /= self._concurrency(at[is_outer], groups[is_outer], len(rows))
+        concurrency = self._concurrency(at[is_outer], groups[is_outer], len(rows))
+        rows["time_s"] /= concurrency
+        rows["step_s"] /= concurrency
         rows["has_failed_span"] = np.bincount(groups, failed[at]) > 0
         rows["is_model"] = np.bincount(groups, self.fact("is_model")[at]) > 0
         rows["calls"] = np.bincount(groups, is_outer)
@@ -419,7 +422,11 @@ class _Forest:
             for a, b, c, d in distinct
         )
         labels = (
-            Label(shapes[named].text, shapes[own].error or shapes[own].rejection)
+            Label(
+                shapes[named].text,
+                shapes[own].error or shapes[own].rejection,
+                shapes[own].tables,
+            )
             for named, own in zip(shape[other[firsts]], shape[at[firsts]], strict=True)
         )
         rows["series"] = encode(series, self.series)[groups]

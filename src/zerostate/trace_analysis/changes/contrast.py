@@ -1,5 +1,6 @@
-"""The test of whether the affected requests are those that have a value, such as a version."""
+"""The search for the values, such as a version or two hosts, that the affected requests have."""
 
+import math
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -9,6 +10,9 @@ from zerostate.trace_analysis.changes.statistics import evidence
 from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED, MIN_BASELINE
 
 MIN_CONFINEMENT_EVIDENCE: Final = 8.0
+
+MAX_VALUES: Final = 5
+"""A longer list of hosts or tenants explains nothing."""
 
 EARLIEST: Final = 10
 """A value that merely arrived during a fault is missing from this many first requests."""
@@ -53,6 +57,34 @@ class Confinement(NamedTuple):
     evidence: float
     is_new: bool
     is_against_past: bool = False
+    values: tuple[str, ...] = ()
+
+
+def typical_values(requests: Requests, rows: Array, codes: Array) -> list[int]:
+    """Return the value that is most typical of the affected requests, and those like it.
+
+    `rows` and `codes` are distinct pairs of a request and one of its values. Values are
+    ranked by how much their share of the affected requests exceeds that of the others.
+    """
+    is_affected = requests.is_affected[rows]
+    hits, others = (np.bincount(codes, each) for each in (is_affected, ~is_affected))
+    size, other_size = (len(np.unique(rows[e])) for e in (is_affected, ~is_affected))
+    gains = hits - others * size / max(other_size, 1)
+    best, *further = np.lexsort((-hits, -gains, hits == 0))[:MAX_VALUES].tolist()
+    chosen = [best]
+    for code in further:
+        covered = len(np.unique(rows[is_affected & np.isin(codes, chosen)]))
+        # The usual stalls hit every value, but a far smaller share of its requests.
+        shares = hits[[code, best]] / np.maximum((hits + others)[[code, best]], 1)
+        is_alike = hits[code] >= MIN_AFFECTED and shares[0] >= shares[1] / 2
+        if covered < size and gains[code] > 0 and is_alike:
+            chosen.append(code)
+    return sorted(chosen)
+
+
+def chance_of(chosen: int, candidates: int) -> float:
+    """Return the further evidence that several values need, since some set always fits."""
+    return math.log(math.comb(candidates, chosen)) if chosen > 1 else 0
 
 
 def confinement(

@@ -11,19 +11,20 @@ from zerostate.trace_analysis.changes.blame import Mechanism, periods_of
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
+from zerostate.trace_analysis.changes.impact import Loss, from_onset
 from zerostate.trace_analysis.changes.mechanisms import (
     Explanation,
     explain,
-    main_blame,
     rows_of,
 )
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.scales import WAIT
-from zerostate.trace_analysis.changes.sentences import describe, label_of
+from zerostate.trace_analysis.changes.sentences import describe
 from zerostate.trace_analysis.changes.spans import Array, Origin, find, span_keys
+from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.summaries import as_requests
-from zerostate.trace_analysis.changes.symptoms import Symptom, measured
+from zerostate.trace_analysis.changes.symptoms import Symptom, label_of, measured
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     QUIET_S,
@@ -143,7 +144,7 @@ def explain_symptoms(
 
 
 def _case(timeline: Timeline, group: Group, meters: Meters) -> Case:
-    blame, own = main_blame(group), group.symptoms
+    blame, own = group.main, group.symptoms
     if blame.symptom.effect is not Effect.SILENT:
         own = [each for each in own if each.effect is not Effect.SILENT]
     return Case(
@@ -164,7 +165,7 @@ def _episode(
     changes = [each.change for each in own if each.change]
     # A silence starts with its last request, which may be long before the fault.
     timed = [each for each in own if each.effect is not Effect.SILENT] or [main]
-    start_s = _onset_s(timed)
+    start_s = _onset_s(from_onset(Loss(timed)).symptoms)
     end_s = min(max(each.end_s for each in timed), timeline.end_s)
     operations, tops = _impact(timeline, own, start_s, end_s)
     if main.series.signal is Signal.QUEUE:
@@ -177,7 +178,6 @@ def _episode(
     has_failures = any(each.effect in FAILURES for each in own)
     if not has_failures and failed < requests * _BACKGROUND_FAILURE_RATIO:
         failed = 0
-    healthy = main.baseline[~main.baseline["request_failed"]][-20:]
     change = (
         main.change
         or next(iter(changes), None)
@@ -210,9 +210,23 @@ def _episode(
         abnormal=_abnormal_weights(own),
         is_estimate=bool(tops["weight"].max(initial=1) > 1),
         example=Example.of(main.rows),
-        healthy_example=Example.of(healthy) if len(healthy) else None,
+        healthy_example=_healthy_example(timeline, main, found),
         chart=_chart(timeline, main, start_s, end_s),
     )
+
+
+def _healthy_example(
+    timeline: Timeline, main: Symptom, found: Sequence[Symptom]
+) -> Example | None:
+    """Return an earlier request of the usual duration in whose trace nothing went wrong."""
+    rows = timeline.rows
+    unhealthy = [rows["trace_low"][rows["request_failed"] | rows["request_rejected"]]]
+    unhealthy += [each.rows["trace_low"] for each in found]
+    healthy = main.baseline[
+        ~np.isin(main.baseline["trace_low"], np.concatenate(unhealthy))
+    ]
+    healthy = healthy[healthy["request_time_s"] <= median(healthy["request_time_s"])]
+    return Example.of(healthy[-20:]) if len(healthy) else None
 
 
 def _onset_s(symptoms: Sequence[Symptom]) -> float:
@@ -275,8 +289,7 @@ def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[
             names[at:at] = consumers(timeline, main)
         evidence = "it served no requests"
         if main.effect is not Effect.SILENT:
-            rows = main.rows, main.baseline
-            evidence = describe(timeline.labels, series, main.effect, *rows)
+            evidence = describe(timeline.labels, main)
         for name in names:
             kind = kind_of(timeline, name, series)
             if name == member.server and (shared := _shared_kind(member)):

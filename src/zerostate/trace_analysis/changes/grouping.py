@@ -3,11 +3,13 @@
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.harmless import is_harmless
+from zerostate.trace_analysis.changes.impact import Loss, losses_of
 from zerostate.trace_analysis.changes.network.faults import is_of_network, is_ordinary
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.shared_causes import with_shared_causes
@@ -22,8 +24,8 @@ from zerostate.trace_analysis.changes.thresholds import (
 from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
+_TRIGGERS: Final = (Mechanism.DEPLOYMENT, Mechanism.CACHE_MISSES)
 _LEAD_S: Final = 3
-_MINOR_RATIO: Final = 5
 _MIN_STALL_S: Final = 0.5
 """A shorter delay neither reaches a timeout nor fills a backlog of connections."""
 
@@ -51,6 +53,31 @@ class Group:
     def end_s(self) -> float:
         return max(each.end_s for each in self.symptoms)
 
+    @cached_property
+    def loss(self) -> Loss:
+        """The impact of the group. It is read only after all its blames have been added."""
+        timed = [each for each in self.symptoms if each.effect is not Effect.SILENT]
+        return Loss(timed or self.symptoms)
+
+    @cached_property
+    def main(self) -> Blame:
+        """The blame that describes the group: the largest route of its largest loss."""
+        pools = defaultdict(list)
+        for each in self.blames:
+            series = each.symptom.series
+            is_proven = each.proof is not None and each.mechanism in _TRIGGERS
+            rank = (
+                is_proven,
+                is_proven and series.service == self.server,
+                each.symptom.effect is not Effect.SILENT,
+            )
+            pools[rank, series.signal, series.server, each.symptom.effect].append(each)
+        losses = {key: Loss([e.symptom for e in own]) for key, own in pools.items()}
+        key = max(pools, key=lambda each: (each[0], losses[each].impact))
+        main = losses[key].core.main
+        blamed = next(e for e in pools[key] if e.symptom.baseline is main.baseline)
+        return blamed._replace(symptom=main)
+
     def has(self, mechanism: Mechanism) -> bool:
         return any(each.mechanism is mechanism for each in self.blames)
 
@@ -68,10 +95,7 @@ def groups_of(
             by_environment[symptom.series.environment].append(symptom)
     tops = []
     for environment, found in by_environment.items():
-        blames = [
-            blame(timeline, each, _concurrent(each, found), meters) for each in found
-        ]
-        blames = with_shared_causes(timeline, blames, meters)
+        blames = with_shared_causes(timeline, _blames(timeline, found, meters), meters)
         groups = _nest(timeline, environment, _merge(timeline, blames))
         parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
         for group, own in zip(groups, parts, strict=True):
@@ -80,8 +104,16 @@ def groups_of(
     return sorted(tops, key=lambda group: (group.start_s, group.server))
 
 
-def _concurrent(symptom: Symptom, found: Sequence[Symptom]) -> list[Symptom]:
-    return [each for each in found if abs(each.start_s - symptom.start_s) <= ONSET_S]
+def _blames(
+    timeline: Timeline, found: Sequence[Symptom], meters: Meters
+) -> list[Blame]:
+    """Attribute each loss as a whole, and return the blames of its symptoms by start."""
+    losses, blames = losses_of(timeline, found), []
+    for loss in losses:
+        concurrent = [e.core for e in losses if e.core.begins_with(timeline, loss.core)]
+        blamed = blame(timeline, loss.core, concurrent, meters)
+        blames += [blamed._replace(symptom=each) for each in loss.symptoms]
+    return sorted(blames, key=lambda e: (e.symptom.start_s, e.symptom.code))
 
 
 def _merge(timeline: Timeline, blames: Sequence[Blame]) -> list[Group]:
@@ -197,16 +229,24 @@ def _explains(  # noqa: PLR0911  # a list of rules
     outlasts = group.end_s > cause.end_s + AFTERMATH_S
     if group.has(Mechanism.DEPLOYMENT) or outlasts or _is_too_small(cause, group):
         return False
+    return _is_consequence(timeline, cause, group, waiting)
+
+
+def _is_consequence(
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    """Return whether the impact of `cause` reaches `group` by a call path or a shared process."""
     delay_s = group.start_s - cause.start_s
-    if _spills_into(cause, group):
+    if all(each.series.signal is Signal.QUEUE for each in cause.symptoms):
+        is_failing = all(each.effect is Effect.FAILING for each in group.symptoms)
+        return group.server in waiting and abs(delay_s) <= ONSET_S and is_failing
+    if group.loss.is_minor(cause.loss):
+        return group.server in waiting or group.loss.series.service in waiting
+    if _spills_into(timeline, cause, group):
         # It may spill only once it has become worse, which starts further symptoms.
         return any(abs(group.start_s - s.start_s) <= ONSET_S for s in cause.symptoms)
-    if group.server not in waiting or _spills_into(group, cause):
+    if group.server not in waiting or _spills_into(timeline, group, cause):
         return False
-    if all(each.series.signal is Signal.QUEUE for each in cause.symptoms):
-        return abs(delay_s) <= ONSET_S and all(
-            each.effect is Effect.FAILING for each in group.symptoms
-        )
     # Requests that wait for a slow callee occupy their service's workers and connections.
     is_queueing = all(
         each.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
@@ -219,7 +259,10 @@ def _explains(  # noqa: PLR0911  # a list of rules
         and abs(group.start_s - each.start_s) <= _LEAD_S
         for each in cause.symptoms
     )
-    return delay_s <= (AFTERMATH_S if is_queueing or is_with_its_calls else ONSET_S)
+    if delay_s <= (AFTERMATH_S if is_queueing or is_with_its_calls else ONSET_S):
+        return True
+    # Later failures must not disappear in an open incident because their route is rare.
+    return group.loss.is_delay and group.loss.begins_with(timeline, cause.loss)
 
 
 def _is_too_small(cause: Group, group: Group) -> bool:
@@ -257,28 +300,22 @@ def _is_slow_itself(group: Group) -> bool:
     )
 
 
-def _spills_into(cause: Group, group: Group) -> bool:
+def _spills_into(timeline: Timeline, cause: Group, group: Group) -> bool:
     """Return whether a busy service also lengthens the calls that it times, by less."""
     own = [
-        each.added_s
+        each
         for each in cause.symptoms
         if each.series.signal is Signal.OWN and each.effect is Effect.SLOW
     ]
-    largest_s = max(each.added_s for each in group.symptoms)
     # On a shared host, the callee's other callers see a fraction of the delay.
-    relevant = [
-        each
-        for each in group.symptoms
-        if each.effect is not Effect.SLOW or each.added_s * _MINOR_RATIO >= largest_s
-    ]
+    is_of_caller = group.loss.is_delay and all(
+        each.series.service == cause.server for each in group.loss.core.symptoms
+    )
     return (
         bool(own)
-        and cause.start_s <= group.start_s + _LEAD_S
-        and largest_s <= max(own)
-        and all(
-            each.series.service == cause.server and each.effect is Effect.SLOW
-            for each in relevant
-        )
+        and is_of_caller
+        and group.loss.delay_s <= Loss(own).delay_s
+        and not cause.loss.begins_after(timeline, group.start_s + _LEAD_S)
     )
 
 

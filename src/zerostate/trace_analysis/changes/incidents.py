@@ -22,6 +22,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     QUIET_S,
 )
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+from zerostate.trace_analysis.error_fingerprint import message_key
 
 _IDLE_GAPS: Final = 10
 """A rare operation has no data after this many of its usual intervals."""
@@ -396,6 +397,9 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
         return False
     if pause_s > QUIET_S and _follows_rollback(last, episode):
         return False
+    # One error is one fault, whichever routes happen to be called.
+    if message_key(episode.error):
+        return message_key(episode.error) == message_key(last.error)
     shared = {each[:2] for each in last.operations} & {
         each[:2] for each in episode.operations
     }

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import (
-    Blame,
     Mechanism,
     field_of,
 )
@@ -25,7 +24,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     QUIET_S,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
-from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.trace_analysis.conventions import PROBE_NAMES
 
 _MIN_CORRELATION: Final = 0.8
@@ -53,6 +52,7 @@ _EVIDENCE: Final = {
     Mechanism.MORE_CALLS: "The number of calls per request rose.",
     Mechanism.STALLED_CALLER: "Its calls to several callees slowed down at once, and only"
     " for it, so its event loop, CPU or network is at fault.",
+    Mechanism.MORE_LOAD: "It spent most of its time on the added requests of one route.",
     None: "",
 }
 _REASONS: Final = {
@@ -80,24 +80,8 @@ class Explanation(NamedTuple):
     evidence: str = ""
 
 
-def main_blame(group: Group) -> Blame:
-    """Choose the symptom that describes a group best."""
-
-    def size(each: Blame) -> tuple[bool, bool, float]:
-        symptom = each.symptom
-        cost_s = 1 if symptom.effect in FAILURES else min(symptom.added_s, 1)
-        return (
-            each.mechanism is Mechanism.DEPLOYMENT
-            or (each.mechanism is Mechanism.CACHE_MISSES and each.proof is not None),
-            symptom.effect is not Effect.SILENT,
-            len(symptom.rows) * cost_s,
-        )
-
-    return max(group.blames, key=size)
-
-
 def explain(timeline: Timeline, group: Group) -> Explanation:
-    main, server, *_ = main_blame(group)
+    main, server, *_ = group.main
     if is_of_network(timeline, main):
         return Explanation(
             main, *describe_fault(timeline, server, main, group.symptoms)
@@ -106,7 +90,7 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
 
 
 def _explain_service(timeline: Timeline, group: Group) -> Explanation:
-    main, server, mechanism, value, _ = main_blame(group)
+    main, server, mechanism, value, _ = group.main
     series = main.series
     resources = {each.series.resource for each in group.symptoms}
     is_charged = server == series.server and len(resources) == 1
@@ -118,13 +102,13 @@ def _explain_service(timeline: Timeline, group: Group) -> Explanation:
     if mechanism is Mechanism.POOL:
         return _pool(timeline, group, main)
     state = STATES[main.effect]
-    clause = describe(timeline.labels, series, main.effect, main.rows, main.baseline)
+    clause = describe(timeline.labels, main)
     is_unanswered = series.signal is Signal.TRANSIT and (main.rows["callee"] < 0).all()
     is_callees = server == series.server and mechanism is None
     if state == "failing" and is_unanswered and is_callees:
         return _unanswered(timeline, main, subject, clause)
     evidence = _EVIDENCE.get(
-        mechanism, f"The change is confined to the {mechanism} {value}."
+        mechanism, f"The change is confined to the {group.main.place}."
     )
     if mechanism is Mechanism.DEPLOYMENT:
         circumstance = f" after its deployment: {clause}"
@@ -137,7 +121,7 @@ def _explain_service(timeline: Timeline, group: Group) -> Explanation:
         Mechanism.CACHE_MISSES: series.resource,
         Mechanism.NAME_RESOLUTION: server.capitalize(),
         None: subject,
-    }.get(mechanism, f"{subject} ({mechanism} {value})" if value else subject)
+    }.get(mechanism, f"{subject} ({group.main.place})" if value else subject)
     if value == server:
         services = sorted({each.series.server for each in group.symptoms})
         subject = f"{str(mechanism).capitalize()} {value}"
@@ -422,9 +406,7 @@ def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
         np.minimum(released_s, end_s) - np.maximum(acquired_s, start_s), 0
     )
     totals_s = np.bincount(rows["series"], held_s, minlength=1)
-    circumstance = (
-        f": {describe(timeline.labels, series, main.effect, main.rows, main.baseline)}"
-    )
+    circumstance = f": {describe(timeline.labels, main)}"
     if totals_s.max() >= max(end_s - start_s, totals_s.sum()) / 2:
         holders = rows[(rows["series"] == totals_s.argmax()) & (held_s > 0)]
         name = timeline.series[int(totals_s.argmax())].operation

@@ -28,7 +28,7 @@ def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
     marked = list(reasons)
     for at, each in enumerate(reasons):
         text = each.text.removeprefix(ROOT_EXCEPTION)
-        if each.kind == "exception" and separator and status.removesuffix("…") in text:
+        if each.kind == "exception" and separator and status.rpartition("…")[2] in text:
             marked[at] = each._replace(is_stated=True)
             episode = replace(episode, circumstance=step + separator + text)
     return replace(episode, reasons=tuple(marked))

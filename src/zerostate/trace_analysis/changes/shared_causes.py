@@ -19,6 +19,7 @@ from zerostate.trace_analysis.changes.blame import (
 )
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
+from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.saturation import Meters, host_of
 from zerostate.trace_analysis.changes.scales import CALLS, TIME
 from zerostate.trace_analysis.changes.spans import Array
@@ -208,7 +209,7 @@ def _is_shared_place(
         return False
     proven = set()
     for (symptom, side), service in zip(symptoms, services, strict=True):
-        _, proof = confined(timeline, symptom, side, mechanism.value)
+        proof = confined(timeline, Loss([symptom]), side, mechanism.value)
         if proof and not proof.is_against_past:
             proven.add(service)
         if len(proven) > 1:

@@ -18,7 +18,7 @@ from zerostate.trace_analysis.call_status import (
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.service_names import qualified_name
-from zerostate.trace_analysis.statements import BLOCKING
+from zerostate.trace_analysis.statements import BLOCKING, fold_columns, tables_of
 from zerostate.units import NS_PER_S
 
 Array: TypeAlias = np.ndarray[Any, Any]
@@ -148,6 +148,7 @@ class Shape(NamedTuple):
     rejection: str = ""
     is_model: bool = False
     network: PeerFacts | None = None
+    tables: tuple[str, ...] = ()
 
     @classmethod
     def of(
@@ -182,6 +183,8 @@ class Shape(NamedTuple):
         if kind == Kind.CONSUMER or (kind, operation) == (Kind.CLIENT, "process"):
             is_blocking = bool(BLOCKING.fullmatch(operation))
             return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
+        if statement := first_text(attributes, *keys.STATEMENT):
+            attributes = {**attributes, keys.STATEMENT[0]: fold_columns(statement)}
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
         if call is None or call.kind is CallKind.TOOL:
             return shape
@@ -197,6 +200,7 @@ class Shape(NamedTuple):
             is_blocking=call.is_blocking or is_stream,
             is_model=call.kind is CallKind.MODEL,
             is_rejected=status.fault is Fault.CALLER,
+            tables=tables_of(call.template) if statement else (),
             relay=first_text(attributes, *keys.RELAY),
         )
 

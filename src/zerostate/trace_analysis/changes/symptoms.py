@@ -1,6 +1,6 @@
 """The requests behind a change, read from the spans around its start."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.charges import Label, Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.scales import CALLS, TIME
 from zerostate.trace_analysis.changes.spans import Array, by_start
@@ -24,7 +24,8 @@ from zerostate.trace_analysis.changes.thresholds import (
     ONSET_S,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
-from zerostate.trace_analysis.changes.tracks import Effect, scale_of
+from zerostate.trace_analysis.changes.tracks import DELAYS, Effect, scale_of
+from zerostate.trace_analysis.error_fingerprint import normalise_message
 
 _MAX_SHARE_RATIO: Final = 10
 """A series takes part in the change of its pool unless its share is this much lower."""
@@ -76,6 +77,30 @@ class Symptom:
     @cached_property
     def added_s(self) -> float:
         return max(0, median(self.rows["time_s"]) - self.usual_s)
+
+    @cached_property
+    def delays_s(self) -> Array:
+        """The time that each row lost."""
+        times_s = np.nan_to_num(self.rows["time_s"]).astype(float)
+        return np.asarray(np.maximum(times_s - self.usual_s, 0))
+
+    @cached_property
+    def impact(self) -> float:
+        """The seconds that were lost. A request that gets no result counts as one more."""
+        costs = self.delays_s + (self.effect not in DELAYS)
+        return float((costs * self.rows["weight"]).sum())
+
+
+def label_of(
+    labels: Sequence[Label], rows: Array, weights: Array | None = None
+) -> Label:
+    """Return the heaviest label among those of the heaviest error."""
+    totals = np.bincount(rows["label"], weights)
+    by_error = defaultdict[str, dict[Label, float]](dict)
+    for code in sorted(np.unique(rows["label"]).tolist(), key=labels.__getitem__):
+        by_error[normalise_message(labels[code].error)][labels[code]] = totals[code]
+    own = max(by_error.values(), key=lambda each: sum(each.values()))
+    return max(own, key=own.__getitem__)
 
 
 def symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:

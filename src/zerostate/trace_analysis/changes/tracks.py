@@ -34,6 +34,8 @@ class Effect(StrEnum):
 FAILURES: Final = (Effect.FAILING, Effect.REJECTING, Effect.HANGING)
 """The effects whose requests do not get their result."""
 
+DELAYS: Final = (Effect.SLOW, Effect.MORE_CALLS)
+
 
 class Track(NamedTuple):
     """An effect on one series, or on all users of a resource if it `is_pooled`."""

@@ -90,7 +90,8 @@ def test_pool_is_not_blamed_for_refused_or_shared_connections(
         ({0}, "web (instance p0)"),
         ({0, 1}, "web (host n0)"),
         ({0, 1, 2, 3}, "web (zone z0)"),
-        ({0, 5}, "mysql"),
+        ({0, 5}, "web (instances p0 and p5)"),
+        (set(range(8)), "mysql"),
     ],
 )
 def test_fault_is_confined_to_the_smallest_place_that_covers_it(pods, subject):

@@ -84,7 +84,10 @@ def test_concurrent_calls_are_not_added_up():
 
     [incident] = spans.incidents(200)
 
-    assert ": GET waited 300 ms instead of 10 ms for UPDATE" in incident["summary"]
+    assert (
+        ": GET waited 300 ms instead of 10 ms for 20 calls, mostly UPDATE"
+        in incident["summary"]
+    )
 
 
 def test_more_concurrent_calls_that_cost_no_time_are_no_incident():

@@ -47,12 +47,16 @@ from zerostate.trace_analysis.changes.spans import (
     keys_of,
     span_keys,
 )
+from zerostate.trace_analysis.statements import (
+    COLUMN_LIST,
+    MAX_TEXT_CHARS,
+    MAX_UNFOLDED_CHARS,
+)
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 1_000_000
 """Callers size their samples far below this, unless many spans share a trace id."""
 
-_MAX_VALUE_CHARS: Final = 1_000
 
 _SHAPE_CACHE_BYTES: Final = 4 * 10**6
 """Successive segments mostly have the same shapes."""
@@ -315,8 +319,11 @@ def _distinct(
             continue
         encoded = dictionary_of(column)
         distinct = encoded.dictionary
+        if name in keys.STATEMENT:
+            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_UNFOLDED_CHARS)
+            distinct = pc.replace_substring_regex(distinct, COLUMN_LIST, r"\1…")
         if name in _MASKS:
-            distinct = pc.utf8_slice_codeunits(distinct, 0, _MAX_VALUE_CHARS)
+            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_TEXT_CHARS)
             distinct = pc.replace_substring_regex(distinct, *_MASKS[name])
         masked = distinct.dictionary_encode()
         codes[name] = recoded(encoded, masked.indices.to_numpy())

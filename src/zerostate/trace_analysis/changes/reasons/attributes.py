@@ -183,12 +183,19 @@ def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool
         is_added = proof.is_against_past and bool(case.blame.value)
         is_its_address = key.name in _CALLEE_KEYS and bool(case.blame.value)
         return is_result(case, key) or is_added or is_its_address
-    # The blame already names a version or a place, from all requests instead of a sample.
+    # The blame has tested versions and places on all requests instead of a sample.
     value, server = case.blame.value, case.blame.server
     is_stated = bool(value) and (
         server in (key.service, value) or str(candidate.value) == value
     )
-    return is_stated or (proof.is_against_past and not _is_version(key))
+    is_tested = _is_version(key) and any(
+        each.change and each.series.service == key.service for each in case.alike
+    )
+    return (
+        is_stated
+        or (is_tested and proof.is_against_past)
+        or (proof.is_against_past and not _is_version(key))
+    )
 
 
 def _rank(case: Case, candidate: Candidate) -> tuple[int, bool]:

@@ -39,10 +39,15 @@ def blamed_value(case: Case) -> Iterator[Reason]:
         )
     elif value and (mechanism is Mechanism.DEPLOYMENT or mechanism in PLACES):
         name = "version" if mechanism is Mechanism.DEPLOYMENT else str(mechanism)
-        tests = (f"resource.{key} = {literal(value)}" for key in ORIGIN_KEYS[name])
+        values = proof.values if proof else (value,)
+        tests = (
+            f"resource.{key} = {literal(each)}"
+            for key in ORIGIN_KEYS[name]
+            for each in values
+        )
         yield Reason(
             name,
-            f"The affected requests were served by {name} {shorten(value)}",
+            f"The affected requests were served by {shorten(case.blame.place)}",
             case.counts(proof or _of_all(case, name), is_sample=False),
             case.query(f"({' || '.join(tests)})"),
             is_stated=True,

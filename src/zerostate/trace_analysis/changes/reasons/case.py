@@ -1,6 +1,7 @@
 """What the sources of evidence examine: affected and healthy requests, and their telemetry."""
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -232,6 +233,11 @@ class Case:
 def literal(value: object) -> str:
     """Return a string, a number or a boolean in TraceQL."""
     return json.dumps(value, ensure_ascii=False)
+
+
+def pattern_of(template: str) -> str:
+    """Return a TraceQL pattern for a name or a path in which ``?`` may stand for an id."""
+    return literal("[^/]+".join(map(re.escape, template.split("?"))))
 
 
 def any_of(conditions: Iterable[str]) -> str:

@@ -7,13 +7,12 @@ from typing import Final
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.changes.sentences import shorten
+from zerostate.trace_analysis.changes.sentences import shorten_error
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
 from zerostate.trace_analysis.error_fingerprint import normalise_message, root_cause
 
 ROOT_EXCEPTION: Final = "The root exception is "
 
-_MAX_CHARS: Final = 120
 _MAX_DEPTH: Final = 64
 
 
@@ -23,7 +22,7 @@ def exception_text(fields: Sequence[str]) -> str:
     # The package takes the room that the message needs, and a numeric type says nothing.
     kind = "" if root.type.isdigit() else root.type.rpartition(".")[2]
     message = root.message.strip().partition("\n")[0]
-    return shorten(": ".join(filter(None, (kind, message))), _MAX_CHARS)
+    return shorten_error(": ".join(filter(None, (kind, message))))
 
 
 def root_exception(case: Case) -> Iterator[Reason]:

@@ -17,14 +17,15 @@ from zerostate.trace_analysis.changes.reasons.exceptions import (
     exception_text,
 )
 from zerostate.trace_analysis.changes.selectors import attribute_filter
-from zerostate.trace_analysis.changes.sentences import label_of, shorten
+from zerostate.trace_analysis.changes.sentences import shorten
+from zerostate.trace_analysis.changes.symptoms import label_of
 from zerostate.trace_analysis.changes.thresholds import (
     CERTAIN_SHARE,
     MIN_AFFECTED,
     MIN_PERIOD_EVIDENCE,
     ONSET_S,
 )
-from zerostate.trace_analysis.error_fingerprint import normalise_message
+from zerostate.trace_analysis.error_fingerprint import message_key, normalise_message
 
 _MIN_RATE_RATIO: Final = 10
 _MIN_TRACED_SHARE: Final = 0.8
@@ -32,8 +33,6 @@ _MAX_CHARS: Final = 110
 _MAX_WORDS: Final = 6
 _WORD: Final = re.compile(r"[^\W\d]{3,}")
 
-_STATUS: Final = re.compile(r"(?:HTTP |gRPC status )?\*?")
-"""Matches the template of an error that is only a status code."""
 
 _CLOCK_SKEW_S: Final = 2
 
@@ -114,8 +113,7 @@ def logged_exception(
 def new_message(case: Case) -> Iterator[Reason]:
     """Yield the new record that the affected requests write, or else a new warning."""
     affected = np.concatenate([each.rows["trace_low"] for each in case.symptoms])
-    error = normalise_message(label_of(case.timeline.labels, case.main.rows).error)
-    has_message = not _STATUS.fullmatch(error)
+    error = message_key(label_of(case.timeline.labels, case.main.rows).error)
     is_unanswered = case.main.series.signal is Signal.TRANSIT and bool(
         (case.main.rows["callee"] < 0).all()
     )
@@ -145,7 +143,7 @@ def new_message(case: Case) -> Iterator[Reason]:
         # A record of the failure itself adds nothing to its exception, nor does a caller's.
         is_echo = case.is_failure and (
             (any(each.exception) and not is_fatal)
-            or (has_message and (is_callers or error in each.template))
+            or (bool(error) and (is_callers or error in each.template))
         )
         if each.traces and is_new and is_related and is_proven and not is_echo:
             found.append((each, hits))

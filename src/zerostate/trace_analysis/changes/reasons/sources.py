@@ -17,7 +17,8 @@ from zerostate.trace_analysis.changes.reasons.peers import recorded_fault
 from zerostate.trace_analysis.changes.reasons.redeliveries import poison_message
 from zerostate.trace_analysis.changes.reasons.restarts import crash_loop
 from zerostate.trace_analysis.changes.reasons.retries import retry_storm
-from zerostate.trace_analysis.changes.reasons.surges import surge
+from zerostate.trace_analysis.changes.reasons.surges import expensive_route, surge
+from zerostate.trace_analysis.changes.reasons.tables import slow_table
 from zerostate.trace_analysis.changes.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, ONSET_S
 
@@ -28,7 +29,9 @@ SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
     blamed_value,
     shared_value,
     surge,
+    expensive_route,
     blocking_call,
+    slow_table,
     operator_action,
     retry_storm,
     saturated_resources,

@@ -1,4 +1,4 @@
-"""The value, such as a tenant or a user agent, whose requests account for a rise in load."""
+"""The route or the value, such as a tenant, whose requests account for a rise in load."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -6,8 +6,10 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.impact import new_demand
 from zerostate.trace_analysis.changes.reasons.attributes import candidates, is_result
-from zerostate.trace_analysis.changes.reasons.case import Case
+from zerostate.trace_analysis.changes.reasons.case import Case, of_service, pattern_of
+from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import evidence
 
@@ -56,6 +58,24 @@ def surge(case: Case) -> Iterator[Reason]:
             f" of {_rounded(total)} in all",
             Query("traces", f"{{ {' && '.join(best.conditions())} }}"),
         )
+
+
+def expensive_route(case: Case) -> Iterator[Reason]:
+    timeline, server = case.timeline, case.blame.server
+    service = server if server in timeline.services else case.main.series.service
+    if not (demand := new_demand(timeline, service, *case.periods.during_s)):
+        return
+    rows = demand.rows
+    operation = timeline.series[rows["series"][0]].operation
+    served = of_service(timeline.origins[rows["origin"][0]])
+    sampled = "sampled " if rows["weight"].max() > 1 else ""
+    yield Reason(
+        "route",
+        f"More requests to {shorten(operation)} kept {service} busy",
+        f"{len(rows):,} {sampled}requests took {100 * demand.share:.0f} % of its time,"
+        f" instead of {100 * demand.usual_share:.0f} %",
+        Query("traces", f"{{ {served} && name =~ {pattern_of(operation)} }}"),
+    )
 
 
 def _rounded(rate: float) -> str:

@@ -1,0 +1,259 @@
+"""Impact: the seconds and the requests that a service lost, added up over all its routes.
+
+A small application has dozens of routes and few requests for each, so a single route can
+show neither when a fault began nor what it depends on.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.charges import Series
+from zerostate.trace_analysis.changes.spans import Array, by_start
+from zerostate.trace_analysis.changes.statistics import quantile, rate_evidence
+from zerostate.trace_analysis.changes.symptoms import Symptom, label_of
+from zerostate.trace_analysis.changes.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    MIN_BASELINE,
+    MIN_PERIOD_EVIDENCE,
+    MIN_RISK_RATIO,
+    ONSET_S,
+    QUIET_S,
+)
+from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
+from zerostate.trace_analysis.error_fingerprint import message_key
+
+MINOR_RATIO: Final = 10
+"""A delay that is this much shorter than another is its side effect, or the usual noise."""
+
+_MAX_SPARED: Final = 4
+"""If a fault should have affected this many requests, chance spares all once in 50 times."""
+
+_MIN_BUSY_RATIO: Final = 0.8
+"""A route that has no request in flight for much of the time starves nothing."""
+
+
+@dataclass(frozen=True)
+class Loss:
+    """The impact of some symptoms. A row that several of them report counts once."""
+
+    symptoms: Sequence[Symptom]
+
+    @cached_property
+    def _distinct(self) -> tuple[Array, Array]:
+        rows = np.concatenate([each.rows for each in self.symptoms])
+        delays_s = np.concatenate([each.delays_s for each in self.symptoms])
+        keys = rows["span"] + rows["series"].astype(np.uint64)
+        firsts = np.unique(keys, return_index=True)[1]
+        return rows[firsts], delays_s[firsts]
+
+    @cached_property
+    def rows(self) -> Array:
+        return by_start(self._distinct[0])
+
+    @cached_property
+    def lost_s(self) -> float:
+        rows, delays_s = self._distinct
+        return float((delays_s * rows["weight"]).sum())
+
+    @property
+    def impact(self) -> float:
+        """The sum of `Symptom.impact`, for symptoms of one effect."""
+        return self.lost_s + (0 if self.is_delay else float(self.rows["weight"].sum()))
+
+    @cached_property
+    def delay_s(self) -> float:
+        """The delay above which half of the time is lost, unless only a stray or two reach it."""
+        rows, delays_s = self._distinct
+        delays_s = np.minimum(delays_s, np.sort(delays_s)[-MIN_AFFECTED:][0])
+        return quantile(delays_s, delays_s * rows["weight"])
+
+    @property
+    def is_delay(self) -> bool:
+        return all(each.effect in DELAYS for each in self.symptoms)
+
+    @cached_property
+    def core(self) -> "Loss":
+        """The part that an explanation must cover, which is all but the minor delays."""
+        least_s = self.delay_s / MINOR_RATIO if self.is_delay else 0
+        return self.where([each.delays_s >= least_s for each in self.symptoms])
+
+    @cached_property
+    def main(self) -> Symptom:
+        return max(self.symptoms, key=lambda each: each.impact)
+
+    @property
+    def series(self) -> Series:
+        return self.main.series
+
+    @property
+    def effect(self) -> Effect:
+        return self.main.effect
+
+    @cached_property
+    def start_s(self) -> float:
+        return min(each.start_s for each in self.symptoms)
+
+    @cached_property
+    def end_s(self) -> float:
+        return max(each.end_s for each in self.symptoms)
+
+    @property
+    def alarm_s(self) -> float:
+        alarms_s = (each.change.alarm_s for each in self.symptoms if each.change)
+        return min(alarms_s, default=self.start_s)
+
+    def where(self, masks: Sequence[Array]) -> "Loss":
+        """Keep the rows that a mask for each symptom selects."""
+        return Loss(
+            [
+                each if mask.all() else replace(each, rows=each.rows[mask])
+                for each, mask in zip(self.symptoms, masks, strict=True)
+                if mask.any()
+            ]
+        )
+
+    def is_minor(self, other: "Loss") -> bool:
+        """Return whether requests were only delayed, and by far less than in another loss."""
+        is_shorter = self.delay_s * MINOR_RATIO <= other.delay_s
+        return self.is_delay and is_shorter and self.lost_s < other.lost_s
+
+    def begins_after(self, timeline: Timeline, time_s: float) -> bool:
+        """Return whether healthy requests show that the fault had not begun at a time.
+
+        A rare route first suffers whenever it happens to be called.
+        """
+        if self.start_s <= time_s:
+            return False
+        first_s, last_s = np.sort(self.rows["request_start_s"])[[0, -1]].tolist()
+        codes, counts = np.unique(self.rows["series"], return_counts=True)
+        spared = 0.0
+        for code, count in zip(codes.tolist(), counts.tolist(), strict=True):
+            starts_s = timeline.of(timeline.own(code))["start_s"]
+            earlier = np.count_nonzero((starts_s >= time_s) & (starts_s < first_s))
+            during = np.count_nonzero((starts_s >= first_s) & (starts_s <= last_s))
+            spared += earlier * count / (during + 1)
+        return spared >= _MAX_SPARED
+
+    def begins_with(self, timeline: Timeline, other: "Loss") -> bool:
+        first, second = sorted((self, other), key=lambda each: each.start_s)
+        if second.start_s - first.start_s <= ONSET_S:
+            return True
+        is_during = second.start_s <= first.end_s + QUIET_S
+        return is_during and not second.begins_after(timeline, first.start_s)
+
+
+def losses_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> list[Loss]:
+    """Add up the symptoms of one service, resource and fault. Return the sums by start."""
+    pools = defaultdict(list)
+    for each in symptoms:
+        series = each.series._replace(operation="", resource="")
+        pools[series, each.effect].append(Loss([each]))
+    found = [loss for pool in pools.values() for loss in _faults(timeline, pool)]
+    return sorted(map(from_onset, found), key=lambda each: each.start_s)
+
+
+def _faults(timeline: Timeline, parts: Sequence[Loss]) -> Iterator[Loss]:
+    """Join the largest part with those that belong to it, and repeat on the remainder."""
+    remainder = sorted(parts, key=lambda each: -each.main.impact)
+    while remainder:
+        loss, *remainder = remainder
+        while joined := _belonging(timeline, loss, remainder):
+            loss = Loss([*loss.symptoms, *(remainder[at].main for at in joined)])
+            remainder = [each for at, each in enumerate(remainder) if at not in joined]
+        yield loss
+
+
+def _belonging(timeline: Timeline, loss: Loss, parts: Sequence[Loss]) -> list[int]:
+    """Return the indexes of the parts that show the same fault as a loss."""
+    error = _error_of(timeline, loss)
+
+    def belongs(part: Loss) -> bool:
+        first, second = sorted((loss, part), key=lambda each: each.start_s)
+        if error and (other := _error_of(timeline, part)):
+            closed_s = (e.change.closed_s for e in first.symptoms if e.change)
+            return other == error and second.start_s <= max([first.end_s, *closed_s])
+        # A change that was reported earlier, or that goes on, needs its own explanation.
+        is_inside = (
+            part.alarm_s >= loss.core.start_s - ONSET_S
+            and part.end_s <= loss.end_s + QUIET_S
+        )
+        if is_inside and part.is_minor(loss):
+            return True
+        return part.core.begins_with(timeline, loss.core)
+
+    return [at for at, part in enumerate(parts) if belongs(part)]
+
+
+def _error_of(timeline: Timeline, loss: Loss) -> str:
+    if loss.effect is not Effect.FAILING:
+        return ""
+    return message_key(label_of(timeline.labels, loss.main.rows).error)
+
+
+def from_onset(loss: Loss) -> Loss:
+    """Drop the minor delays that precede both the alarm and the bulk of the impact."""
+    onset_s = min(loss.core.start_s, loss.alarm_s)
+    return loss.where([each.rows["start_s"] >= onset_s for each in loss.symptoms])
+
+
+class Demand(NamedTuple):
+    """The requests of one route, with their share of the service's time, now and before."""
+
+    rows: Array
+    share: float
+    usual_share: float
+
+    @property
+    def is_own_work(self) -> bool:
+        own_s, total_s = (
+            self.rows[name].sum() for name in ("time_s", "request_time_s")
+        )
+        return bool(own_s >= CERTAIN_SHARE * total_s)
+
+
+def new_demand(
+    timeline: Timeline, service: str, start_s: float, end_s: float
+) -> Demand | None:
+    """Return the route that was called far more often, and took most of a service's time.
+
+    A route that only became slower may be a victim itself.
+    """
+    rows = timeline.served({service}, -np.inf, end_s)
+    rows = rows[~(rows["is_open_ended"] | np.isnan(rows["time_s"]))]
+    is_during = rows["start_s"] + rows["request_time_s"] >= start_s
+    during, before = rows[is_during], rows[~is_during]
+    if min(len(during), len(before)) < MIN_BASELINE:
+        return None
+    busy_s, usual_s = (
+        np.bincount(
+            e["series"], e["request_time_s"] * e["weight"], len(timeline.series)
+        )
+        for e in (during, before)
+    )
+    code = int(busy_s.argmax())
+    own = during[during["series"] == code]
+    if len(own) < MIN_AFFECTED or not (busy_s.any() and usual_s.any()):
+        return None
+    # Against the other requests, so that a burst of all traffic singles out no route.
+    counts = len(own), int(np.count_nonzero(before["series"] == code))
+    totals = len(during), len(before)
+    is_more_frequent = (
+        counts[0] * totals[1] >= MIN_RISK_RATIO * counts[1] * totals[0]
+        and rate_evidence(counts, totals) >= MIN_PERIOD_EVIDENCE
+    )
+    share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
+    is_occupying = (
+        share >= CERTAIN_SHARE
+        and busy_s[code] >= _MIN_BUSY_RATIO * (end_s - start_s)
+        and own["start_s"][0] <= start_s + ONSET_S
+    )
+    return (
+        Demand(own, share, usual_share) if is_more_frequent and is_occupying else None
+    )

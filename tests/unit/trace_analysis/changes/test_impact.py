@@ -1,0 +1,119 @@
+"""Tests of faults that show only in the sum of a service's many, rarely called routes."""
+
+import pytest
+
+from kit.stack.incidents import mechanism, seconds
+from kit.stack.reasons import examine
+from kit.stack.recording import Recording
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.statements import fold_columns, tables_of
+
+
+def _select(table):
+    columns = ", ".join(f'"{table}"."column{n}"' for n in range(100))
+    return f'SELECT {columns} FROM "{table}" WHERE id = %s'
+
+
+def _serve(spans, at, queries, *, own_s=0.02, route=None, **fields):
+    """Record a request to one of ten routes. `queries` has the time of each table."""
+    name = f"web GET /{route or 'abcdefghij'[at % 10]}"
+    top = spans.add(name, at, own_s + sum(queries.values()), **fields)
+    for table, time_s in queries.items():
+        facts = {"db.system": "postgresql", "db.statement": _select(table)}
+        call = {"parent": top, "kind": SpanKind.CLIENT, "facts": facts}
+        spans.add("web SELECT", at, time_s, **call, **fields)
+        at += time_s
+
+
+def test_few_long_waits_outweigh_the_many_short_ones_after_them():
+    spans = Recording()
+    for at in (*range(300), *range(390, 480)):
+        _serve(spans, at, {"users": 0.004})
+    for at in range(300, 306):
+        _serve(spans, at, {"users": 0.004, "ledger": 360 - at})
+    for at in range(360, 390):
+        _serve(spans, at, {"users": 0.3}, own_s=0.4)
+
+    found = examine(spans)
+
+    assert found.cause == "postgresql"
+    assert seconds(found.incident["startTimeUnixNano"]) == 300
+    assert 'for 2 calls, mostly SELECT … FROM "ledger"' in found.incident["summary"]
+
+
+def test_table_of_several_statements_is_named_with_its_share_of_the_time():
+    spans = Recording()
+    for at in range(300):
+        joined = f'{"xyz"[at % 3]}" JOIN "ledger'
+        time_s = 0.7 if 200 <= at < 260 else 0.004
+        top = spans.add("web GET", at, time_s + 0.11)
+        for table, times_s in (("users", (at, 0.1)), (joined, (at + 0.1, time_s))):
+            facts = {"db.system": "mysql", "db.statement": f'SELECT id FROM "{table}"'}
+            spans.add(
+                "web SELECT", *times_s, parent=top, kind=SpanKind.CLIENT, facts=facts
+            )
+
+    found = examine(spans)
+
+    assert found.reasons["table"] == (
+        "Requests waited for queries of the table ledger"
+        " (at least 87 % of the 48 s that 60 slow requests spent in the database)"
+    )
+    assert found.traces("table") == list(range(200, 260))
+
+
+def test_no_statement_or_table_gets_the_time_of_all_queries():
+    spans = Recording()
+    for at in range(260):
+        _serve(spans, at, dict.fromkeys("vwxyz", 0.1 if at >= 200 else 0.004))
+
+    found = examine(spans)
+
+    assert "waited 500 ms instead of 20 ms for 5 calls;" in found.incident["summary"]
+    assert found.reasons == {}
+
+
+@pytest.mark.parametrize(("released_s", "kind"), [(300, "deployment"), (270, None)])
+def test_release_is_judged_by_all_routes_together(released_s, kind):
+    spans = Recording()
+    for at in range(360):
+        resource = {"service.version": "2" if at >= released_s else "1"}
+        error = "Error: " + "wrapped, " * 25 + "disk full" if at >= 300 else None
+        _serve(spans, at, {"users": 0.004}, resource=resource, error=error)
+
+    incident = examine(spans).incident
+
+    assert mechanism(incident) == kind
+    assert incident["summary"].endswith("disk full; 60 requests failed.")
+
+
+def test_route_that_occupies_its_service_is_blamed_instead_of_the_database():
+    spans = Recording()
+    for at in range(400):
+        factor = 25 if at >= 300 else 1
+        _serve(spans, at, {"users": 0.024 * factor}, own_s=0.016 * factor)
+    for at in range(300, 400, 4):
+        _serve(spans, at, {}, own_s=12, route="export")
+
+    found = examine(spans)
+
+    assert found.cause == "web"
+    assert found.reasons["route"] == (
+        "More requests to GET /export kept web busy"
+        " (25 requests took 75 % of its time, instead of 0 %)"
+    )
+    assert found.traces("route") == list(range(300, 400, 4))
+
+
+@pytest.mark.parametrize(
+    ("statement", "tables"),
+    [
+        (_select("book"), ("book",)),
+        ('select * from "public"."a" left join `b` on a.id = b.id', ("a", "b")),
+        ("SELECT EXTRACT(year FROM day) FROM a FOR UPDATE NOWAIT", ("a",)),
+        ("UPDATE a SET n = ? FROM unnest(?)", ("a",)),
+    ],
+    ids=["columns", "join", "keywords", "function"],
+)
+def test_tables_of_statement(statement, tables):
+    assert tables_of(fold_columns(statement)[:300]) == tables
