@@ -38,7 +38,7 @@ def start_loading() -> None:
     """Start the fork server, which this process and its forks share."""
     with pytest.MonkeyPatch.context() as patch:
         # The server silently skips preload modules that it cannot import.
-        patch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
+        patch.setenv("PYTHONPATH", str(Path(__file__).parents[2]), prepend=os.pathsep)
         forkserver.ensure_running()
     # Forks cannot poll the server, because it is not their child.
     forkserver._forkserver.ensure_running = lambda: None
