@@ -268,6 +268,13 @@ NAME_RESOLUTION_ERRORS: Final = (
 )
 """Matches the errors of glibc, Python, Node.js, the JVM, Go, .NET, gRPC, curl and libpq."""
 
+INVALID_CALL_ERRORS: Final = (
+    r"(?i)does(?: not|n't) exist|no such (?:column|table|function)|unknown (?:column|command)"
+    r"|invalid (?:column|object) name|syntax|violates|HTTP 4(?:0[045]|1[0-5]|22)"
+    r"|INVALID_ARGUMENT|UNIMPLEMENTED"
+)
+"""Matches the errors with which a working callee refuses what its caller has sent."""
+
 DESCRIPTOR_ERRORS: Final = (
     r"\[Errno 24\]|\bEMFILE\b|(?:socket|SocketException): [Tt]oo many open files"
 )

@@ -244,12 +244,15 @@ class Explainer:
     ) -> dict[str, _Explained]:
         result = {}
         for cluster in sorted(groups, key=lambda each: -each[0].start_s):
-            key, (first_s, end_s) = self._storage_key(cluster[0]), window_s(cluster)
+            key = self._storage_key(cluster[0])
+            first_s, end_s = window_s(cluster, self._summariser.counts)
+            hanging = self._summariser.hanging.summaries
+            is_hanging = any(first_s <= minute * 60 < end_s for minute in hanging)
             inputs = [
                 (
                     e.key,
                     e.start_s,
-                    min(e.progress.last_s, end_s),
+                    min(e.progress.end_s if is_hanging else e.progress.last_s, end_s),
                     e.level,
                     e.closed_s > end_s,
                 )
@@ -314,9 +317,13 @@ class Explainer:
         first, counts = cluster[0], self._summariser.counts
         if first.track.effect is Effect.LOGGING:
             return [await log_episode(self._sources.logs, first)], True
-        if int(first.start_s // 60) not in counts:
+        minute = int(first.start_s // 60)
+        if minute not in counts and minute not in self._summariser.hanging.summaries:
             return list(map(outline, cluster)), True
         parts = await self._summariser.reader.window(*explained.window_s, counts, now_s)
+        hanging, (first_s, end_s) = self._summariser.hanging.charges, explained.window_s
+        starts_s = hanging.rows["request_start_s"]
+        parts.append(hanging.where((starts_s >= first_s) & (starts_s < end_s)))
         timeline = await asyncio.to_thread(_timeline, parts, first, now_s)
         inquiry = Inquiry(
             cluster, explained.window_s, explained.volume, explained.is_settled

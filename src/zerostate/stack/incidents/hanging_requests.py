@@ -1,17 +1,23 @@
-"""Summaries of the requests that have been running for long, according to their heartbeats."""
+"""The requests that have been running for long, according to their heartbeats.
 
+Such a request has already lost its time so far, and so has the call for which it waits.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final, final
 
 import numpy as np
 
-from zerostate.stack.otlp import SpanKind
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.running.table import Entry
-from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.changes.arrays import encode
-from zerostate.trace_analysis.changes.charges import Series, Signal
-from zerostate.trace_analysis.changes.summaries import CELL, Summary, merge_cells
-from zerostate.trace_analysis.changes.thresholds import STEP_S
+from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.trace_analysis.changes.charges import Charges, Signal
+from zerostate.trace_analysis.changes.forest import charges_of
+from zerostate.trace_analysis.changes.spans import find, keys_of
+from zerostate.trace_analysis.changes.summaries import Summary, summarise
+from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S, STEP_S
 from zerostate.units import NS_PER_S
 
 _MIN_RUNNING_S: Final = 30
@@ -19,42 +25,66 @@ _MIN_RUNNING_S: Final = 30
 
 @final
 class HangingRequests:
-    """Use it on the event loop. A request that ends leaves the table, and so its summary."""
+    """Use it on the event loop. A request that ends leaves the table, and so its summary.
+
+    Attributes:
+        charges: The requests and their running calls. Their own time is unknown.
+        summaries: Those of the minutes in which the requests started.
+    """
 
     def __init__(self, running: RunningSpans | None) -> None:
         self._running = running
-        self._requests: dict[object, tuple[Series, float] | None] = {}
-        self._summaries: dict[int, Summary] = {}
+        self._steps: dict[object, int] = {}
+        self.charges = Charges.join([])
+        self.summaries: dict[int, Summary] = {}
 
-    def summaries(self) -> dict[int, Summary]:
-        """Return them by the minute in which the requests started."""
-        entries = {
-            each.key: each
+    async def refresh(self) -> None:
+        entries = [
+            replace(each, elapsed_ns=min(each.elapsed_ns, MAX_REQUEST_S * NS_PER_S))
+            for each in self._long_entries()
+        ]
+        steps: dict[object, int] = {
+            e.key: e.elapsed_ns // (STEP_S * NS_PER_S) for e in entries
+        }
+        if steps != self._steps:
+            self.charges, self.summaries = await asyncio.to_thread(_measure, entries)
+            self._steps = steps
+
+    def reported_s(self, environment: str, service: str, since_s: float) -> float:
+        """Return until when requests of a service that began since a time were running, or 0."""
+        rows, series = self.charges.rows, self.charges.series
+        is_own = np.array([each[:2] == (environment, service) for each in series], bool)
+        rows = rows[is_own[rows["series"]] & (rows["request_start_s"] >= since_s)]
+        entries = self._long_entries()
+        at = find(rows["request"], keys_of([each.key for each in entries]))
+        elapsed_s = np.array([each.elapsed_ns / NS_PER_S for each in entries])
+        return float(
+            (rows["request_start_s"][at[at >= 0]] + elapsed_s[at >= 0]).max(initial=0)
+        )
+
+    def _long_entries(self) -> list[Entry]:
+        return [
+            each
             for each in self._running or ()
             if not each.is_ended and each.elapsed_ns >= _MIN_RUNNING_S * NS_PER_S
-        }
-        if entries.keys() != self._requests.keys():
-            known = self._requests
-            self._requests = {
-                key: known[key] if key in known else _request(entry)
-                for key, entry in entries.items()
-            }
-            requests = [each for each in self._requests.values() if each]
-            series: dict[Series, int] = {}
-            cells = np.zeros(len(requests), CELL)
-            cells["series"] = encode((each for each, _ in requests), series)
-            cells["start_s"] = [start_s for _, start_s in requests]
-            cells["count"] = cells["weight"] = 1
-            summary = Summary(list(series), merge_cells(cells, STEP_S))
-            self._summaries = dict(summary.split(60))
-        return self._summaries
+        ]
 
 
-def _request(entry: Entry) -> tuple[Series, float] | None:
-    row = entry.row(entry.seen_ns)
-    if row.span.kind not in (SpanKind.SERVER, SpanKind.CONSUMER):
-        return None
-    service = Service.of(row.origin.resource)
-    name = service.qualified_name if service.namespace else service.name
-    series = Series(service.environment, name, "", Signal.UNFINISHED, name, name)
-    return series, row.span.start_ns / NS_PER_S
+def _measure(entries: Sequence[Entry]) -> tuple[Charges, dict[int, Summary]]:
+    charges = charges_of(columns_of(each.row(each.seen_ns) for each in entries))
+    rows, is_own = charges.rows, charges.has_signal(Signal.OWN)
+    is_request = is_own & ~(
+        rows["is_job"] | rows["is_orphan"] | np.isnan(rows["time_s"])
+    )
+    is_call = charges.has_signal(Signal.CALL) | charges.has_signal(Signal.CONNECTION)
+    is_call &= np.isin(rows["request"], rows["request"][is_request])
+    rows["time_s"][is_own] = np.nan
+    rows["is_orphan"] = rows["is_open_ended"] = is_request
+    charges = charges.where(is_request | is_call)
+    if not len(charges.rows):
+        return charges, {}
+    summary = summarise(charges)
+    is_finished = summary.has_signal(Signal.OWN, Signal.REQUEST)[
+        summary.cells["series"]
+    ]
+    return charges, dict(summary._replace(cells=summary.cells[~is_finished]).split(60))

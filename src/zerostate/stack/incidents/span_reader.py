@@ -14,13 +14,12 @@ from zerostate.trace_analysis.changes.charges import Charges, Signal
 from zerostate.trace_analysis.changes.network.tasks import charges_with_tasks
 from zerostate.trace_analysis.changes.spans import Spans
 from zerostate.trace_analysis.changes.summaries import with_shared_operations
+from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
 from zerostate.units import NS_PER_S
 
 MARGIN_S: Final = 10
 """Spans this close to a request can belong to it, despite clock skew or a late start."""
 
-MAX_REQUEST_S: Final = 300
-"""A longer request has no own time, and its calls count as requests themselves."""
 
 _MAX_BATCH_SPANS: Final = 120_000
 _MAX_BATCH_MINUTES: Final = 720

@@ -16,7 +16,6 @@ from zerostate.stack.incidents.presence import Presence
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.span_reader import (
     MARGIN_S,
-    MAX_REQUEST_S,
     SpanReader,
     batches,
 )
@@ -25,6 +24,7 @@ from zerostate.stack.store import LogQuery
 from zerostate.trace_analysis.changes.charges import Charges
 from zerostate.trace_analysis.changes.detector.replay import Position
 from zerostate.trace_analysis.changes.summaries import Summary, summarise
+from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
 from zerostate.units import NS_PER_S
 
 RECENT_S: Final = 600
@@ -60,7 +60,7 @@ class Summariser:
         self.position = database.facts("position", Position).get("", Position())
         self.counts: Mapping[int, int] = {}
         self.backlog = 0
-        self._running = HangingRequests(sources.running)
+        self.hanging = HangingRequests(sources.running)
         self._pending: set[int] | None = None
         self._arrivals: object = object()
         self._oldest_log_s = 0.0
@@ -222,13 +222,15 @@ class Summariser:
         return True
 
     async def _refresh_running(self, now_s: float) -> bool:
-        found, known = self._running.summaries(), self.archive.minutes
+        await self.hanging.refresh()
+        found, known = self.hanging.summaries, self.archive.minutes
         new = {}
         for number in {*found, *(n for n, each in known.items() if each.running)}:
             old = known.get(number, Minute(stored_s=now_s))
-            count = int(found.get(number, Summary()).cells["count"].sum())
-            if count != old.running:
-                new[number] = old._replace(running=count)
+            cells = found.get(number, Summary()).cells
+            total_s = round(float((cells["count"] * (1 + cells["time_s"])).sum()))
+            if total_s != old.running:
+                new[number] = old._replace(running=total_s)
         if new:
             summaries = {number: found.get(number, Summary()) for number in new}
             await asyncio.to_thread(self._store_events, RUNNING, new, summaries)

@@ -63,6 +63,7 @@ class Witnesses:
             at_s = seen_s or change.start_s
             version = (
                 arrivals,
+                self._reported_s(change),
                 self._summariser.archive.version(at_s, at_s + _MAX_PAUSE_S),
             )
             has_news = arrivals is None or self._checked.get(change.key) != version
@@ -130,13 +131,18 @@ class Witnesses:
             later_s = max(later_s, await self._other_signals(change, seen_s, last_s))
         return later_s
 
+    def _reported_s(self, change: Change) -> float:
+        since_s = change.start_s - MAX_IDLE_S
+        return self._summariser.hanging.reported_s(*change.track.series[:2], since_s)
+
     async def _other_signals(
         self, change: Change, first_s: float, last_s: float
     ) -> float:
-        """Return the time of the last data point or log record in a range, or 0."""
+        """Return the time of the last data point, log record or hanging request in a range, or 0."""
         environment = change.track.series.environment
         start_ns, end_ns = int(first_s * NS_PER_S), int(last_s * NS_PER_S)
-        times_ns = [0]
+        reported_s = self._reported_s(change)
+        times_ns = [int(reported_s * NS_PER_S) if reported_s >= first_s else 0]
         if metrics := self._sources.metrics:
             listing = await metrics.listing("", start_ns, end_ns, environment)
             times_ns += [e.last_ns for own in listing.metrics.values() for e in own]

@@ -8,13 +8,9 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import blame, periods_of
-from zerostate.trace_analysis.changes.charges import (
-    Charges,
-    Series,
-    Signal,
-    charges_of,
-)
+from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
 from zerostate.trace_analysis.changes.episodes import Cause, Example, kind_of
+from zerostate.trace_analysis.changes.forest import charges_of
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.log_templates import (
     Deviation,

@@ -19,7 +19,7 @@ from zerostate.trace_analysis.changes.contrast import (
     confinement,
     typical_values,
 )
-from zerostate.trace_analysis.changes.impact import Loss, new_demand
+from zerostate.trace_analysis.changes.impact import MAX_SPARED, Loss, new_demand
 from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import (
     STALLING,
@@ -34,12 +34,14 @@ from zerostate.trace_analysis.changes.statistics import median, quantile
 from zerostate.trace_analysis.changes.symptoms import (
     Symptom,
     are_retries,
+    label_of,
     makes_more_calls,
 )
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     MIN_AFFECTED,
     MIN_BASELINE,
+    ONSET_S,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
@@ -80,19 +82,23 @@ PLACES: Final = (Mechanism.INSTANCE, Mechanism.HOST, Mechanism.ZONE)
 
 
 class Blame(NamedTuple):
-    """A symptom with its cause. `value` is the version, instance, host or zone, if any."""
+    """A symptom with its cause. `values` are the versions, instances, hosts or zones, if any."""
 
     symptom: Symptom
     server: str
     mechanism: Mechanism | None = None
-    value: str = ""
+    values: tuple[str, ...] = ()
     proof: Confinement | None = None
+
+    @property
+    def value(self) -> str:
+        return listed(self.values) if self.values else ""
 
     @property
     def place(self) -> str:
         """The value with its kind, such as ``version 2`` or ``hosts a and b``."""
         kind = "version" if self.mechanism is Mechanism.DEPLOYMENT else self.mechanism
-        is_plural = self.proof is not None and len(self.proof.values) > 1
+        is_plural = len(self.values) > 1
         return f"{kind}{'s' if is_plural else ''} {self.value}"
 
 
@@ -158,18 +164,42 @@ def _release(timeline: Timeline, loss: Loss, sharers: Sequence[Loss]) -> Blame |
         is_callee = each is not loss and each.series.service == loss.series.server
         if is_callee or not (proof and proof.is_new):
             return None
+        if proof.is_against_past and not _starts_with(timeline, each, proof.values):
+            return None
         found.append((len(each.rows), each.series.service, proof))
     _, service, proof = max(found)
-    return Blame(loss.main, service, Mechanism.DEPLOYMENT, listed(proof.values), proof)
+    return Blame(loss.main, service, Mechanism.DEPLOYMENT, proof.values, proof)
+
+
+def _starts_with(timeline: Timeline, loss: Loss, versions: Sequence[str]) -> bool:
+    """Return whether a loss began with a release, judging by all routes of its service."""
+    requests, chances = loss.spared(timeline)
+    is_released = np.isin(field_of(timeline, "version", requests["origin"]), versions)
+    if chances[is_released].sum() > MAX_SPARED:
+        return False
+    released_s = requests["start_s"][is_released].min(initial=loss.start_s)
+    if (
+        loss.start_s - released_s <= ONSET_S
+        or loss.series.server == loss.series.service
+    ):
+        return True
+    # A callee may have broken at any time since then, so the calls must have changed.
+    main = loss.main
+    label = label_of(timeline.labels, main.rows)
+    calls = timeline.rows[timeline.rows["start_s"] < released_s]
+    usual = {timeline.labels[code].text for code in np.unique(calls["label"]).tolist()}
+    if loss.is_delay:
+        return label.text not in usual or makes_more_calls(main.rows, main.baseline)
+    is_new_callee = not len(timeline.during(main.code, -np.inf, released_s))
+    return is_new_callee or fails_with(timeline, main, conventions.INVALID_CALL_ERRORS)
 
 
 def _is_starved(timeline: Timeline, loss: Loss, concurrent: Sequence[Loss]) -> bool:
-    """Return whether a service was slow itself while it computed for one route."""
+    """Return whether a service was slow itself while one route kept it busy."""
     service = loss.series.service
     if not (loss.is_delay and any(e.series.server == service for e in concurrent)):
         return False
-    demand = new_demand(timeline, service, loss.start_s, loss.end_s)
-    return demand is not None and demand.is_own_work
+    return new_demand(timeline, service, loss.start_s, loss.end_s) is not None
 
 
 def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
@@ -186,8 +216,9 @@ def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
 def _lacks_descriptors(timeline: Timeline, symptom: Symptom) -> bool:
     """Return whether calls failed before they left the caller, which could open no socket."""
     # A callee that responded may have sent the text of its own error.
-    is_unanswered = symptom.series.signal in (Signal.CALL, Signal.CONNECTION) or (
-        symptom.series.signal is Signal.TRANSIT and median(symptom.rows["callee"]) < 0
+    is_unanswered = (
+        symptom.series.signal in (Signal.CALL, Signal.CONNECTION)
+        or symptom.is_unanswered
     )
     pattern = conventions.DESCRIPTOR_ERRORS
     return is_unanswered and fails_with(timeline, symptom, pattern)
@@ -216,11 +247,6 @@ def field_of(timeline: Timeline, field: str, origins: Array) -> Array:
     return np.array([*(getattr(each, field) for each in timeline.origins), ""])[origins]
 
 
-def commonest(values: Array) -> tuple[str, float]:
-    distinct, counts = np.unique(values, return_counts=True)
-    return str(distinct[counts.argmax()]), int(counts.max()) / len(values)
-
-
 def confined(
     timeline: Timeline, loss: Loss, side: str, field: str
 ) -> Confinement | None:
@@ -241,11 +267,11 @@ def confined(
     requests = Requests(is_affected, is_earlier, np.ones(len(rows)), rows["series"])
     # The empty name has the code 0.
     codes = codes[rows[side]]
-    at = np.flatnonzero((codes > 0) & ~is_earlier)
+    is_version = field == "version"
+    at = np.flatnonzero((codes > 0) & (is_version | ~is_earlier))
     if not is_affected[at].any():
         return None
     chosen = typical_values(requests, at, codes[at])
-    is_version = field == "version"
     min_evidence = _MIN_VERSION_EVIDENCE if is_version else MIN_CONFINEMENT_EVIDENCE
     min_evidence += chance_of(len(chosen), len(np.unique(codes[at])))
     proof = confinement(requests, np.isin(codes, chosen), rows[side] >= 0, min_evidence)
@@ -264,7 +290,7 @@ def _blamed_place(timeline: Timeline, loss: Loss, *, is_shared: bool) -> Blame |
         proof = confined(timeline, loss, side, mechanism.value)
         # Every restart replaces the only instance of a service.
         if proof and not proof.is_against_past:
-            place = Blame(loss.main, service, mechanism, listed(proof.values), proof)
+            place = Blame(loss.main, service, mechanism, proof.values, proof)
             found.setdefault(len(proof.values), place)
     return found[min(found)] if found else None
 

@@ -166,7 +166,9 @@ def _episode(
     # A silence starts with its last request, which may be long before the fault.
     timed = [each for each in own if each.effect is not Effect.SILENT] or [main]
     start_s = _onset_s(from_onset(Loss(timed)).symptoms)
-    end_s = min(max(each.end_s for each in timed), timeline.end_s)
+    end_s = max(each.end_s for each in timed)
+    if any(each.series.signal is Signal.QUEUE for each in timed):
+        end_s = min(end_s, timeline.end_s)
     operations, tops = _impact(timeline, own, start_s, end_s)
     if main.series.signal is Signal.QUEUE:
         queue = {"server": group.server, "signal": Signal.QUEUE}

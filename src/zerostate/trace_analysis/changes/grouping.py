@@ -11,9 +11,9 @@ from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.harmless import is_harmless
 from zerostate.trace_analysis.changes.impact import Loss, losses_of
 from zerostate.trace_analysis.changes.network.faults import is_of_network, is_ordinary
+from zerostate.trace_analysis.changes.places import blame_places
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.shared_causes import with_shared_causes
-from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
@@ -70,6 +70,7 @@ class Group:
                 is_proven,
                 is_proven and series.service == self.server,
                 each.symptom.effect is not Effect.SILENT,
+                not each.symptom.is_polling,
             )
             pools[rank, series.signal, series.server, each.symptom.effect].append(each)
         losses = {key: Loss([e.symptom for e in own]) for key, own in pools.items()}
@@ -95,7 +96,7 @@ def groups_of(
             by_environment[symptom.series.environment].append(symptom)
     tops = []
     for environment, found in by_environment.items():
-        blames = with_shared_causes(timeline, _blames(timeline, found, meters), meters)
+        blames = with_shared_causes(timeline, _blames(timeline, found, meters))
         groups = _nest(timeline, environment, _merge(timeline, blames))
         parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
         for group, own in zip(groups, parts, strict=True):
@@ -108,11 +109,14 @@ def _blames(
     timeline: Timeline, found: Sequence[Symptom], meters: Meters
 ) -> list[Blame]:
     """Attribute each loss as a whole, and return the blames of its symptoms by start."""
-    losses, blames = losses_of(timeline, found), []
+    losses, blamed = losses_of(timeline, found), {}
     for loss in losses:
         concurrent = [e.core for e in losses if e.core.begins_with(timeline, loss.core)]
-        blamed = blame(timeline, loss.core, concurrent, meters)
-        blames += [blamed._replace(symptom=each) for each in loss.symptoms]
+        blamed[loss] = blame(timeline, loss.core, concurrent, meters)
+    blamed |= dict(blame_places(timeline, blamed, meters))
+    blames = [
+        blamed[loss]._replace(symptom=e) for loss in losses for e in loss.symptoms
+    ]
     return sorted(blames, key=lambda e: (e.symptom.start_s, e.symptom.code))
 
 
@@ -240,8 +244,15 @@ def _is_consequence(
     if all(each.series.signal is Signal.QUEUE for each in cause.symptoms):
         is_failing = all(each.effect is Effect.FAILING for each in group.symptoms)
         return group.server in waiting and abs(delay_s) <= ONSET_S and is_failing
-    if group.loss.is_minor(cause.loss):
-        return group.server in waiting or group.loss.series.service in waiting
+    # The calls that a busy service makes also slow down the other users of their callee.
+    is_shared = any(each.series.server == group.server for each in cause.symptoms)
+    is_shared = (
+        is_shared and group.loss.is_delay and group.loss.lost_s < cause.loss.lost_s
+    )
+    if is_shared or group.loss.is_minor(cause.loss):
+        return (
+            is_shared or group.server in waiting or group.loss.series.service in waiting
+        )
     if _spills_into(timeline, cause, group):
         # It may spill only once it has become worse, which starts further symptoms.
         return any(abs(group.start_s - s.start_s) <= ONSET_S for s in cause.symptoms)
@@ -268,10 +279,7 @@ def _is_consequence(
 def _is_too_small(cause: Group, group: Group) -> bool:
     """Return whether a slowdown is too slight to have made a service refuse its calls."""
     is_refused = any(
-        each.effect is Effect.FAILING
-        and each.series.signal is Signal.TRANSIT
-        and median(each.rows["callee"]) < 0
-        for each in group.symptoms
+        each.effect is Effect.FAILING and each.is_unanswered for each in group.symptoms
     )
     return is_refused and all(
         each.effect is Effect.SLOW and each.added_s < _MIN_STALL_S

@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
@@ -12,6 +13,8 @@ from zerostate.trace_analysis.changes.thresholds import (
     MAX_WARM_UP_DELAY_S,
     MIN_AFFECTED,
     MIN_BASELINE,
+    MIN_LOST_RATIO,
+    NOTICEABLE_S,
     WARM_UP_S,
 )
 from zerostate.trace_analysis.changes.timeline import Timeline
@@ -31,7 +34,22 @@ def is_harmless(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> bool:
     """Return whether the symptoms of one cause are no incident, given those of every cause."""
-    return _are_strays(timeline, own, groups) or _is_warm_up(timeline, own)
+    return (
+        _are_strays(timeline, own, groups)
+        or _are_bystanders(own)
+        or _is_warm_up(timeline, own)
+    )
+
+
+def _are_bystanders(own: Sequence[Symptom]) -> bool:
+    """Return whether delays were found only in a pool, and are too slight to matter alone."""
+    loss = Loss(own)
+    return (
+        all(each.change and each.change.track.is_pooled for each in own)
+        and loss.is_delay
+        and loss.delay_s < NOTICEABLE_S
+        and loss.lost_s < MIN_LOST_RATIO * (loss.end_s - loss.start_s) / 2
+    )
 
 
 def _are_few(symptoms: Sequence[Symptom]) -> bool:

@@ -17,11 +17,13 @@ from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import quantile, rate_evidence
 from zerostate.trace_analysis.changes.symptoms import Symptom, label_of
 from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
     CERTAIN_SHARE,
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_PERIOD_EVIDENCE,
     MIN_RISK_RATIO,
+    MINOR_RATIO,
     ONSET_S,
     QUIET_S,
 )
@@ -29,17 +31,17 @@ from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
 from zerostate.trace_analysis.error_fingerprint import message_key
 
-MINOR_RATIO: Final = 10
-"""A delay that is this much shorter than another is its side effect, or the usual noise."""
-
-_MAX_SPARED: Final = 4
+MAX_SPARED: Final = 4
 """If a fault should have affected this many requests, chance spares all once in 50 times."""
+
+_RARER_RATIO: Final = 5
+"""A loss of so many times fewer requests starts and ends at an uncertain time."""
 
 _MIN_BUSY_RATIO: Final = 0.8
 """A route that has no request in flight for much of the time starves nothing."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Loss:
     """The impact of some symptoms. A row that several of them report counts once."""
 
@@ -77,6 +79,12 @@ class Loss:
     @property
     def is_delay(self) -> bool:
         return all(each.effect in DELAYS for each in self.symptoms)
+
+    def error(self, timeline: Timeline) -> str:
+        """Return the template of the commonest error, unless that is only a status code."""
+        if self.effect is not Effect.FAILING:
+            return ""
+        return message_key(label_of(timeline.labels, self.main.rows).error)
 
     @cached_property
     def core(self) -> "Loss":
@@ -131,15 +139,35 @@ class Loss:
         """
         if self.start_s <= time_s:
             return False
+        requests, chances = self.spared(timeline)
+        return bool(chances[requests["start_s"] >= time_s].sum() >= MAX_SPARED)
+
+    def spared(self, timeline: Timeline) -> tuple[Array, Array]:
+        """Return the earlier requests, each with the chance that the fault would have hit it."""
         first_s, last_s = np.sort(self.rows["request_start_s"])[[0, -1]].tolist()
-        codes, counts = np.unique(self.rows["series"], return_counts=True)
-        spared = 0.0
-        for code, count in zip(codes.tolist(), counts.tolist(), strict=True):
-            starts_s = timeline.of(timeline.own(code))["start_s"]
-            earlier = np.count_nonzero((starts_s >= time_s) & (starts_s < first_s))
-            during = np.count_nonzero((starts_s >= first_s) & (starts_s <= last_s))
-            spared += earlier * count / (during + 1)
-        return spared >= _MAX_SPARED
+        services = {each.series.service for each in self.symptoms}
+        requests = timeline.served(services, -np.inf, last_s)
+        earlier, during = np.split(
+            requests, [np.searchsorted(requests["start_s"], first_s)]
+        )
+        is_hit = np.isin(during["request"], self.rows["request"])
+        hits = np.bincount(during["series"], is_hit, len(timeline.series))
+        counts = np.bincount(during["series"], minlength=len(timeline.series))
+        chances = hits / (counts + 1)
+        # Requests that fail before they are routed lose the name of their route.
+        if len(during) >= MIN_BASELINE and is_hit.mean() >= CERTAIN_SHARE:
+            chances[counts == 0] = is_hit.mean()
+        return earlier, chances[earlier["series"]]
+
+    def coincides(self, other: "Loss") -> bool:
+        """Return whether two losses start or end together, or one is a small part of the other."""
+        first, second = sorted((self, other), key=lambda each: each.start_s)
+        is_rare = len(second.rows) * _RARER_RATIO <= len(first.rows)
+        return second.start_s <= first.end_s and (
+            second.start_s - first.start_s <= AFTERMATH_S
+            or abs(second.end_s - first.end_s) <= AFTERMATH_S
+            or (second.end_s <= first.end_s and is_rare)
+        )
 
     def begins_with(self, timeline: Timeline, other: "Loss") -> bool:
         first, second = sorted((self, other), key=lambda each: each.start_s)
@@ -172,11 +200,11 @@ def _faults(timeline: Timeline, parts: Sequence[Loss]) -> Iterator[Loss]:
 
 def _belonging(timeline: Timeline, loss: Loss, parts: Sequence[Loss]) -> list[int]:
     """Return the indexes of the parts that show the same fault as a loss."""
-    error = _error_of(timeline, loss)
+    error = loss.error(timeline)
 
     def belongs(part: Loss) -> bool:
         first, second = sorted((loss, part), key=lambda each: each.start_s)
-        if error and (other := _error_of(timeline, part)):
+        if error and (other := part.error(timeline)):
             closed_s = (e.change.closed_s for e in first.symptoms if e.change)
             return other == error and second.start_s <= max([first.end_s, *closed_s])
         # A change that was reported earlier, or that goes on, needs its own explanation.
@@ -189,12 +217,6 @@ def _belonging(timeline: Timeline, loss: Loss, parts: Sequence[Loss]) -> list[in
         return part.core.begins_with(timeline, loss.core)
 
     return [at for at, part in enumerate(parts) if belongs(part)]
-
-
-def _error_of(timeline: Timeline, loss: Loss) -> str:
-    if loss.effect is not Effect.FAILING:
-        return ""
-    return message_key(label_of(timeline.labels, loss.main.rows).error)
 
 
 def from_onset(loss: Loss) -> Loss:
@@ -210,13 +232,6 @@ class Demand(NamedTuple):
     share: float
     usual_share: float
 
-    @property
-    def is_own_work(self) -> bool:
-        own_s, total_s = (
-            self.rows[name].sum() for name in ("time_s", "request_time_s")
-        )
-        return bool(own_s >= CERTAIN_SHARE * total_s)
-
 
 def new_demand(
     timeline: Timeline, service: str, start_s: float, end_s: float
@@ -226,7 +241,7 @@ def new_demand(
     A route that only became slower may be a victim itself.
     """
     rows = timeline.served({service}, -np.inf, end_s)
-    rows = rows[~(rows["is_open_ended"] | np.isnan(rows["time_s"]))]
+    rows = rows[~(rows["is_open_ended"] | rows["is_orphan"] | np.isnan(rows["time_s"]))]
     is_during = rows["start_s"] + rows["request_time_s"] >= start_s
     during, before = rows[is_during], rows[~is_during]
     if min(len(during), len(before)) < MIN_BASELINE:

@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import accumulate
 from typing import Final
 
 import numpy as np
@@ -26,6 +27,10 @@ from zerostate.trace_analysis.error_fingerprint import message_key
 
 _IDLE_GAPS: Final = 10
 """A rare operation has no data after this many of its usual intervals."""
+
+_EXPLAINED_REQUESTS: Final = 60
+_MAX_FURTHER_SPANS: Final = 30_000
+"""A window grows on each side until it has that many requests, or that many more spans."""
 
 _CALLS: Final = (Signal.CALL, Signal.CONNECTION)
 
@@ -68,11 +73,21 @@ def _reach_s(change: Change) -> float:
     return np.inf if is_silent else change.progress.end_s
 
 
-def window_s(cluster: Sequence[Change]) -> tuple[int, int]:
-    """Return the entire minutes whose spans explain a cluster."""
-    end_s = max(map(_reach_s, cluster)) + 2 * AFTERMATH_S
-    end_s = min(end_s, cluster[-1].start_s + EXPLAINED_S)
-    return int(cluster[0].start_s - EXPLAINED_S) // 60 * 60, int(end_s) // 60 * 60 + 60
+def window_s(cluster: Sequence[Change], counts: Mapping[int, int]) -> tuple[int, int]:
+    """Return the entire minutes whose spans explain a cluster, given the spans per minute."""
+    gaps_s = [e.usual_gap_s for e in cluster if e.track.effect is not Effect.SILENT]
+    wanted_s = min(_EXPLAINED_REQUESTS * min(gaps_s, default=0), thresholds.DAY_S)
+    further = int(wanted_s - EXPLAINED_S) // 60
+
+    def extended(minute: int, direction: int) -> int:
+        minutes = (minute + direction * (each + 1) for each in range(further))
+        totals = accumulate(counts.get(each, 0) for each in minutes)
+        return minute + direction * sum(each <= _MAX_FURTHER_SPANS for each in totals)
+
+    first = extended(int(cluster[0].start_s - EXPLAINED_S) // 60, -1)
+    last = extended(int(cluster[-1].start_s + EXPLAINED_S) // 60, 1)
+    end_s = min(max(map(_reach_s, cluster)) + 2 * AFTERMATH_S, last * 60)
+    return first * 60, int(end_s) // 60 * 60 + 60
 
 
 @dataclass(frozen=True)
@@ -165,6 +180,8 @@ class Incident:
     def status(self, now_s: float) -> Status:
         for change in self._open:
             seen_s, idle_s = change.progress.seen_s, _IDLE_GAPS * change.usual_gap_s
+            if change.track.series.signal in _CALLS:
+                seen_s = max(seen_s, change.progress.end_s)
             if change.track.effect is Effect.SILENT:
                 seen_s, idle_s = self.witnessed_s, 0
             if now_s - seen_s <= max(thresholds.MAX_IDLE_S, idle_s, 2 * change.step_s):

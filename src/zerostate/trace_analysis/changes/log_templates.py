@@ -7,7 +7,8 @@ from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Series, request_keys
+from zerostate.trace_analysis.changes.charges import Series
+from zerostate.trace_analysis.changes.forest import request_keys
 from zerostate.trace_analysis.changes.spans import Array, Spans, find, keys_of
 from zerostate.trace_analysis.changes.statistics import evidence
 from zerostate.trace_analysis.changes.timeline import Timeline

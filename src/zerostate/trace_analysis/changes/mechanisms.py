@@ -90,8 +90,8 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
 
 
 def _explain_service(timeline: Timeline, group: Group) -> Explanation:
-    main, server, mechanism, value, _ = group.main
-    series = main.series
+    main, server, mechanism, *_ = group.main
+    series, value = main.series, group.main.value
     resources = {each.series.resource for each in group.symptoms}
     is_charged = server == series.server and len(resources) == 1
     subject = series.resource if is_charged else server
@@ -103,9 +103,8 @@ def _explain_service(timeline: Timeline, group: Group) -> Explanation:
         return _pool(timeline, group, main)
     state = STATES[main.effect]
     clause = describe(timeline.labels, main)
-    is_unanswered = series.signal is Signal.TRANSIT and (main.rows["callee"] < 0).all()
     is_callees = server == series.server and mechanism is None
-    if state == "failing" and is_unanswered and is_callees:
+    if state == "failing" and main.is_unanswered and is_callees:
         return _unanswered(timeline, main, subject, clause)
     evidence = _EVIDENCE.get(
         mechanism, f"The change is confined to the {group.main.place}."
@@ -124,7 +123,7 @@ def _explain_service(timeline: Timeline, group: Group) -> Explanation:
     }.get(mechanism, f"{subject} ({group.main.place})" if value else subject)
     if value == server:
         services = sorted({each.series.server for each in group.symptoms})
-        subject = f"{str(mechanism).capitalize()} {value}"
+        subject = group.main.place[0].upper() + group.main.place[1:]
         clause = f"it affected {shorten(', '.join(services))}"
     if mechanism is None and main.effect is Effect.SLOW:
         proven = dict(_waits(timeline, group, main))
@@ -148,6 +147,7 @@ def _unanswered(
     if has_waited:
         # A deadlock and a host that drops packets look the same to a caller.
         state = "unresponsive"
+        clause = f"it did not respond within {seconds(median(main.rows['step_s']))}, and {clause}"
     if has_waited and count >= MIN_BASELINE:
         state, mechanism = "hanging", Mechanism.HANGING
         evidence = (

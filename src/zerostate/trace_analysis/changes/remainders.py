@@ -151,7 +151,9 @@ def _remainders(
         if is_known and until_s - first_s > slack_s:
             # The usual few stalls or logged errors can prolong a change beyond its fault.
             part = _part(change, first_s, until_s, history)
-            if part.progress.weight >= _MIN_WEIGHTS.get(change.track.effect, 0):
+            if part.progress.weight >= _MIN_WEIGHTS.get(
+                change.track.effect, thresholds.MIN_AFFECTED
+            ):
                 yield part
         first_s = max(first_s, end_s + QUIET_S)
 

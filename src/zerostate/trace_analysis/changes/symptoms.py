@@ -56,6 +56,17 @@ class Symptom:
     def is_open(self) -> bool:
         return self.change is not None and self.change.is_open
 
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether a traced callee recorded no span for most of these calls."""
+        return self.series.signal is Signal.TRANSIT and median(self.rows["callee"]) < 0
+
+    @property
+    def is_polling(self) -> bool:
+        """Whether these are calls outside of any request, for which nobody waits."""
+        is_bare = self.rows["span"] == self.rows["request"]
+        return self.series.signal is Signal.CALL and bool(is_bare.all())
+
     @cached_property
     def start_s(self) -> float:
         return float(self.rows["start_s"][0])
@@ -81,7 +92,9 @@ class Symptom:
     @cached_property
     def delays_s(self) -> Array:
         """The time that each row lost."""
-        times_s = np.nan_to_num(self.rows["time_s"]).astype(float)
+        times_s = self.rows["time_s"].astype(float)
+        # A call without a server span has no time in transit, but its caller did wait.
+        times_s = np.where(np.isnan(times_s), self.rows["step_s"], times_s)
         return np.asarray(np.maximum(times_s - self.usual_s, 0))
 
     @cached_property
@@ -259,16 +272,18 @@ def _located(
     timeline: Timeline, change: Change, abnormal: Array, healthy: Array
 ) -> Symptom | None:
     """Return the series that accounts for most of the difference between two sets of requests."""
-    if min(len(healthy), len(abnormal)) < MIN_AFFECTED:
+    effect, size = change.track.effect, len(timeline.series)
+    if effect is Effect.SLOW and min(len(healthy), len(abnormal)) < MIN_AFFECTED:
         return None
     now, before = _below(timeline, abnormal), _below(timeline, healthy)
-    effect, size = change.track.effect, len(timeline.series)
 
     def per_request(rows: Array, requests: Array) -> Array:
         values = np.nan_to_num(rows["time_s"])
         if effect is Effect.FAILING:
             values = rows["failed"] | rows["has_failed_span"] & (requests is healthy)
-        return np.asarray(np.bincount(rows["series"], values, size) / len(requests))
+        return np.asarray(
+            np.bincount(rows["series"], values, size) / max(len(requests), 1)
+        )
 
     added = per_request(now, abnormal) - per_request(before, healthy)
     total = 1.0

@@ -43,6 +43,13 @@ MIN_LASTING_SLOW_SHARES: Final = {60: 0.15, 600: 0.5, 3_600: 0.5}
 LASTING_SLOWDOWN_RATIO: Final = 3
 """Latency and its tail follow the daily load, so coarse steps need a larger change."""
 
+MINOR_RATIO: Final = 10
+"""A delay that is this much shorter than another is its side effect, or the usual noise."""
+
+STALL_S: Final = 1.0
+MIN_ADDED_TIME_RATIO: Final = 0.5
+"""Any share of stalled observations matters if they add this much to the usual total time."""
+
 MIN_REJECTED_SHARE: Final = 0.1
 """Clients cause most rejections themselves, so a few more of them mean nothing."""
 
@@ -105,6 +112,9 @@ MAX_BATCH_S: Final = 3 * 3_600
 
 SCHEDULES_S: Final = DAY_S, 7 * DAY_S
 """A pause that also began this much earlier is part of a schedule."""
+
+MAX_REQUEST_S: Final = 300
+"""A longer request has no own time, and its calls count as requests themselves."""
 
 EXPORT_DELAY_S: Final = 7
 """SDKs export every 5 s by default."""

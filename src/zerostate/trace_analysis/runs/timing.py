@@ -7,7 +7,8 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Signal, charges_of
+from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.forest import charges_of
 from zerostate.trace_analysis.changes.scales import TIME
 from zerostate.trace_analysis.changes.spans import (
     Kind,

@@ -27,11 +27,17 @@ class Alarm(NamedTuple):
 
 
 class Test(NamedTuple):
-    """The parameters of the test. Only the steps from `first_step` on can raise an alarm."""
+    """The parameters of the test.
+
+    Attributes:
+        first_step: Only the steps from this one on can raise an alarm.
+        is_timed: Whether the values are times, of which a few long ones may outweigh many.
+    """
 
     scale: Scale
     min_rise: float
     first_step: int
+    is_timed: bool = False
 
 
 def alarms(tracks: Array, steps: Array, cells: Array, test: Test) -> Iterator[Alarm]:
@@ -129,10 +135,18 @@ class _Histograms:
         hits, usual = weights[lasts + 1] - weights[firsts], usual[firsts]
         share, usual_share = hits / hits[:, :1], usual / usual[:, :1]
         rise, columns = share - usual_share, np.arange(len(values))
+        is_large = rise >= test.min_rise
+        if test.is_timed:
+            means_s = (usual_share * np.diff(values, prepend=0)).sum(1, keepdims=True)
+            is_costly = rise * values >= thresholds.MIN_ADDED_TIME_RATIO * means_s
+            is_large |= is_costly & (
+                values
+                >= np.maximum(thresholds.STALL_S, thresholds.MINOR_RATIO * means_s)
+            )
         at, column = np.nonzero(
             (columns >= lowest[firsts, None])
             & (columns <= highest[lasts, None])
-            & (rise >= test.min_rise)
+            & is_large
             & (
                 (share >= thresholds.MIN_RISK_RATIO * usual_share)
                 | (rise >= thresholds.CERTAIN_SHARE)

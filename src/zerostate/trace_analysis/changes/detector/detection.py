@@ -128,7 +128,10 @@ class _Detector:
     def _test(self, track: Track, since_s: float) -> Test:
         step_s = self._period.step_s
         scale = scale_of(track.series.signal, track.effect, step_s)
-        return Test(scale, min_rise(track, step_s), int(since_s // step_s))
+        is_timed = (
+            track.effect is Effect.SLOW and step_s in thresholds.RESOLUTIONS_S[:2]
+        )
+        return Test(scale, min_rise(track, step_s), int(since_s // step_s), is_timed)
 
     def _steps(self, cells: Array) -> Array:
         return np.asarray(cells["start_s"] // self._period.step_s, np.int64)

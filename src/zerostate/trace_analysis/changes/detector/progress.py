@@ -85,7 +85,7 @@ def open_change(
             weights[is_before].sum() + 1
         )
         share = weights[is_during & is_abnormal].sum() / weights[is_during].sum()
-        rise = max(share - usual, (1 - usual) * min_rise(track, step_s))
+        rise = max(share - usual, (1 - usual) * min(share, min_rise(track, step_s)))
         odds = math.log1p(rise / 2 / usual), math.log1p(-rise / 2 / (1 - usual))
         # Within a step, the normal cells are taken to precede the abnormal ones.
         order = np.lexsort((cells["start_s"], is_abnormal, cells["start_s"] // step_s))[
@@ -226,7 +226,9 @@ def follow(
         else:
             progress = progress._replace(later_weight=progress.later_weight + hits[at])
         recovery -= others[at] * change.odds[1]
-        is_quiet = seen_s[at] - progress.last_s > max(thresholds.QUIET_S, step_s)
+        # Other requests prove no recovery while abnormal ones are still waiting.
+        busy_s = progress.end_s if is_slowdown else progress.last_s
+        is_quiet = seen_s[at] - busy_s > max(thresholds.QUIET_S, step_s)
         status = Status.ADOPTED if progress.last_s >= adopted_s else Status.ONGOING
         if is_quiet and recovery >= change.recovery:
             status = Status.RECOVERED

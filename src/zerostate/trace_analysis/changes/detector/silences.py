@@ -14,6 +14,7 @@ import numpy as np
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.arrays import encode
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.gaps import (
     RECENT_S,
@@ -71,7 +72,13 @@ class Silences:
             Signal.REQUEST, Signal.TRANSIT, Signal.CALL, Signal.RECEIPT
         )
         cells = summary.cells[is_used[summary.cells["series"]]]
-        cells = cells[~has_flag(cells, Flag.IS_ORPHAN)]
+        # Spans without a parent are the remains of unfinished requests, unless their service
+        # has no others, like a worker that polls under the span of its process.
+        services = encode((each[:2] for each in self._series), {})[cells["series"]]
+        is_request = summary.has_signal(Signal.REQUEST)[cells["series"]]
+        is_served = is_request & ~has_flag(cells, Flag.IS_ORPHAN | Flag.IS_JOB)
+        has_requests = np.isin(services, services[is_served])
+        cells = cells[~(has_flag(cells, Flag.IS_ORPHAN) & has_requests)]
         self._cells = cells.take(np.argsort(cells["series"], kind="stable"))
         self._bounds = np.searchsorted(
             self._cells["series"], np.arange(len(self._series) + 1)

@@ -10,7 +10,8 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Charges, Signal, charges_of
+from zerostate.trace_analysis.changes.charges import Charges, Signal
+from zerostate.trace_analysis.changes.forest import charges_of
 from zerostate.trace_analysis.changes.spans import (
     Array,
     Kind,

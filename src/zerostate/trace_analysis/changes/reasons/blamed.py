@@ -14,7 +14,7 @@ from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS
 
 
 def blamed_value(case: Case) -> Iterator[Reason]:
-    _, server, mechanism, value, proof = case.blame
+    _, server, mechanism, values, proof = case.blame
     if mechanism is Mechanism.CACHE_MISSES and proof:
         yield Reason(
             mechanism,
@@ -37,9 +37,8 @@ def blamed_value(case: Case) -> Iterator[Reason]:
                 f"{{ statusMessage =~ {pattern} || span.error.type =~ {pattern} }}",
             ),
         )
-    elif value and (mechanism is Mechanism.DEPLOYMENT or mechanism in PLACES):
+    elif values and (mechanism is Mechanism.DEPLOYMENT or mechanism in PLACES):
         name = "version" if mechanism is Mechanism.DEPLOYMENT else str(mechanism)
-        values = proof.values if proof else (value,)
         tests = (
             f"resource.{key} = {literal(each)}"
             for key in ORIGIN_KEYS[name]
@@ -56,12 +55,12 @@ def blamed_value(case: Case) -> Iterator[Reason]:
 
 def _of_all(case: Case, field: str) -> Confinement:
     """Count the requests of all symptoms, which span several services."""
-    timeline, value = case.timeline, case.blame.value
+    timeline, values = case.timeline, case.blame.values
     hits = size = other_hits = others = 0
     for each in case.distinct:
         rows = timeline.during(each.code, *each.rows["start_s"][[0, -1]])
         sides = (field_of(timeline, field, rows[side]) for side in ("origin", "callee"))
-        is_there = np.logical_or(*(side == value for side in sides))
+        is_there = np.logical_or(*(np.isin(side, values) for side in sides))
         is_affected = np.isin(rows["span"], each.rows["span"])
         hits += int(is_there[is_affected].sum())
         other_hits += int(is_there[~is_affected].sum())
