@@ -236,7 +236,9 @@ class Settler:
         Raises:
             ChainError: The transaction failed or was rejected.
         """
-        if not await self._ctx.ledger.store.read(_any_unclaimed):
+        # A settlement's record remains unclaimed after a successful retry.
+        has_retried = self._retried_settlements == self._unclaimed_settlements
+        if has_retried or not await self._ctx.ledger.store.read(_any_unclaimed):
             await self.claim()
 
     async def claim(self) -> Minor:

@@ -60,8 +60,18 @@ async def test_settlement_dropped_while_offline_is_resent_at_startup(world):
         )
 
 
-async def test_claim_is_retried_when_resent_before_settlement(world):
+@pytest.mark.parametrize("has_empty_settlement", [False, True])
+async def test_claim_is_retried_when_resent_before_settlement(
+    world, has_empty_settlement, monkeypatch
+):
+    # The check for failed claims must be over before the settlement is resent.
+    monkeypatch.setattr("zerostate.payment.channel.watcher.CLAIM_TICKS", 2)
     async with world.started() as pair:
+        if has_empty_settlement:
+            unused_id = await pair.open(1000)
+            await pair.payer.close(unused_id)
+            async with pair.watching("payee"):
+                await pair.until("payee", unused_id, "settled")
         channel_id = await settle(pair)
         world.blocks.reorganise(3, forget=True)
         # The settlement is still missing, so the payee's resent claim pays nothing.

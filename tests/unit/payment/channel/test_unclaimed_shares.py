@@ -1,16 +1,24 @@
 """Settlement when a party cannot claim its share yet."""
 
 import pytest
+import trio
 
 from kit.payment.chain_parties import MemoryWorld
 from zerostate.errors import InsufficientGasError
 from zerostate.payment.channel import watcher
-from zerostate.payment.channel.settlement import Settler
+from zerostate.payment.channel.settlement import Settler, _any_unclaimed
+from zerostate.payment.store.payment_store import PaymentStore
 
 
 @pytest.fixture
 def world(tmp_path):
     return MemoryWorld(tmp_path)
+
+
+@pytest.fixture
+def without_reorg_checks(monkeypatch):
+    """Disable the checks for reorgs, whose claims would hide a missing retry."""
+    monkeypatch.setattr(watcher, "RECHECK_TICKS", 10**9)
 
 
 def without_gas(chain):
@@ -47,6 +55,7 @@ async def test_channel_is_settled_even_if_claim_fails(world):
         assert view.settlement.claimed == 0
 
 
+@pytest.mark.usefixtures("without_reorg_checks")
 async def test_failed_claim_is_retried_if_a_check_precedes_its_record(
     world, monkeypatch
 ):
@@ -71,6 +80,54 @@ async def test_failed_claim_is_retried_if_a_check_precedes_its_record(
         assert world.wallet("payee") == 250
 
 
+@pytest.mark.usefixtures("without_reorg_checks")
+async def test_failed_claim_is_retried_if_it_is_recorded_during_a_check(
+    world, monkeypatch
+):
+    read, checked, recorded = PaymentStore.read, trio.Event(), trio.Event()
+
+    async def delay_check(store, query):
+        result = await read(store, query)
+        if query is _any_unclaimed and not recorded.is_set():
+            checked.set()
+            await recorded.wait()
+        return result
+
+    monkeypatch.setattr(watcher, "CLAIM_TICKS", 10**9)  # only the first tick checks
+    monkeypatch.setattr(PaymentStore, "read", delay_check)
+    async with world.started() as pair:
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        without_gas(pair.chains["payee"])
+        async with pair.watching("payee"):
+            await checked.wait()
+            await pair.payer.close(channel_id)
+            await pair.eventually(lambda: len(settlements(pair)) == 2)
+            pair.chains["payee"].before = lambda _name: None
+            recorded.set()
+            monkeypatch.setattr(watcher, "CLAIM_TICKS", 2)
+            await pair.eventually(lambda: not world.claimable("payee"))
+
+        assert world.wallet("payee") == 250
+
+
+@pytest.mark.usefixtures("without_reorg_checks")
+async def test_failed_claim_is_retried_until_it_succeeds(world, monkeypatch):
+    monkeypatch.setattr(watcher, "CLAIM_TICKS", 2)
+    async with world.started() as pair:
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        await pair.payer.close(channel_id)
+        failed = without_gas(pair.chains["payee"])
+        async with pair.watching("payee"):
+            await pair.eventually(lambda: len(failed) >= 5)
+            pair.chains["payee"].before = lambda _name: None
+            await pair.eventually(lambda: not world.claimable("payee"))
+
+        assert world.wallet("payee") == 250
+
+
+@pytest.mark.usefixtures("without_reorg_checks")
 async def test_failed_claim_is_retried_after_restart(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
