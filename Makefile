@@ -69,14 +69,12 @@ test-network: $(FULL) ## Test the peers, their commands and the demo
 test-project: $(FULL) ## Test the documentation, the packaging and the architecture
 	@$(PYTEST) --area project $(ARGS)
 
-# Listed explicitly, because collecting all tests takes 15 s.
-SLOW_TESTS = tests/property $(shell grep -rl --include='test_*.py' 'mark\.slow' tests)
-
+# It collects all files, because a test can get its mark from a fixture in another file.
 test-slow: $(FULL) ## Run the slow and property tests (SEED sets the random seed, SHARD=2/6 a part)
 	@seed=$(or $(SEED),$$RANDOM); echo "To reproduce: make test-slow SEED=$$seed"; \
 	ZEROSTATE_TEST_SEED=$$seed $(VENV)/bin/pytest -m "slow or property" \
 	    $(WORKERS) --hypothesis-profile=thorough --hypothesis-seed=$$seed \
-	    --shard $(or $(SHARD),1/1) $(or $(ARGS),$(SLOW_TESTS))
+	    --shard $(or $(SHARD),1/1) $(ARGS)
 
 test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which is built once
 	@PYTHONPATH=tests $(VENV)/bin/python -m interop.collector_program

@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 place=build/versions
-# Only the tests that use these dependencies; `make test` covers the rest.
+# Only the tests that use these dependencies; the main suite covers the rest.
 mapfile -t tests < <(grep -rlE --include='test_*.py' \
     'opentelemetry|typing_extensions|grpc|zstandard|structlog' tests/unit/telemetry)
 tests+=(tests/integration/telemetry/test_{export_grpc,readme_example}.py)

@@ -18,6 +18,7 @@ jobs:
       - name: Install what a fresh clone needs
         run: apt-get update -qq && apt-get install -y -qq ca-certificates git python3-dev python3-venv
       - uses: actions/checkout@v5
+        with: { fetch-depth: 0 } # Tests run the released commits.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
         with: { go-version: "1.26", cache: false }

@@ -32,3 +32,4 @@ jobs:
       - uses: actions/setup-go@v6 # Debian 12 has an older one
         with: { go-version: "1.26", cache: false }
       - run: .ci/run test-slow SHARD=${{ matrix.shard }}
+        env: { ZEROSTATE_REQUIRE: "netns,postgresql,pypi" }

@@ -93,9 +93,40 @@ def test_ci_runs_both_classes():
     assert [costs[each] for each in targets if each in costs] == ["cheap", "expensive"]
 
 
-def test_nightly_workflow_runs_every_shard():
-    workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
+@pytest.mark.parametrize(("variables", "shard"), [([], "1/1"), (["SHARD=2/6"], "2/6")])
+def test_slow_target_selects_only_by_mark_and_shard(variables, shard):
+    """A list of files would omit the tests that a fixture marks as slow."""
+    command = ["make", "--dry-run", "test-slow", "FULL=", *variables]
+    environ = {"PATH": os.environ["PATH"]}  # without the variables of an outer `make`
 
-    shards = workflow["jobs"]["slow"]["strategy"]["matrix"]["shard"]
+    recipe = subprocess.check_output(command, cwd=ROOT, env=environ, text=True)
+
+    assert '-m "slow or property"' in recipe
+    assert recipe.split()[-2:] == ["--shard", shard]
+    assert "tests/" not in recipe
+
+
+def job_of(workflow, name):
+    text = (ROOT / ".github/workflows" / workflow).read_text()
+    return yaml.safe_load(text)["jobs"][name]
+
+
+@pytest.mark.parametrize(
+    ("workflow", "job"), [("ci.yml", "test"), ("nightly.yml", "slow")]
+)
+def test_workflow_fetches_the_released_commits(workflow, job):
+    """The tests of mixed versions are skipped in a shallow clone."""
+    steps = job_of(workflow, job)["steps"]
+
+    (checkout,) = (each for each in steps if "checkout" in each.get("uses", ""))
+
+    assert checkout["with"]["fetch-depth"] == 0
+
+
+def test_nightly_workflow_runs_every_shard():
+    job = job_of("nightly.yml", "slow")
+
+    shards = job["strategy"]["matrix"]["shard"]
 
     assert shards == [f"{n + 1}/{len(shards)}" for n in range(len(shards))]
+    assert job["steps"][-1]["run"] == ".ci/run test-slow SHARD=${{ matrix.shard }}"
