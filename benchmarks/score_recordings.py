@@ -1,7 +1,8 @@
 """Accuracy of incidents: `python benchmarks/score_recordings.py LABELS.json...`.
 
 A labels file, such as `record_application.py` writes, lists the files of a recording and
-its faults. Each recording is imported into an empty stack and queried once.
+its faults. Each recording is imported into an empty stack and queried once. With
+`--live`, it is replayed instead, and the reports are the first notifications of incidents.
 
 Right: a report starts and ends with the fault, and ranks its cause first. Reason: the
 start of that report's summary also matches the fault's reason. Extra: any further report,
@@ -9,6 +10,7 @@ unless it lies within a benign event that is described as accidental.
 """
 
 import argparse
+import asyncio
 import gzip
 import json
 import re
@@ -20,6 +22,7 @@ from pathlib import Path
 
 from fault_laboratory import SLACK_S, names
 from incident_api import Report, reports
+from replayed_notifications import opening_reports
 from servers import running_stack
 
 SUMMARY_CHARACTERS = 400
@@ -123,12 +126,18 @@ def describe(totals: Counter) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("labels", nargs="+", type=Path)
-    parser.add_argument("--checkout", type=Path, help="score another checkout's stack")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--live", action="store_true", help="score notifications")
+    mode.add_argument("--checkout", type=Path, help="score another checkout's stack")
     arguments, overall = parser.parse_args(), Counter()
     for path in arguments.labels:
         print(path.name)
         labels = json.loads(path.read_text())
-        totals = score(labels, find_reports(labels, path.parent, arguments.checkout))
+        if arguments.live:
+            found = asyncio.run(opening_reports(labels, path.parent))
+        else:
+            found = find_reports(labels, path.parent, arguments.checkout)
+        totals = score(labels, found)
         print(f"  {describe(totals)}", flush=True)
         overall += totals
     print(describe(overall))

@@ -39,7 +39,7 @@ class Minute(NamedTuple):
     Attributes:
         spans: The store's count of its spans; -1 if it has to be summarised again.
         logs: The number of its log records of severity ERROR or higher.
-        running: The number of its requests that have been running for long.
+        running: A number that grows with its long-running requests and their time, or 0.
         reach_s: The latest end of its requests, whose spans it also depends on.
         stored_s: When it was summarised.
         is_pruned: Whether its spans have expired, and with them its finest summary.

@@ -65,7 +65,8 @@ create table results(
 )
 """
 
-_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE)
+_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE, "")
+"""Version 4 has facts in place of sentences. `records` reads both."""
 
 _PRAGMAS: Final = (
     "PRAGMA auto_vacuum = INCREMENTAL",

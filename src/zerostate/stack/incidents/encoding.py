@@ -47,10 +47,10 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
             for start_s, end_s in incident.periods_s
         ],
         "causes": [
-            {"name": name, "kind": kind, "evidence": evidence}
-            for name, kind, evidence in incident.causes
+            {"name": name, "kind": kind, "evidence": str(symptom)}
+            for name, kind, symptom in incident.causes
         ],
-        "mechanism": {"kind": main.mechanism.value, "evidence": main.evidence}
+        "mechanism": {"kind": main.mechanism.value, "evidence": str(main.evidence)}
         if main.mechanism
         else None,
         "reasons": [reason_json(each) for each in incident.reasons],

@@ -9,6 +9,9 @@ from zerostate.stack.incidents.summariser import Summariser
 from zerostate.trace_analysis.changes.charges import Series
 from zerostate.trace_analysis.changes.detector.records import Change, Status, digest_of
 from zerostate.trace_analysis.changes.episodes import Cause, Chart, Episode, Example
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.incidents import digest
 from zerostate.trace_analysis.changes.mechanisms import STATES
 from zerostate.trace_analysis.changes.tracks import Effect, Track
@@ -77,12 +80,12 @@ class TextEraser:
         if self._is_stored(episode.effect, episode.start_s):
             return replace(episode, changes=keys)
         cause = episode.causes[0].name
-        detail = _placeholder(episode.subject.removeprefix(cause).strip())
+        detail = _placeholder(str(episode.subject).removeprefix(cause).strip())
         return Episode(
             **{name: getattr(episode, name) for name in _KEPT_FIELDS},
             changes=keys,
             track=self._track(episode.track),
-            subject=f"{cause} {detail}" if detail else cause,
+            subject=fact("resource", name=f"{cause} {detail}" if detail else cause),
             state=STATES[episode.effect],
             circumstance=f": {_NOTICE}",
             evidence=_NOTICE,

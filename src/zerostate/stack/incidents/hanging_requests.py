@@ -15,12 +15,14 @@ from zerostate.stack.running.table import Entry
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.trace_analysis.changes.charges import Charges, Signal
 from zerostate.trace_analysis.changes.forest import charges_of
-from zerostate.trace_analysis.changes.spans import find, keys_of
 from zerostate.trace_analysis.changes.summaries import Summary, summarise
-from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S, STEP_S
+from zerostate.trace_analysis.changes.thresholds import STEP_S
 from zerostate.units import NS_PER_S
 
 _MIN_RUNNING_S: Final = 30
+
+_MAX_RUNNING_S: Final = 6 * 3_600
+"""Each update evaluates the time since the start of a request again, so they stop here."""
 
 
 @final
@@ -40,11 +42,13 @@ class HangingRequests:
 
     async def refresh(self) -> None:
         entries = [
-            replace(each, elapsed_ns=min(each.elapsed_ns, MAX_REQUEST_S * NS_PER_S))
-            for each in self._long_entries()
+            replace(each)
+            for each in self._running or ()
+            if not each.is_ended and each.elapsed_ns >= _MIN_RUNNING_S * NS_PER_S
         ]
         steps: dict[object, int] = {
-            e.key: e.elapsed_ns // (STEP_S * NS_PER_S) for e in entries
+            e.key: min(e.elapsed_ns // NS_PER_S, _MAX_RUNNING_S) // STEP_S
+            for e in entries
         }
         if steps != self._steps:
             self.charges, self.summaries = await asyncio.to_thread(_measure, entries)
@@ -55,19 +59,7 @@ class HangingRequests:
         rows, series = self.charges.rows, self.charges.series
         is_own = np.array([each[:2] == (environment, service) for each in series], bool)
         rows = rows[is_own[rows["series"]] & (rows["request_start_s"] >= since_s)]
-        entries = self._long_entries()
-        at = find(rows["request"], keys_of([each.key for each in entries]))
-        elapsed_s = np.array([each.elapsed_ns / NS_PER_S for each in entries])
-        return float(
-            (rows["request_start_s"][at[at >= 0]] + elapsed_s[at >= 0]).max(initial=0)
-        )
-
-    def _long_entries(self) -> list[Entry]:
-        return [
-            each
-            for each in self._running or ()
-            if not each.is_ended and each.elapsed_ns >= _MIN_RUNNING_S * NS_PER_S
-        ]
+        return float((rows["request_start_s"] + rows["request_time_s"]).max(initial=0))
 
 
 def _measure(entries: Sequence[Entry]) -> tuple[Charges, dict[int, Summary]]:

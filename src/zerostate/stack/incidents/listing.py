@@ -19,7 +19,8 @@ from zerostate.stack.incidents.presence import MIN_HISTORY_S, MIN_REQUESTS, Serv
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.changes.detector.records import Change, Status, Witness
 from zerostate.trace_analysis.changes.episodes import Chart
-from zerostate.trace_analysis.changes.incidents import Incident, digest, format_length
+from zerostate.trace_analysis.changes.facts import format_length
+from zerostate.trace_analysis.changes.incidents import Incident, digest
 from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
 from zerostate.units import NS_PER_S

@@ -26,11 +26,14 @@ from zerostate.trace_analysis.changes import episodes
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector import records as detector
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+)
 from zerostate.trace_analysis.changes.spans import Origin
 from zerostate.trace_analysis.changes.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
-FORMAT_VERSION: Final = 3
+FORMAT_VERSION: Final = 4
 
 _Value = TypeVar("_Value")
 
@@ -95,6 +98,13 @@ class _Change(_Map):
     share: float = 1
 
 
+class _Fact(_Map):
+    kind: str
+    values: (
+        "dict[str, _Fact | str | bool | int | float | tuple[_Fact | str, ...] | None]"
+    )
+
+
 class _Query(_Array):
     signal: str
     text: str
@@ -106,8 +116,8 @@ class _Query(_Array):
 
 class _Reason(_Array):
     kind: str
-    text: str
-    evidence: str
+    claim: _Fact | str
+    proof: _Fact | str
     query: _Query
     is_stated: bool = False
     cause: str = ""
@@ -116,7 +126,7 @@ class _Reason(_Array):
 class _Cause(_Array):
     name: str
     kind: str
-    evidence: str
+    symptom: _Fact | str
 
 
 class _Impact(_Array):
@@ -168,15 +178,15 @@ class _Episode(_Map):
     changes: list[str]
     track: _Track
     effect: Effect
-    subject: str
-    state: str
-    circumstance: str
+    subject: _Fact | str
+    state: _Fact | str
+    circumstance: _Fact | str
     causes: list[_Cause]
     path: list[tuple[str, str]]
     example: _Example
     chart: _Chart
     mechanism: Mechanism | None
-    evidence: str
+    evidence: _Fact | str
     error: str
     time_s: float
     operations: tuple[_Impact, ...]
@@ -187,6 +197,20 @@ class _Episode(_Map):
     healthy_example: _Example | None
     reasons: tuple[_Reason, ...] = ()
     origins: tuple[_Origin, ...] = ()
+
+    def __post_init__(self) -> None:
+        # Up to version 3, subjects were text, whose parts a title needs.
+        if not isinstance(text := self.subject, str):
+            return
+        name, _, part = text.partition(" (")
+        self.subject = _Fact("resource", {"name": name, "part": part.removesuffix(")")})
+        for cause in self.causes:
+            if text == f"The queue {cause.name}":
+                self.subject = _Fact("queue", {"name": cause.name})
+            elif text == f"{cause.kind.capitalize()} {cause.name}":
+                self.subject = _Fact(
+                    "shared_place", {"name": cause.name, "kind": cause.kind}
+                )
 
 
 class _Explained(_Array):
@@ -235,6 +259,7 @@ PARTS: Final[dict[type, type]] = {
     Series: _Series,
     Track: _Track,
     Origin: _Origin,
+    Fact: _Fact,
     detector.Progress: _Progress,
     detector.Query: _Query,
     detector.Reason: _Reason,

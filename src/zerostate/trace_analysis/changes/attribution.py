@@ -10,6 +10,9 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import blame, periods_of
 from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
 from zerostate.trace_analysis.changes.episodes import Cause, Example, kind_of
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.forest import charges_of
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.log_templates import (
@@ -106,7 +109,7 @@ def attribute(
         for own in by_cause.values()
     ]
     ranked.sort(
-        key=lambda each: (-each.score * min(each.evidence, _CERTAINTY), each.cause)
+        key=lambda each: (-each.score * min(each.evidence, _CERTAINTY), each.cause.name)
     )
     return ranked[:MAX_CAUSES]
 
@@ -252,8 +255,12 @@ def _of_logs(timeline: Timeline, found: Sequence[Deviation]) -> Iterator[Attribu
     for at in np.unique(owners[firsts]).tolist():
         series, template, is_missing, _, strength, share = found[at]
         own = rows.take(firsts[owners[firsts] == at])
-        verb = "stopped" if is_missing else "started"
-        clause = f'{series.operation} {verb} logging "{template}"'
+        clause = fact(
+            "log_deviation",
+            operation=series.operation,
+            is_missing=is_missing,
+            template=template,
+        )
         cause = Cause(series.service, kind_of(timeline, series.service, series), clause)
         yield Attribution(
             cause,

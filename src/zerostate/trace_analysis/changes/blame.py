@@ -19,6 +19,11 @@ from zerostate.trace_analysis.changes.contrast import (
     confinement,
     typical_values,
 )
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+    fact,
+    listed,
+)
 from zerostate.trace_analysis.changes.impact import MAX_SPARED, Loss, new_demand
 from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import (
@@ -28,7 +33,6 @@ from zerostate.trace_analysis.changes.saturation import (
     Saturation,
 )
 from zerostate.trace_analysis.changes.scales import TIME
-from zerostate.trace_analysis.changes.sentences import listed
 from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import median, quantile
 from zerostate.trace_analysis.changes.symptoms import (
@@ -95,11 +99,9 @@ class Blame(NamedTuple):
         return listed(self.values) if self.values else ""
 
     @property
-    def place(self) -> str:
-        """The value with its kind, such as ``version 2`` or ``hosts a and b``."""
+    def place(self) -> Fact:
         kind = "version" if self.mechanism is Mechanism.DEPLOYMENT else self.mechanism
-        is_plural = len(self.values) > 1
-        return f"{kind}{'s' if is_plural else ''} {self.value}"
+        return fact("place", kind=str(kind), count=len(self.values), names=self.values)
 
 
 def blame(  # noqa: C901, PLR0911  # a list of rules
@@ -275,7 +277,7 @@ def confined(
     min_evidence = _MIN_VERSION_EVIDENCE if is_version else MIN_CONFINEMENT_EVIDENCE
     min_evidence += chance_of(len(chosen), len(np.unique(codes[at])))
     proof = confinement(requests, np.isin(codes, chosen), rows[side] >= 0, min_evidence)
-    return proof and proof._replace(values=tuple(names[chosen].tolist()))
+    return proof and proof._replace(values=tuple(sorted(names[chosen].tolist())))
 
 
 def _blamed_place(timeline: Timeline, loss: Loss, *, is_shared: bool) -> Blame | None:

@@ -59,6 +59,10 @@ class Confinement(NamedTuple):
     is_against_past: bool = False
     values: tuple[str, ...] = ()
 
+    @property
+    def counts(self) -> dict[str, int]:
+        return dict(zip(self._fields, self[:4], strict=False))
+
 
 def typical_values(requests: Requests, rows: Array, codes: Array) -> list[int]:
     """Return the value that is most typical of the affected requests, and those like it.
@@ -79,7 +83,7 @@ def typical_values(requests: Requests, rows: Array, codes: Array) -> list[int]:
         is_alike = hits[code] >= MIN_AFFECTED and shares[0] >= shares[1] / 2
         if covered < size and gains[code] > 0 and is_alike:
             chosen.append(code)
-    return sorted(chosen)
+    return chosen
 
 
 def chance_of(chosen: int, candidates: int) -> float:

@@ -10,6 +10,11 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import Mechanism, periods_of
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+    Statement,
+    fact,
+)
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
 from zerostate.trace_analysis.changes.impact import Loss, from_onset
 from zerostate.trace_analysis.changes.mechanisms import (
@@ -49,7 +54,11 @@ class Cause(NamedTuple):
 
     name: str
     kind: str
-    evidence: str
+    symptom: Statement
+
+    @property
+    def evidence(self) -> str:
+        return str(self.symptom)
 
 
 class Impact(NamedTuple):
@@ -112,15 +121,15 @@ class Episode:
     changes: list[str]
     track: Track
     effect: Effect
-    subject: str
-    state: str
-    circumstance: str
+    subject: Fact
+    state: Statement
+    circumstance: Statement
     causes: list[Cause]
     path: list[tuple[str, str]]
     example: Example
     chart: Chart
     mechanism: Mechanism | None = None
-    evidence: str = ""
+    evidence: Statement = ""
     error: str = ""
     time_s: float = 0
     operations: tuple[Impact, ...] = ()
@@ -279,17 +288,14 @@ def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[
     """Rank the blamed resource, the other side of its symptom, and what it explains."""
     causes: dict[str, Cause] = {}
     for member in group.with_explained():
-        main = (explanation if member is group else explain(timeline, member)).main
-        series = main.series
-        resources = {each.series.resource for each in member.symptoms}
-        is_charged = member.server == series.server and len(resources) == 1
-        names = [series.resource if is_charged else member.server]
+        main = member.main.symptom
+        series, names = main.series, [member.name]
         names += [] if member.server == series.server else [series.resource]
         if series.signal is Signal.QUEUE:
             is_stopped = member is group and explanation.mechanism is Mechanism.STOPPED
             at = 0 if is_stopped else 1
             names[at:at] = consumers(timeline, main)
-        evidence = "it served no requests"
+        evidence = fact("no_requests")
         if main.effect is not Effect.SILENT:
             evidence = describe(timeline.labels, main)
         for name in names:

@@ -157,6 +157,11 @@ class _Forest:
         shown = np.where((failed | is_rejected)[entries], entries, largest)
         rows = self._rows(np.where(failures >= 0, failures, shown), Signal.OWN)
         rows["start_s"], rows["failed"] = self.start_s[entries], failures >= 0
+        # Repeated steps, such as the templates of a page, count together.
+        _, steps = combine(self.request[inner], self.rows["shape"][inner])
+        rows["step_s"] = np.bincount(steps, self_s[inner])[
+            steps[np.searchsorted(inner, largest)]
+        ]
         rows["rejected"] = is_origin[entries]
         rows["request_rejected"] = is_rejected[entries]
         is_blocking = self.fact("is_blocking") > 0

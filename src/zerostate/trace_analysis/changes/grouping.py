@@ -18,6 +18,7 @@ from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     MIN_GAP_RATIO,
+    MIN_SILENCE_S,
     ONSET_S,
     QUIET_S,
 )
@@ -40,6 +41,15 @@ class Group:
     @property
     def server(self) -> str:
         return self.blames[0].server
+
+    @property
+    def name(self) -> str:
+        """The server, with the name of its database if only one of them suffers."""
+        series = self.main.symptom.series
+        is_only = all(each.series.resource == series.resource for each in self.symptoms)
+        return (
+            series.resource if is_only and self.server == series.server else self.server
+        )
 
     @property
     def symptoms(self) -> list[Symptom]:
@@ -213,13 +223,21 @@ def _explains(  # noqa: PLR0911  # a list of rules
     if _is_silence(cause) and _is_slow_itself(group):
         # Its callers wait for the remaining capacity.
         return group.server in waiting and abs(group.start_s - cause.start_s) <= ONSET_S
+    if (
+        _is_silence(group)
+        and group.server in waiting
+        and not _is_silence(cause)
+        and cause.loss.delay_s >= MIN_SILENCE_S
+    ):
+        return True  # All its workers wait.
     if _is_silence(group) and _is_slow_itself(cause):
         return (
             False  # Its requests still succeed, so they would still make their calls.
         )
     if _is_silence(cause) or _is_silence(group):
         # Whatever stopped the requests of a service says more than their absence.
-        return not _is_silence(cause) and group.start_s - cause.start_s <= ONSET_S
+        is_with_onset = group.start_s - cause.start_s <= ONSET_S
+        return not _is_silence(cause) and is_with_onset
     if first.series.signal is Signal.QUEUE:
         is_queue = cause.symptoms[0].series.signal is Signal.QUEUE
         # A producer that was held up sends its messages at once when it is released.

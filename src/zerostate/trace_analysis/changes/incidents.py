@@ -4,7 +4,7 @@ import hashlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import accumulate
 from typing import Final
 
@@ -15,14 +15,18 @@ from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Change, Reason, Status
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
+from zerostate.trace_analysis.changes.facts import (
+    Statement,
+    fact,
+)
 from zerostate.trace_analysis.changes.network import tasks
-from zerostate.trace_analysis.changes.sentences import seconds, summary_of
+from zerostate.trace_analysis.changes.sentences import summary_of
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     EXPLAINED_S,
     QUIET_S,
 )
-from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+from zerostate.trace_analysis.changes.tracks import DELAYS, FAILURES, Effect
 from zerostate.trace_analysis.error_fingerprint import message_key
 
 _IDLE_GAPS: Final = 10
@@ -37,8 +41,6 @@ _CALLS: Final = (Signal.CALL, Signal.CONNECTION)
 _MAX_ESCALATION_S: Final = 1_800
 _SIMILAR_RATIO: Final = 2
 _BUSIER_RATIO: Final = 4
-_UNITS: Final = (("days", 86_400, 3), ("h", 3_600, 3), ("min", 60, 2))
-"""The units of a duration, their lengths, and the number from which each is used."""
 
 _OF_THE_REQUESTS: Final = ("attribute", "line")
 """These reasons describe the requests of one episode, and may be false for the others."""
@@ -270,15 +272,22 @@ class Incident:
         return list(causes.values())[:MAX_CAUSES]
 
     def summary(self, status: Status) -> str:
-        main, length = self.main, format_length(self.end_s - self.start_s)
-        if status in (Status.ADOPTED, Status.NO_DATA):
-            length = f"at least {length}"
-        verb = "has been" if status is Status.ONGOING else "was"
-        state = main.state + (" intermittently" if len(self.periods_s) > 1 else "")
-        lead = f"{main.subject} {verb} {state} for {length}"
-        consequence = f"; {text}." if (text := self._consequence()) else "."
+        main = self.main
+        lead = fact(
+            "lead",
+            subject=main.subject,
+            state=main.state,
+            length_s=self.end_s - self.start_s,
+            is_ongoing=status is Status.ONGOING,
+            is_intermittent=len(self.periods_s) > 1,
+            is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
+        )
         return summary_of(
-            lead, main.circumstance + self._lately(), consequence, self.reasons
+            str(lead),
+            f"{main.circumstance}{self._lately()}",
+            str(self._consequence()),
+            self.reasons,
+            has_error=bool(message_key(main.error)),
         )
 
     @cached_property
@@ -291,43 +300,38 @@ class Incident:
                     found.setdefault(reason.kind, reason)
         return list(found.values())
 
-    def _lately(self) -> str:
+    def _lately(self) -> Statement:
         """Qualify the times of the first minutes if they have changed since."""
         main = self.main
         if not self.outlasts_spans or main.effect is not Effect.SLOW:
             return ""
         if main.chart.series.signal is Signal.QUEUE:
-            return "" if main.mechanism is Mechanism.STOPPED else " at first"
+            return "" if main.mechanism is Mechanism.STOPPED else fact("at_first")
         own = [each for each in self.changes if each.track == main.track]
         if not own or main.track.series.signal is not main.chart.series.signal:
-            return " at first"
+            return fact("at_first")
         recent_s = max(own, key=lambda each: each.progress.last_s).progress.recent_s
         return (
             ""
             if _is_similar(recent_s, main.time_s)
-            else f" at first, and lately {seconds(recent_s)}"
+            else fact("at_first", recent_s=recent_s)
         )
 
-    def _consequence(self) -> str:
+    def _consequence(self) -> Statement:
         (requests, failed), effect = self.requests, self.main.effect
-        is_queue = self.main.chart.series.signal is Signal.QUEUE
-        noun, state = ("message", "delayed") if is_queue else ("request", "slow")
-        others = requests - failed
-        if effect in (*FAILURES, Effect.SILENT):
-            others, state = 0 if failed else others, "affected"
+        counted = partial(fact, count=failed or requests, is_estimate=self.is_estimate)
+        if failed and effect is Effect.HANGING:
+            return counted("never_ended")
+        if failed and effect is not Effect.REJECTING:
+            return counted("failed", slow=requests - failed if effect in DELAYS else 0)
+        noun, state = "request", "slow" if effect in DELAYS else "affected"
         if effect is Effect.LOGGING:
             noun, state = "record", "logged"
-        count = failed or others
-        text = f"{'about ' if self.is_estimate else ''}{count:,} {noun}{'' if count == 1 else 's'}"
-        verb = f"{'was' if others == 1 else 'were'} {state}"
-        if not failed:
-            return f"{text} {verb}" if others else ""
-        outcomes = {
-            Effect.REJECTING: f"{'was' if failed == 1 else 'were'} rejected",
-            Effect.HANGING: "did not end",
-        }
-        text = f"{text} {outcomes.get(effect, 'failed')}"
-        return f"{text} and {others:,} {verb}" if others else text
+        elif self.main.chart.series.signal is Signal.QUEUE:
+            noun, state = "message", "delayed"
+        elif failed:
+            state = "rejected"
+        return counted("affected", noun=noun, state=state) if requests else "."
 
 
 def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
@@ -345,13 +349,6 @@ def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
 def _is_sole(change: Change, changes: Sequence[Change]) -> bool:
     """Return whether no other change of the incident has been seen to end after this one."""
     return all(each.is_open or _reach_s(each) < _reach_s(change) for each in changes)
-
-
-def format_length(length_s: float) -> str:
-    for name, unit_s, smallest in _UNITS:
-        if length_s >= smallest * unit_s:
-            return f"{length_s / unit_s:.0f} {name}"
-    return f"{max(1, round(length_s))} s"
 
 
 def _is_similar(one: float, other: float) -> bool:
@@ -375,29 +372,38 @@ def assemble(
     by_resource = defaultdict(list)
     for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
         earlier = by_resource[episode.environment, episode.resource]
-        own, end_s = list[Episode](), 0.0
+        own, end_s, alone = list[Episode](), 0.0, incident_of([episode])
         for at in range(len(earlier) - 1, max(-1, len(earlier) - MAX_CAUSES), -1):
-            if _continues(earlier[at][0][-1], earlier[at][1], episode):
+            if _continues(earlier[at][0][-1], earlier[at][1], alone):
                 own, end_s = earlier.pop(at)
                 break
         own.append(episode)
-        earlier.append((own, max(end_s, incident_of([episode]).end_s)))
+        earlier.append((own, max(end_s, alone.end_s)))
     found = [incident_of(own) for faults in by_resource.values() for own, _ in faults]
     return sorted(found, key=lambda each: (each.start_s, each.id))
 
 
-def _continues(last: Episode, end_s: float, episode: Episode) -> bool:
-    """Return whether an episode continues a fault, given its last episode and its end."""
-    pause_s = episode.start_s - end_s
-    if pause_s > thresholds.RECURRENCE_S:
+def _continues(last: Episode, end_s: float, later: Incident) -> bool:
+    """Return whether a single episode continues a fault, given its last episode and its end."""
+    episode, pause_s = later.main, later.start_s - end_s
+    gap_s = min(
+        (e.usual_gap_s for e in later.changes if e.track.effect is not Effect.SILENT),
+        default=0,
+    )
+    if pause_s > max(thresholds.RECURRENCE_S, _IDLE_GAPS * gap_s):
         return False
     is_of_peer = any(each.peer for each in episode.origins)
     if is_of_peer and episode.chart.series.operation.startswith(tasks.PREFIXES):
         # A peer's errors start with the code of their reason.
         codes = {each.error.partition(": ")[0] for each in (episode, last)}
-        is_alike = (episode.subject, episode.state) == (last.subject, last.state)
+        is_alike = _has_subject_of(episode, last) and episode.state == last.state
         return is_alike and len(codes) == 1
     return _is_same_fault(last, episode, pause_s)
+
+
+def _has_subject_of(episode: Episode, other: Episode) -> bool:
+    """Compare the text, because that is all that earlier versions have stored."""
+    return str(episode.subject) == str(other.subject)
 
 
 def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
@@ -409,7 +415,7 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
         return pause_s <= QUIET_S and is_recent and not is_own_fault
     if not is_deployment and pause_s <= QUIET_S:
         return True
-    is_same = episode.subject == last.subject or episode.track == last.track
+    is_same = _has_subject_of(episode, last) or episode.track == last.track
     if is_deployment and not (is_same or episode.error):
         return False
     if pause_s > QUIET_S and _follows_rollback(last, episode):

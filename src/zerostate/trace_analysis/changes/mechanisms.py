@@ -1,4 +1,4 @@
-"""The mechanism of an incident, if its spans prove one, and the sentence that describes it."""
+"""The mechanism of an incident, if its spans prove one, and the facts that describe it."""
 
 import re
 from collections.abc import Iterator
@@ -7,14 +7,22 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import (
+    PLACES,
     Mechanism,
     field_of,
 )
 from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+    Statement,
+    fact,
+    listed,
+    shorten,
+)
 from zerostate.trace_analysis.changes.grouping import Group, consumers
 from zerostate.trace_analysis.changes.network.descriptions import describe_fault
 from zerostate.trace_analysis.changes.network.faults import is_of_network
-from zerostate.trace_analysis.changes.sentences import describe, seconds, shorten
+from zerostate.trace_analysis.changes.sentences import describe
 from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
@@ -44,22 +52,6 @@ STATES: Final = {
     Effect.LOGGING: "logging errors",
     Effect.SILENT: "silent",
 }
-_EVIDENCE: Final = {
-    Mechanism.DELAYED_CALLER: "Its responses and its calls were late by the same time.",
-    Mechanism.SATURATION: "It lacked CPU time, which also lengthened the calls that it timed.",
-    Mechanism.NAME_RESOLUTION: "Calls to several addresses failed to resolve their names.",
-    Mechanism.CACHE_MISSES: "Requests that read the cache went on to query a database.",
-    Mechanism.MORE_CALLS: "The number of calls per request rose.",
-    Mechanism.STALLED_CALLER: "Its calls to several callees slowed down at once, and only"
-    " for it, so its event loop, CPU or network is at fault.",
-    Mechanism.MORE_LOAD: "It spent most of its time on the added requests of one route.",
-    None: "",
-}
-_REASONS: Final = {
-    Mechanism.CONTENTION: "contention",
-    Mechanism.CONCURRENCY_LIMIT: "a concurrency limit",
-    Mechanism.MORE_LOAD: "more load",
-}
 
 
 class Explanation(NamedTuple):
@@ -73,11 +65,11 @@ class Explanation(NamedTuple):
     """
 
     main: Symptom
-    subject: str
-    state: str
-    circumstance: str = ""
+    subject: Fact
+    state: Statement
+    circumstance: Fact
     mechanism: Mechanism | None = None
-    evidence: str = ""
+    evidence: Statement = ""
 
 
 def explain(timeline: Timeline, group: Group) -> Explanation:
@@ -91,84 +83,106 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
 
 def _explain_service(timeline: Timeline, group: Group) -> Explanation:
     main, server, mechanism, *_ = group.main
-    series, value = main.series, group.main.value
-    resources = {each.series.resource for each in group.symptoms}
-    is_charged = server == series.server and len(resources) == 1
-    subject = series.resource if is_charged else server
-    if series.signal is Signal.QUEUE:
+    if main.series.signal is Signal.QUEUE:
         return _queue(timeline, group, main)
     if main.effect is Effect.SILENT:
-        return _silence(timeline, group, main, subject)
+        return _silence(timeline, group, main)
     if mechanism is Mechanism.POOL:
         return _pool(timeline, group, main)
-    state = STATES[main.effect]
-    clause = describe(timeline.labels, main)
-    is_callees = server == series.server and mechanism is None
-    if state == "failing" and main.is_unanswered and is_callees:
-        return _unanswered(timeline, main, subject, clause)
-    evidence = _EVIDENCE.get(
-        mechanism, f"The change is confined to the {group.main.place}."
+    if mechanism:
+        return _of_mechanism(timeline, group, mechanism)
+    if (
+        main.effect is Effect.FAILING
+        and main.is_unanswered
+        and server == main.series.server
+    ):
+        return _unanswered(timeline, main, group.name)
+    proven = dict(_waits(timeline, group, main)) if main.effect is Effect.SLOW else {}
+    mechanism = next(iter(proven), None)
+    state = "blocked" if mechanism is Mechanism.BLOCKED else STATES[main.effect]
+    pressures = tuple(fact(each) for each in proven if each is not Mechanism.BLOCKED)
+    return Explanation(
+        main,
+        fact("resource", name=group.name),
+        fact("state", state=state, pressures=pressures),
+        fact("detail", symptom=describe(timeline.labels, main)),
+        mechanism,
+        fact("sentences", facts=tuple(proven.values())),
     )
-    if mechanism is Mechanism.DEPLOYMENT:
-        circumstance = f" after its deployment: {clause}"
-        evidence = f"The change started with version {value} and is confined to it."
-        return Explanation(
-            main, f"{subject} {value}", state, circumstance, mechanism, evidence
-        )
-    subject = {
-        Mechanism.DELAYED_CALLER: f"The network of {server}",
-        Mechanism.CACHE_MISSES: series.resource,
-        Mechanism.NAME_RESOLUTION: server.capitalize(),
-        None: subject,
-    }.get(mechanism, f"{subject} ({group.main.place})" if value else subject)
-    if value == server:
-        services = sorted({each.series.server for each in group.symptoms})
-        subject = group.main.place[0].upper() + group.main.place[1:]
-        clause = f"it affected {shorten(', '.join(services))}"
-    if mechanism is None and main.effect is Effect.SLOW:
-        proven = dict(_waits(timeline, group, main))
-        mechanism, evidence = next(iter(proven), None), " ".join(proven.values())
-        reasons = [_REASONS[each] for each in proven if each in _REASONS]
-        state = "blocked" if mechanism is Mechanism.BLOCKED else state
-        state += f" under {' and '.join(reasons)}" if reasons else ""
-    return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
 
 
-def _unanswered(
-    timeline: Timeline, main: Symptom, subject: str, clause: str
+def _of_mechanism(
+    timeline: Timeline, group: Group, mechanism: Mechanism
 ) -> Explanation:
+    """Describe the mechanism by which a group was blamed."""
+    main, server, _, values, _ = group.main
+    symptom, place = (
+        describe(timeline.labels, main),
+        group.main.place if values else None,
+    )
+    subject = {
+        Mechanism.DEPLOYMENT: fact("release", name=group.name, versions=values),
+        Mechanism.DELAYED_CALLER: fact("network", name=server),
+        Mechanism.CACHE_MISSES: fact("resource", name=main.series.resource),
+        Mechanism.NAME_RESOLUTION: fact("name_resolution"),
+    }.get(mechanism, fact("resource", name=group.name, part=place))
+    if group.main.value == server:
+        subject = fact(
+            "shared_place", kind=str(mechanism), count=len(values), name=server
+        )
+        services = sorted({each.series.server for each in group.symptoms})
+        symptom = fact("affected_services", names=tuple(services))
+    detail = fact(
+        "detail", symptom=symptom, is_release=mechanism is Mechanism.DEPLOYMENT
+    )
+    evidence = fact(
+        "by_place" if mechanism in PLACES else f"by_{mechanism}", place=place
+    )
+    return Explanation(main, subject, STATES[main.effect], detail, mechanism, evidence)
+
+
+def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
     """Describe calls that failed without a server span, by what the callee did meanwhile."""
     first_s, last_s = main.rows["start_s"][[0, -1]].tolist()
     served = timeline.served({main.series.server}, first_s - BASELINE_S, last_s)
-    count = np.count_nonzero(served["start_s"] > first_s + _LEAD_S)
+    count = int(np.count_nonzero(served["start_s"] > first_s + _LEAD_S))
     state, mechanism = "unreachable", Mechanism.STOPPED
-    evidence = "Its callers failed, and it recorded no span for their calls."
-    has_waited = median(main.rows["request_time_s"]) >= _MIN_TIMEOUT_S
-    if has_waited:
+    symptom = describe(timeline.labels, main)
+    waited_s = median(main.rows["step_s"] / np.maximum(main.rows["calls"], 1))
+    if waited_s >= _MIN_TIMEOUT_S:
         # A deadlock and a host that drops packets look the same to a caller.
-        state = "unresponsive"
-        clause = f"it did not respond within {seconds(median(main.rows['step_s']))}, and {clause}"
-    if has_waited and count >= MIN_BASELINE:
-        state, mechanism = "hanging", Mechanism.HANGING
-        evidence = (
-            "It served other requests, but these calls timed out without a server span."
+        state, symptom = (
+            "unresponsive",
+            fact("timeout", time_s=waited_s, failure=symptom),
         )
-    operations = np.array([each.operation for each in timeline.series])
-    parts = {
-        "instance ": field_of(timeline, "instance", served["origin"]),
-        "": operations[served["series"]],
-    }
-    for prefix, names in parts.items():
-        if name := _only_stopped(names, served["start_s"] - first_s):
-            evidence = (
-                f"{name} finished no request, while the others finished {count:,}."
-            )
-            subject += f" ({prefix}{shorten(name)})"
-            return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
+        if count >= MIN_BASELINE:
+            state, mechanism = "hanging", Mechanism.HANGING
+    operations = np.array([each.operation for each in timeline.series])[
+        served["series"]
+    ]
+    instance, operation = (
+        _only_stopped(names, served["start_s"] - first_s)
+        for names in (field_of(timeline, "instance", served["origin"]), operations)
+    )
+    part = (
+        fact("place", kind="instance", count=1, names=(instance,))
+        if instance
+        else shorten(operation)
+    )
     calls = timeline.during(main.code, first_s, last_s)
-    if mechanism is Mechanism.STOPPED and len(main.rows) < _TOTAL_SHARE * len(calls):
-        state = f"partly {state}"
-    return Explanation(main, subject, state, f": {clause}", mechanism, evidence)
+    is_partial = mechanism is Mechanism.STOPPED and len(main.rows) < _TOTAL_SHARE * len(
+        calls
+    )
+    return Explanation(
+        main,
+        fact("resource", name=name, part=part),
+        fact("state", state=state, is_partial=is_partial and not part),
+        fact("detail", symptom=symptom),
+        mechanism,
+        fact("by_stopped_part", name=instance or operation, count=count)
+        if part
+        else fact(f"by_{mechanism}"),
+    )
 
 
 def _only_stopped(names: Array, offsets_s: Array) -> str:
@@ -185,14 +199,14 @@ def _only_stopped(names: Array, offsets_s: Array) -> str:
     return str(stopped[0]) if len(stopped) == 1 and not is_replaced else ""
 
 
-def _silence(
-    timeline: Timeline, group: Group, main: Symptom, subject: str
-) -> Explanation:
+def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     changes = [each.change for each in group.symptoms if each.change]
     if all(each.track.series.operation for each in changes):
-        period = seconds(round(changes[0].usual_gap_s))
-        name = changes[0].track.series.operation
-        circumstance = f": {name} has stopped running every {period}"
+        name, period_s = (
+            changes[0].track.series.operation,
+            round(changes[0].usual_gap_s),
+        )
+        symptom = fact("no_runs", operation=name, period_s=period_s)
     else:
         strays = timeline.served(
             {main.series.service}, main.start_s + 1, main.last_s - 1
@@ -201,13 +215,16 @@ def _silence(
             not re.search(PROBE_NAMES, timeline.series[code].operation)
             for code in strays["series"].tolist()
         ]
-        circumstance = f": it served {'almost ' if any(is_stray) else ''}no requests"
-    others = sorted(each.server for each in group.with_explained()[1:])
-    if others:
-        circumstance += f", and {shorten(', '.join(others))} stopped at the same time"
-    evidence = "Its requests stopped while other telemetry continued."
+        symptom = fact("no_requests", has_strays=any(is_stray))
+    others = sorted(
+        e.server for e in group.with_explained()[1:] if e.loss.effect is Effect.SILENT
+    )
+    subject, detail = (
+        fact("resource", name=group.name),
+        fact("detail", symptom=symptom, stopped=tuple(others)),
+    )
     return Explanation(
-        main, subject, "silent", circumstance, Mechanism.STOPPED, evidence
+        main, subject, "silent", detail, Mechanism.STOPPED, fact("by_silence")
     )
 
 
@@ -244,7 +261,7 @@ def _whole(rows: Array) -> Array:
 
 def _waits(
     timeline: Timeline, group: Group, main: Symptom
-) -> Iterator[tuple[Mechanism, str]]:
+) -> Iterator[tuple[Mechanism, Fact]]:
     """Yield the mechanisms that make requests wait, most specific first."""
     series, start_s = main.series, group.start_s
     rows = rows_of(
@@ -265,11 +282,10 @@ def _waits(
         # Any slowdown raises the calls in flight, so the fit must also hold within it.
         _, inner_fit = _regression(others[is_during], rows["time_s"][is_during])
         if fit >= _MIN_CORRELATION and inner_fit >= _MIN_CORRELATION / 2:
-            text = (
-                f"A call takes {seconds(main.usual_s)} alone and {seconds(slope_s)} more"
-                " for each other call in flight."
+            yield (
+                Mechanism.CONTENTION,
+                fact("by_contention", usual_s=main.usual_s, added_s=slope_s),
             )
-            yield Mechanism.CONTENTION, text
     limit = []
     if series.signal is Signal.TRANSIT and is_complete:
         limit = list(_limit(timeline, series, series.server, start_s, group.end_s))
@@ -280,10 +296,7 @@ def _waits(
     if limit:
         yield from limit
     elif len(starts_s) >= MIN_BASELINE and median(np.diff(ends_s)) < gap_s / 5:
-        yield (
-            Mechanism.BLOCKED,
-            "Calls that started at different times ended together, as after a lock or a pause.",
-        )
+        yield Mechanism.BLOCKED, fact("by_blocked")
     yield from _load(
         rows[rows["series"] == main.code],
         start_s,
@@ -302,7 +315,7 @@ def _regression(xs: Array, ys: Array) -> tuple[float, float]:
 
 def _limit(
     timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
-) -> Iterator[tuple[Mechanism, str]]:
+) -> Iterator[tuple[Mechanism, Fact]]:
     signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
     rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
     rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
@@ -314,17 +327,21 @@ def _limit(
     limit = int(running.max())
     busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
     if min(np.mean(running == limit), busy_ratio) >= _AT_LIMIT_SHARE:
-        text = f"{service} handled at most {limit} at a time while others waited"
         shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
-        if np.count_nonzero(shares) > 1:
-            name = timeline.series[shares.argmax()].operation
-            text += f", and spent {100 * shares.max():.0f} % of that time on {name}"
-        yield Mechanism.CONCURRENCY_LIMIT, f"{text}."
+        name = (
+            timeline.series[shares.argmax()].operation
+            if np.count_nonzero(shares) > 1
+            else ""
+        )
+        found = fact(
+            "by_limit", service=service, limit=limit, operation=name, share=shares.max()
+        )
+        yield Mechanism.CONCURRENCY_LIMIT, found
 
 
 def _load(
     rows: Array, start_s: float, end_s: float, noun: str
-) -> Iterator[tuple[Mechanism, str]]:
+) -> Iterator[tuple[Mechanism, Fact]]:
     is_before = rows["start_s"] < start_s - 1
     before, during = rows[is_before], rows[~is_before & (rows["start_s"] <= end_s)]
     if min(len(before), len(during)) < MIN_BASELINE:
@@ -332,8 +349,7 @@ def _load(
     usual = before["weight"].sum() / max(start_s - 1 - before["start_s"][0], 1)
     rate = during["weight"].sum() / max(end_s - start_s + 1, 1)
     if rate >= _MIN_LOAD_RATIO * usual:
-        text = f"The rate rose from {usual:.3g} to {rate:.3g} {noun} per second."
-        yield Mechanism.MORE_LOAD, text
+        yield Mechanism.MORE_LOAD, fact("by_rate", usual=usual, rate=rate, noun=noun)
 
 
 def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
@@ -353,11 +369,11 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     if idle_s >= (end_s - start_s) / 2:
         return Explanation(
             main,
-            " and ".join(names),
+            fact("resource", name=listed(names or [series.resource])),
             "stopped",
-            f": it consumed nothing from the queue {series.resource}",
+            fact("detail", symptom=fact("nothing_consumed", name=series.resource)),
             mechanism=Mechanism.STOPPED,
-            evidence="Messages were sent, but no consumer started.",
+            evidence=fact("by_no_consumer"),
         )
     sent = rows_of(
         timeline,
@@ -371,7 +387,7 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     peak_s = float(sent["start_s"][waits_s.argmax()])
     # In a sample, most of a consumer's work is missing.
     has_stopped = idle_s >= _MIN_STOP_S * main.rows["weight"].max()
-    stop = Mechanism.STOPPED, f"No consumer started for {idle_s:.0f} s."
+    stop = Mechanism.STOPPED, fact("by_idle_consumer", idle_s=idle_s)
     proven = [
         *([stop] if has_stopped else []),
         *_load(sent, start_s, peak_s, "messages"),
@@ -379,11 +395,14 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     ]
     return Explanation(
         main,
-        f"The queue {series.resource}",
+        fact("queue", name=series.resource),
         "backed up",
-        f": messages waited up to {seconds(waits_s.max())} for {' and '.join(names)}",
+        fact(
+            "detail",
+            symptom=fact("backlog", time_s=waits_s.max(), consumers=tuple(names)),
+        ),
         proven[0][0] if proven else None,
-        " ".join(text for _, text in proven),
+        fact("sentences", facts=tuple(each for _, each in proven)),
     )
 
 
@@ -406,21 +425,24 @@ def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
         np.minimum(released_s, end_s) - np.maximum(acquired_s, start_s), 0
     )
     totals_s = np.bincount(rows["series"], held_s, minlength=1)
-    circumstance = f": {describe(timeline.labels, main)}"
+    circumstance = fact("detail", symptom=describe(timeline.labels, main))
     if totals_s.max() >= max(end_s - start_s, totals_s.sum()) / 2:
         holders = rows[(rows["series"] == totals_s.argmax()) & (held_s > 0)]
         name = timeline.series[int(totals_s.argmax())].operation
         peak = int(_in_flight(_whole(holders)).max()) + 1
-        count = peak if holders["weight"].max() == 1 else "several"
-        requests = "request" if count == 1 else "requests"
-        circumstance = f" while {count} {name} {requests} ran"
-        if len(holders) > peak > 1:
-            circumstance += " at a time"
+        count = peak if holders["weight"].max() == 1 else None
+        circumstance = fact(
+            "pool_holders",
+            count=count,
+            is_single=count == 1,
+            operation=name,
+            is_peak=len(holders) > peak > 1,
+        )
     return Explanation(
         main,
-        f"{series.service}'s connection pool",
+        fact("pool", name=series.service),
         "exhausted",
         circumstance,
         Mechanism.POOL,
-        f"Requests waited for a connection to {series.resource}, whose queries were not slow.",
+        fact("by_pool", resource=series.resource),
     )

@@ -15,10 +15,12 @@ from zerostate.trace_analysis.changes.episodes import (
     Example,
     step_means,
 )
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.mechanisms import STATES
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
-from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import by_start
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, RESOLUTIONS_S
@@ -29,12 +31,11 @@ from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Observer, 
 def outline(change: Change, example: Example | None = None) -> Episode:
     """Describe a change by its track alone."""
     series, effect, _ = change.track
-    clauses = {
-        Effect.LOGGING: f'it started to log "{shorten(series.operation)}"',
-        Effect.HANGING: "its requests started but did not end",
-        Effect.SILENT: "it served no requests",
-    }
-    clause = clauses.get(effect, "no spans remain to show more")
+    clause = {
+        Effect.LOGGING: fact("new_error_log", template=series.operation),
+        Effect.HANGING: fact("unfinished"),
+        Effect.SILENT: fact("no_requests"),
+    }.get(effect, fact("no_spans"))
     is_dependency = series.signal in (Signal.CALL, Signal.CONNECTION)
     kind = "dependency" if is_dependency else "service"
     # One observation at the start, from which the incident extrapolates like any other.
@@ -50,9 +51,9 @@ def outline(change: Change, example: Example | None = None) -> Episode:
         changes=[change.key],
         track=change.track,
         effect=effect,
-        subject=series.server,
+        subject=fact("resource", name=series.server),
         state=STATES[effect],
-        circumstance=f": {clause}",
+        circumstance=fact("detail", symptom=clause),
         causes=[
             Cause(
                 series.server,

@@ -15,10 +15,10 @@ from zerostate.trace_analysis.changes.blame import (
 )
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
+from zerostate.trace_analysis.changes.facts import listed
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.scales import TIME
-from zerostate.trace_analysis.changes.sentences import listed
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom

@@ -2,36 +2,52 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
-from zerostate.trace_analysis.changes.reasons.exceptions import ROOT_EXCEPTION
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+)
 from zerostate.trace_analysis.changes.thresholds import (
     ONSET_S,
 )
+from zerostate.trace_analysis.error_fingerprint import message_key
+
+_COMPARED_CHARS: Final = 80
+"""A shortened error keeps at least this much of its end."""
 
 
 def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
-    """Add the reasons, and rank a service first that one of them shows to be at fault."""
+    """Add the reasons, and rank a resource first that one of them shows to be at fault."""
     named = [
-        Cause(e.cause, "service", f"{e.text} ({e.evidence})")
+        Cause(e.cause, "dependency" if e.kind == "dependency" else "service", e.fact)
         for e in reasons
         if e.cause
     ]
     others = [e for e in episode.causes if all(e.name != new.name for new in named)]
     episode = replace(episode, causes=[*named, *others][:MAX_CAUSES])
-    # The status message of a failure is often that of its exception, without the type.
-    step, separator, status = episode.circumstance.rpartition(" failed with ")
-    marked = list(reasons)
+    marked, circumstance = list(reasons), episode.circumstance
     for at, each in enumerate(reasons):
-        text = each.text.removeprefix(ROOT_EXCEPTION)
-        if each.kind == "exception" and separator and status.rpartition("…")[2] in text:
-            marked[at] = each._replace(is_stated=True)
-            episode = replace(episode, circumstance=step + separator + text)
-    return replace(episode, reasons=tuple(marked))
+        if (
+            each.kind == "exception"
+            and isinstance(each.claim, Fact)
+            and isinstance(circumstance, Fact)
+        ):
+            error = str(each.claim.values["error"])
+            # The status message of a failure is often that of its exception, without the type.
+            is_same = bool(episode.error) and episode.error[-_COMPARED_CHARS:] in error
+            # After other reasons, a sentence of its own might not fit into the summary.
+            is_displaced = not message_key(episode.error) and any(
+                not e.is_stated for e in reasons[:at]
+            )
+            if (is_same or is_displaced) and circumstance.has("failure"):
+                marked[at] = each._replace(is_stated=True)
+                circumstance = circumstance.revised("failure", error=error)
+    return replace(episode, reasons=tuple(marked), circumstance=circumstance)
 
 
 def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:

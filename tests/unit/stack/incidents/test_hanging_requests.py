@@ -6,7 +6,7 @@ from math import inf
 import pytest
 
 from kit.stack.incidents import briefs, watched
-from kit.stack.recording import Recording
+from kit.stack.recording import MYSQL, Recording
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.hanging_requests import HangingRequests
@@ -23,6 +23,10 @@ from zerostate.units import NS_PER_S
 def _report(running, start_s, elapsed_s, kind=SpanKind.SERVER, resource=()):
     """Report a heartbeat of a span of ``web``, and return its key."""
     reported = span(10**9 + start_s, 1, "GET", start_ms=start_s * 1000, kind=kind)
+    return _heartbeat(running, reported, elapsed_s, resource)
+
+
+def _heartbeat(running, reported, elapsed_s, resource=()):
     key = reported.trace_id, reported.span_id
     payload = batch(of_service("web", reported, resource=resource)).payload
     times_ns = elapsed_s * NS_PER_S, 10 * NS_PER_S, running.clock.wall_ns()
@@ -32,7 +36,8 @@ def _report(running, start_s, elapsed_s, kind=SpanKind.SERVER, resource=()):
 
 def _counts(requests):
     """Return the number of requests in each minute that has any, in order."""
-    summaries = sorted(requests.summaries().items())
+    asyncio.run(requests.refresh())
+    summaries = sorted(requests.summaries.items())
     return [int(each.cells["count"].sum()) for _, each in summaries]
 
 
@@ -74,7 +79,8 @@ def test_request_belongs_to_the_namespace_and_environment_of_its_service():
     resource = ("service.namespace", "shop"), ("deployment.environment.name", "eu")
     _report(running, 0, 60, resource=resource)
 
-    [summary] = HangingRequests(running).summaries().values()
+    asyncio.run((requests := HangingRequests(running)).refresh())
+    [summary] = requests.summaries.values()
 
     assert [each[:2] for each in summary.series] == [("eu", "shop/web")]
 
@@ -146,3 +152,40 @@ def test_only_a_severe_slowdown_accounts_for_requests_that_hang_later(time_s, co
             return await _listed(_listing(stack, running))
 
     assert len(asyncio.run(run())) == count
+
+
+@pytest.mark.parametrize("has_free_workers", [False, True])
+def test_requests_that_still_wait_for_a_query_are_one_ongoing_incident(
+    has_free_workers,
+):
+    spans, waiting = Recording(), []
+    for at in range(1_500 if has_free_workers else 630):
+        spans.query("web GET", at)
+    for at in range(600, 630, 5):
+        top = spans.add("web GET", at, is_exported=False)
+        query = spans.add(
+            "web call",
+            at,
+            parent=top,
+            kind=SpanKind.CLIENT,
+            facts=MYSQL,
+            is_exported=False,
+        )
+        waiting += (at, top), (at, query)
+
+    async def run():
+        async with watched() as stack:
+            running = RunningSpans(stack.clock)
+            listing = _listing(stack, running)
+            for now_s in (700, 850, 1_500):
+                await stack.store.write(spans.batch(stack.clock.now_s, now_s))
+                stack.clock.now_s = now_s
+                for at, each in waiting:
+                    _heartbeat(running, each, now_s - at)
+
+                [incident] = await _listed(listing)
+
+                assert briefs([incident]) == [("mysql", "ongoing", 600, None, 6, 0)]
+                assert "for UPDATE stock" in incident["summary"]
+
+    asyncio.run(run())

@@ -19,7 +19,9 @@ from zerostate.stack.incidents.explainer import _Charted, _Explained
 from zerostate.stack.incidents.surveys import _Survey
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.replay import Position
+from zerostate.trace_analysis.changes.facts import Fact, fact
 from zerostate.trace_analysis.changes.summaries import CELL, MESSAGE
+from zerostate.trace_analysis.changes.wording import TEMPLATES
 
 CLASSES = {
     "changes": Change,
@@ -33,6 +35,11 @@ CLASSES = {
 
 def example(kind, numbers):
     """Return a value in which every field is set, and no two strings or numbers are equal."""
+    if kind is Fact:
+        nested = fact(
+            "place", names=("a", fact("gaps")), count=next(numbers), kind=None
+        )
+        return fact("timeout", failure=nested, time_s=2.0, is_peak=True, name="b")
     origin, arguments = get_origin(kind), get_args(kind)
     if origin in (Union, UnionType):
         return example(arguments[0], numbers)
@@ -46,7 +53,7 @@ def example(kind, numbers):
     if is_dataclass(kind) or is_typeddict(kind) or issubclass(kind, tuple):
         has_record = kind in records.PARTS or kind in CLASSES.values()
         assert has_record or is_typeddict(kind), f"{kind} needs a record"
-        hints = get_type_hints(kind)
+        hints = get_type_hints(kind, localns={"Fact": Fact})
         return kind(**{name: example(each, numbers) for name, each in hints.items()})
     return kind(next(numbers))
 
@@ -81,7 +88,8 @@ def layouts():
             return "..."
         if issubclass(kind, Enum):
             found[kind.__name__] = [each.value for each in kind]
-        elif issubclass(kind, msgspec.Struct):
+        elif issubclass(kind, msgspec.Struct) and kind.__name__ not in found:
+            found[kind.__name__] = []  # Facts contain facts.
             is_array = kind.__struct_config__.array_like
             found[kind.__name__] = [
                 f"{f'{at} ' if is_array else ''}{each.encode_name}: {describe(each.type)}"
@@ -91,6 +99,7 @@ def layouts():
 
     for each in records.FACTS.values():
         describe(each)
+    found["facts"] = sorted(TEMPLATES)
     return found
 
 
@@ -108,6 +117,8 @@ def is_contained(old, new):
         return all(is_contained(each, new[key]) for key, each in old.items())
     if isinstance(old, list):
         return len(old) <= len(new) and all(map(is_contained, old, new))
+    if isinstance(old, str) and isinstance(new, dict):
+        return old == str(Fact(**new))
     return old == new
 
 

@@ -38,4 +38,5 @@ def test_attribution_finds_a_fault_that_only_logs_show():
 
     [found] = attribute(_set(), _set(), records)
 
-    assert found.cause == ("api", "service", 'GET /books stopped logging "saved book"')
+    assert found.cause[:2] == ("api", "service")
+    assert found.cause.evidence == 'GET /books stopped logging "saved book"'

@@ -2,6 +2,8 @@
 
 import pytest
 
+from zerostate.stack.incidents.explainer import _Explained
+from zerostate.stack.incidents.records import decode_fact, encode_fact
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Status
@@ -29,6 +31,10 @@ def _title(name, kind, subject="{}", status=Status.ONGOING, caller="shop", **fie
         chart=Chart(series, Effect.SLOW, 0, 0, []),
         **fields,
     )
+    # The subject is text, as in format version 3, and reading it converts it to a fact.
+    content = encode_fact("episodes", _Explained((0, 0), 0, [], True, [episode]))
+    [episode] = decode_fact("episodes", content, _Explained).episodes
+    assert str(episode.subject) == subject.format(name)
     return title_of(Incident([episode], []), status)
 
 

@@ -8,6 +8,11 @@ from typing import Final, NamedTuple, Protocol, Self
 
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis.changes.charges import Series, Signal
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+    Statement,
+    fact,
+)
 from zerostate.trace_analysis.changes.summaries import Summary
 from zerostate.trace_analysis.changes.tracks import Track
 
@@ -65,18 +70,29 @@ class Reason(NamedTuple):
     """Why requests were affected.
 
     Attributes:
-        text: A sentence without its full stop.
-        evidence: The figures that prove it.
+        proof: The figures that support the claim.
         is_stated: Whether the rest of the summary already says it.
-        cause: The service that it shows to be at fault, if that is another one.
+        cause: The service or dependency that it shows to be at fault, if that is another one.
     """
 
     kind: str
-    text: str
-    evidence: str
+    claim: Statement
+    proof: Statement
     query: Query
     is_stated: bool = False
     cause: str = ""
+
+    @property
+    def text(self) -> str:
+        return str(self.claim)
+
+    @property
+    def evidence(self) -> str:
+        return str(self.proof)
+
+    @property
+    def fact(self) -> Fact:
+        return fact("reason", claim=self.claim, proof=self.proof)
 
 
 class History(Protocol):

@@ -1,14 +1,19 @@
-"""The wording of the incidents of the task network."""
+"""The facts that describe the incidents of the task network."""
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import groupby
 from typing import Final
 
 import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Signal
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+    fact,
+    shorten,
+)
 from zerostate.trace_analysis.changes.network import faults, tasks
-from zerostate.trace_analysis.changes.sentences import seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
@@ -59,42 +64,46 @@ def _lasting_code(timeline: Timeline, checks: Array) -> str:
 
 
 def _earlier_state(timeline: Timeline, own: Sequence[Symptom], state: str) -> str:
-    """Return a clause on the state in which an incident began, unless that is `state`."""
+    """Return the state in which an incident began, unless that is `state`."""
     code = _lasting_code(timeline, _failed_calls(timeline, own)[1])
     first = faults.STATES.get(code, "failing")
-    return f"; at first it was {first}" if code and first != state else ""
+    return first if code and first != state else ""
 
 
 def describe_fault(
     timeline: Timeline, server: str, main: Symptom, own: Sequence[Symptom]
-) -> tuple[str, str, str]:
+) -> tuple[Fact, str, Fact]:
     """Return the subject, the state and the circumstance of an incident's summary."""
     series = main.series
     is_relay = any(each.relay == server for each in timeline.series)
     is_relayed = is_relay and series.server != server
-    subject = server
+    subject = fact("resource", name=server)
     if is_relayed:
-        subject = "The relay" if server == "relay" else f"The relay {server}"
-    behind = shorten(", ".join(sorted({each.series.server for each in own} - {server})))
+        subject = fact("relay", name="" if server == "relay" else server)
     if main.effect in (Effect.FAILING, Effect.SILENT):
         failure = failure_behind(timeline, own)
         if is_relayed or failure is None:
-            return (
-                subject,
-                "disconnected",
-                f", which cut off {behind}" if behind else "",
-            )
+            behind = sorted({each.series.server for each in own} - {server})
+            return subject, "disconnected", fact("cut_off", names=tuple(behind))
         state = faults.STATES.get(failure.code, "failing")
         message = shorten(failure.message, _MAX_MESSAGE_CHARS)
-        return subject, state, f": {message}{_earlier_state(timeline, own, state)}"
-    times = f"{seconds(median(main.rows['time_s']))} instead of {seconds(main.usual_s)}"
+        symptom = fact(
+            "peer_failure",
+            message=message,
+            first_state=_earlier_state(timeline, own, state),
+        )
+        return subject, state, fact("detail", symptom=symptom)
+    timed = partial(
+        fact, time_s=median(main.rows["time_s"]), usual_s=main.usual_s, has_usual=True
+    )
     if series.signal is Signal.OWN:
         program = series.operation.removeprefix(f"{tasks.EXECUTION} ")
         unit = tasks.PER_GIGAFUEL if program.endswith(tasks.PER_GIGAFUEL) else ""
-        program = shorten(program.removesuffix(unit))
-        return subject, "slow", f": by its own account, {program} ran for {times}{unit}"
-    clause = f": the calls of {series.service} to {series.server} took {times}"
-    if not is_relayed and faults.executes_normally(timeline, main):
-        subject = f"The connection to {server}"
-        clause += ", while programs ran there as fast as before"
-    return subject, "slow", clause
+        symptom = timed("slow_program", program=program.removesuffix(unit), unit=unit)
+    else:
+        is_link = not is_relayed and faults.executes_normally(timeline, main)
+        subject = fact("connection", name=server) if is_link else subject
+        symptom = timed(
+            "slow_peer", service=series.service, server=series.server, is_link=is_link
+        )
+    return subject, "slow", fact("detail", symptom=symptom)

@@ -2,7 +2,6 @@
 
 import math
 import re
-from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -13,18 +12,24 @@ from zerostate.trace_analysis.changes.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
     Confinement,
     Requests,
+    chance_of,
     confinement,
+    typical_values,
 )
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+    fact,
+)
 from zerostate.trace_analysis.changes.reasons.case import (
     Case,
     SpanDetail,
+    any_of,
     literal,
     of_service,
 )
 from zerostate.trace_analysis.changes.reasons.samples import Sample
 from zerostate.trace_analysis.changes.selectors import attribute_filter
-from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import (
     ID_IN_NAME,
     MAX_TEXT_CHARS,
@@ -83,6 +88,7 @@ class Entry(NamedTuple):
     row: int
     step: str
     value: object
+    origin: Origin
 
 
 class Column(NamedTuple):
@@ -97,30 +103,50 @@ class Candidate(NamedTuple):
 
     Attributes:
         has_step: Whether a request has the key on a span like those that have the value.
+        chance: The further evidence that a choice of several values needs.
+        is_of_process: Whether each process has only one value, like its port.
     """
 
     key: Key
     operator: str
-    value: object
+    values: tuple[object, ...]
     origin: Origin
     has_value: Array
     has_key: Array
     has_step: Array
+    chance: float = 0
+    is_of_process: bool = False
 
     @property
-    def text(self) -> str:
-        scope = "the flag " if self.key.scope == "flag" else ""
-        value = self.value if isinstance(self.value, str) else literal(self.value)
-        return f"{scope}{shorten(self.key.name)} {self.operator} {shorten(value)}"
+    def texts(self) -> tuple[str, ...]:
+        return tuple(e if isinstance(e, str) else literal(e) for e in self.values)
+
+    @property
+    def fact(self) -> Fact:
+        _, scope, name = self.key
+        return fact(
+            "condition",
+            key=name,
+            operator=self.operator,
+            values=self.texts,
+            is_flag=scope == "flag",
+        )
 
     def conditions(self) -> list[str]:
         _, scope, name = self.key
-        test = f"{self.operator.replace('≥', '>=')} {literal(self.value)}"
+        tests = [
+            f"{self.operator.replace('≥', '>=')} {literal(e)}" for e in self.values
+        ]
         if scope != "flag":
             # Unlike a string, a name has no escapes for control characters.
             escaped = re.sub(r'["\\]', r"\\\g<0>", name)
-            return [of_service(self.origin), f'{scope}."{escaped}" {test}']
-        results = " || ".join(f"event.{key} {test}" for key in conventions.FLAG_RESULT)
+            return [
+                of_service(self.origin),
+                any_of(f'{scope}."{escaped}" {e}' for e in tests),
+            ]
+        results = " || ".join(
+            f"event.{key} {e}" for key in conventions.FLAG_RESULT for e in tests
+        )
         flag = f"event.{conventions.FLAG_KEY} = {literal(name)}"
         return [of_service(self.origin), flag, f"({results})"]
 
@@ -137,7 +163,10 @@ def shared_value(case: Case) -> Iterator[Reason]:
         for each in tested
         if (
             proof := confinement(
-                requests, each.has_value[is_read], each.has_step[is_read], min_evidence
+                requests,
+                each.has_value[is_read],
+                each.has_step[is_read],
+                min_evidence + each.chance,
             )
         )
         and not _is_incidental(case, each, proof)
@@ -148,19 +177,27 @@ def shared_value(case: Case) -> Iterator[Reason]:
     enough = _SIMILAR_EVIDENCE * max(proof.evidence for _, proof in found)
     best, proof = min(
         (each for each in found if each[1].evidence >= enough),
-        key=lambda each: (_rank(case, each[0]), -each[1].evidence, each[0].key),
+        key=lambda each: (
+            len(each[0].values),
+            _rank(case, each[0]),
+            -each[1].evidence,
+            each[0].key,
+        ),
     )
     service, evidence = best.key.service, case.counts(proof)
     query = _log_query(case, best) or case.query(*best.conditions())
     if _is_version(best.key):
-        text = f"The affected requests pass through version {shorten(str(best.value))} of {service}"
+        claim = fact("shared_version", versions=best.texts, service=service)
         cause = service if proof.is_new and service != case.blame.server else ""
-        yield Reason("version", text, evidence, query, cause=cause)
+        yield Reason("version", claim, evidence, query, cause=cause)
     else:
-        where = "" if service == case.blame.server else f" in {service}"
+        where = "" if service == case.blame.server else service
         kind = "flag" if best.key.scope == "flag" else "attribute"
         yield Reason(
-            kind, f"The affected requests have {best.text}{where}", evidence, query
+            kind,
+            fact("shared_value", condition=best.fact, service=where),
+            evidence,
+            query,
         )
 
 
@@ -179,14 +216,16 @@ def is_result(case: Case, key: Key) -> bool:
 def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool:
     key = candidate.key
     if key.scope != "resource":
-        # A failed request has a shorter response, and a release may add attributes.
-        is_added = proof.is_against_past and bool(case.blame.value)
+        # A failed request has a shorter response, and a new process may have new values.
+        is_added = proof.is_against_past and (
+            bool(case.blame.value) or candidate.is_of_process
+        )
         is_its_address = key.name in _CALLEE_KEYS and bool(case.blame.value)
         return is_result(case, key) or is_added or is_its_address
     # The blame has tested versions and places on all requests instead of a sample.
     value, server = case.blame.value, case.blame.server
     is_stated = bool(value) and (
-        server in (key.service, value) or str(candidate.value) == value
+        server in (key.service, value) or candidate.texts == case.blame.values
     )
     is_tested = _is_version(key) and any(
         each.change and each.series.service == key.service for each in case.alike
@@ -223,23 +262,23 @@ def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
         has_key = mask(entries)
         if not has_key[is_affected].any():
             continue
-        value = _typical(entries, is_affected, has_key)
-        own = [each for each in entries if each.value == value]
-        # The spans of an error handler have other values than those of any healthy request.
-        steps = {each.step for each in own}
-        has_step = mask([each for each in entries if each.step in steps])
-        yield Candidate(key, "=", value, origin, mask(own), has_key, has_step)
+        values = sorted({each.value for each in entries}, key=repr, reverse=True)
+        codes = {value: code for code, value in enumerate(values)}
+        pairs = np.array(list({(each.row, codes[each.value]) for each in entries}))
+        chosen = [values[code] for code in typical_values(sample.requests, *pairs.T)]
+        processes = {each.origin for each in entries}
+        is_of_process = key.scope == "span" and len({e[2:] for e in entries}) == len(
+            processes
+        )
+        for wanted in dict.fromkeys([(chosen[0],), tuple(sorted(chosen, key=repr))]):
+            own = [each for each in entries if each.value in wanted]
+            # The spans of an error handler have other values than those of any healthy request.
+            steps = {each.step for each in own}
+            masks = mask(own), has_key, mask([e for e in entries if e.step in steps])
+            chance = chance_of(len(wanted), len(values))
+            yield Candidate(key, "=", wanted, origin, *masks, chance, is_of_process)
         if (large := _large(entries, is_affected, has_key)) is not None:
-            yield Candidate(key, "≥", large[0], origin, large[1], has_key, has_key)
-
-
-def _typical(entries: Collection[Entry], is_affected: Array, has_key: Array) -> object:
-    """Return the value whose share of the affected requests most exceeds that of the others."""
-    pairs = {(each.row, each.value) for each in entries}
-    now = Counter(value for row, value in pairs if is_affected[row])
-    others = Counter(value for row, value in pairs if not is_affected[row])
-    ratio = (has_key & is_affected).sum() / max((has_key & ~is_affected).sum(), 1)
-    return max(now, key=lambda e: (now[e] - others[e] * ratio, now[e], str(e)))
+            yield Candidate(key, "≥", large[:1], origin, large[1], has_key, has_key)
 
 
 def _large(
@@ -247,7 +286,7 @@ def _large(
 ) -> tuple[float, Array] | None:
     """Return the size that best separates affected requests, if theirs are far larger."""
     sizes: Array = np.full(len(has_key), np.nan)
-    for row, _, value in entries:
+    for row, _, value, _ in entries:
         if isinstance(value, int | float) and not isinstance(value, bool):
             sizes[row] = np.fmax(sizes[row], value)
     now, others = sizes[is_affected & has_key], sizes[~is_affected & has_key]
@@ -281,7 +320,9 @@ def _columns(case: Case, sample: Sample) -> dict[Key, Column]:
             ):
                 key = Key(service, scope, name)
                 column = columns.setdefault(key, Column(set(), span.origin))
-                column.entries.add(Entry(at, step if scope == "span" else "", value))
+                column.entries.add(
+                    Entry(at, step if scope == "span" else "", value, span.origin)
+                )
             seen.add(span.origin)
     return columns
 
@@ -299,7 +340,7 @@ def _log_query(case: Case, candidate: Candidate) -> Query | None:
     spans = (span for each in case.spans.values() for span in each)
     for flag in filter(None, (_flag(e) for span in spans for e in span.logged_flags)):
         name, key, result = flag
-        if candidate.key[1:] == ("flag", name) and candidate.value == result:
+        if candidate.key[1:] == ("flag", name) and result in candidate.values:
             text = result if isinstance(result, str) else literal(result)
             tags = attribute_filter({conventions.FLAG_KEY: name, key: text})
             return Query(
@@ -326,7 +367,10 @@ def _values(
                 or _SECRET.search(name)
             )
             value = plain_value(recorded) if is_wanted else None
-            if value is not None and not _SECRET_VALUE.search(str(value)):
+            is_route = (
+                isinstance(value, str) and value.startswith("/") and value in span.name
+            )
+            if value is not None and not (is_route or _SECRET_VALUE.search(str(value))):
                 yield scope, name, value
 
 

@@ -8,8 +8,10 @@ from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.blame import PLACES, Mechanism, field_of
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.reasons.case import Case, literal
-from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS
 
 
@@ -18,9 +20,8 @@ def blamed_value(case: Case) -> Iterator[Reason]:
     if mechanism is Mechanism.CACHE_MISSES and proof:
         yield Reason(
             mechanism,
-            f"Lookups in {server} miss, and their requests query {case.main.series.resource}",
-            f"{proof.hits:,} of {proof.size:,} {case.main.series.operation} requests,"
-            f" instead of {proof.other_hits:,} of {proof.others:,}",
+            fact("cache_misses", cache=server, resource=case.main.series.resource),
+            fact("misses", **proof.counts, operation=case.main.series.operation),
             case.query(),
         )
     elif mechanism is Mechanism.NAME_RESOLUTION:
@@ -29,9 +30,12 @@ def blamed_value(case: Case) -> Iterator[Reason]:
         pattern = literal(f"(?s).*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
         yield Reason(
             mechanism,
-            f"Name resolution failed for {len(addresses)} addresses",
-            f"{sum(len(each.rows) for each in failed):,} calls from"
-            f" {shorten(', '.join(sorted({each.series.service for each in failed})))}",
+            fact("unresolved", count=len(addresses)),
+            fact(
+                "calls_from",
+                count=sum(len(each.rows) for each in failed),
+                services=tuple(sorted({each.series.service for each in failed})),
+            ),
             Query(
                 "traces",
                 f"{{ statusMessage =~ {pattern} || span.error.type =~ {pattern} }}",
@@ -46,7 +50,7 @@ def blamed_value(case: Case) -> Iterator[Reason]:
         )
         yield Reason(
             name,
-            f"The affected requests were served by {shorten(case.blame.place)}",
+            fact("served_by", place=case.blame.place),
             case.counts(proof or _of_all(case, name), is_sample=False),
             case.query(f"({' || '.join(tests)})"),
             is_stated=True,

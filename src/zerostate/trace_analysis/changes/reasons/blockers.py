@@ -7,9 +7,11 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.mechanisms import rows_of
 from zerostate.trace_analysis.changes.reasons.case import Case, of_service
-from zerostate.trace_analysis.changes.sentences import seconds, shorten
 from zerostate.trace_analysis.changes.thresholds import (
     CERTAIN_SHARE,
     MIN_AFFECTED,
@@ -66,8 +68,8 @@ def blocking_call(case: Case) -> Iterator[Reason]:
             origin, time_s = timeline.origins[call["origin"]], float(call["time_s"])
             yield Reason(
                 "blocker",
-                f"Calls waited behind {shorten(text)} from {origin.service}",
-                f"it ran for {seconds(time_s)}, and {count:,} of {len(waiting):,} slow calls ended with it",
+                fact("blocker", step=text, service=origin.service),
+                fact("released_calls", time_s=time_s, hits=count, size=len(waiting)),
                 Query(
                     "traces",
                     f"{{ {of_service(origin)} && duration >= {int(time_s * 990)}ms }}",

@@ -13,9 +13,14 @@ from zerostate.trace_analysis.changes.blame import Blame
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.detector.records import Query
+from zerostate.trace_analysis.changes.facts import (
+    Fact,
+    fact,
+)
 from zerostate.trace_analysis.changes.reasons.samples import (
     Sample,
     load_sample,
+    longest_sample,
     sample_of,
 )
 from zerostate.trace_analysis.changes.saturation import Meters, Periods
@@ -102,6 +107,12 @@ class Case:
         return self.blame.symptom
 
     @property
+    def service(self) -> str:
+        """The blamed service, or else the one that waited for the blamed dependency."""
+        server = self.blame.server
+        return server if server in self.timeline.services else self.main.series.service
+
+    @property
     def is_failure(self) -> bool:
         return self.main.effect in FAILURES
 
@@ -129,6 +140,11 @@ class Case:
     def load(self) -> Sample:
         """The requests to the resource during the fault and before, if their rate has risen."""
         return load_sample(self.timeline, self.main, self.periods)
+
+    @cached_property
+    def longest(self) -> Sample:
+        """The longest requests of a service that was busy, and earlier ones."""
+        return longest_sample(self.timeline, self.service, self.periods)
 
     @cached_property
     def served_by(self) -> Array:
@@ -170,7 +186,7 @@ class Case:
 
     def traces(self) -> list[bytes]:
         """Return the ids of the traces to read, the most important first."""
-        rows = np.concatenate([self.sample.rows, self.load.rows])
+        rows = np.concatenate([self.sample.rows, self.load.rows, self.longest.rows])
         rows = rows[np.argsort(rows["trace_low"], kind="stable")]
         pairs = zip(
             rows["trace_high"].tolist(), rows["trace_low"].tolist(), strict=True
@@ -186,34 +202,43 @@ class Case:
     def is_read(self, sample: Sample) -> Array:
         return np.array([bool(each) for each in self.spans_of(sample.rows)], bool)
 
-    def sampled(self, is_counted: Array) -> str:
-        """Return ``sampled `` unless all such requests of the `sample` were read."""
+    def is_sampled(self, is_counted: Array) -> bool:
+        """Return whether only some of such requests of the `sample` were read."""
         is_partial = (self.sample.requests.weights > 1) | ~self.is_read(self.sample)
-        return "sampled " if is_partial[is_counted].any() else ""
+        return bool(is_partial[is_counted].any())
 
-    def counts(self, found: Confinement, *, is_sample: bool = True) -> str:
-        """Return figures such as ``76 of 76 slow requests, and 0 of 57 others``."""
-        state = "failed" if self.is_failure else "slow"
+    def counts(self, found: Confinement, *, is_sample: bool = True) -> Fact:
         requests = self.sample.requests
         is_other = ~requests.is_affected & (
             requests.is_earlier == found.is_against_past
         )
-        sampled, others = (
-            self.sampled(each) if is_sample else ""
-            for each in (requests.is_affected, is_other)
-        )
         is_past = self.periods.before_s[1] <= self.periods.during_s[0]
-        others += "earlier ones" if found.is_against_past and is_past else "others"
-        return (
-            f"{found.hits:,} of {found.size:,} {sampled}{state} requests,"
-            f" and {found.other_hits:,} of {found.others:,} {others}"
+        return fact(
+            "contrast",
+            **found.counts,
+            is_failure=self.is_failure,
+            is_sampled=is_sample and self.is_sampled(requests.is_affected),
+            are_others_sampled=is_sample and self.is_sampled(is_other),
+            is_against_past=found.is_against_past and is_past,
         )
+
+    def of_failed(self, hits: int, size: int, noun: str = "requests") -> Fact:
+        is_sampled = self.is_sampled(self.sample.requests.is_affected)
+        return fact("of_failed", hits=hits, size=size, noun=noun, is_sampled=is_sampled)
 
     def query(self, *conditions: str) -> Query:
         """Return the search for the affected traces that have a span with the conditions."""
         own = any_of(map(self._condition, [self.main, *self.alike]))
         filters = [own, " && ".join(conditions)] if conditions else [own]
         return Query("traces", " && ".join(f"{{ {each} }}" for each in filters))
+
+    def log_query(self, change: LogChange) -> Query:
+        # Logs are searched by plain name.
+        names = {each.service: each.name for each in self.origins}
+        service = "" if change.is_event else names.get(change.service, change.service)
+        return Query(
+            "logs", " ".join(change.words), service, parameters=change.parameters
+        )
 
     def _condition(self, symptom: Symptom) -> str:
         service = of_service(self.timeline.origins[symptom.rows["origin"][0]])
@@ -235,9 +260,9 @@ def literal(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-def pattern_of(template: str) -> str:
+def pattern_of(template: str, suffix: str = "") -> str:
     """Return a TraceQL pattern for a name or a path in which ``?`` may stand for an id."""
-    return literal("[^/]+".join(map(re.escape, template.split("?"))))
+    return literal("[^/]+".join(map(re.escape, template.split("?"))) + suffix)
 
 
 def any_of(conditions: Iterable[str]) -> str:

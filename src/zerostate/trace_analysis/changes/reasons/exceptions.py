@@ -1,19 +1,25 @@
 """The root exception of the failed requests."""
 
-from collections import Counter
+import re
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+    shorten_error,
+)
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.changes.sentences import shorten_error
+from zerostate.trace_analysis.changes.saturation import host_of
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
 from zerostate.trace_analysis.error_fingerprint import normalise_message, root_cause
 
-ROOT_EXCEPTION: Final = "The root exception is "
-
 _MAX_DEPTH: Final = 64
+_MAX_SEARCHED_CHARS: Final = 500
+_WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
 
 
 def exception_text(fields: Sequence[str]) -> str:
@@ -26,32 +32,97 @@ def exception_text(fields: Sequence[str]) -> str:
 
 
 def root_exception(case: Case) -> Iterator[Reason]:
+    """Yield the exception from the spans or else the logs, and the dependency that it names."""
     if not case.is_failure:
         return
+    reason, message = _of_spans(case) or _of_logs(case) or (None, "")
+    if reason:
+        yield reason
+        if name := _named_dependency(case, message):
+            yield Reason(
+                "dependency",
+                fact("dependency", name=name),
+                reason.proof,
+                reason.query,
+                is_stated=True,
+                cause=name,
+            )
+
+
+def _of_spans(case: Case) -> tuple[Reason, str] | None:
     rows, counts = case.sample.affected, Counter[str]()
-    examples: dict[str, tuple[str, str]] = {}
+    examples: dict[str, Sequence[str]] = {}
     read = 0
     for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True):
         read += 1 if spans else 0
-        if fields := _nearest(spans, key):
-            text = exception_text(fields)
-            counts[normalise_message(text)] += 1
-            examples.setdefault(normalise_message(text), (text, fields[0]))
+        if found := _nearest(spans, key):
+            counts[template := normalise_message(exception_text(found))] += 1
+            examples.setdefault(template, found)
     for template, count in counts.most_common(1):
-        text, kind = examples[template]
+        kind, message, _ = fields = examples[template]
         others = [each for each in case.spans_of(case.sample.healthy) if each]
         usual = sum(template in set(_templates(each)) for each in others)
         # An exception that healthy requests handle as often is not why these failed.
         is_rare = usual * read <= count * len(others) / 2
-        if text and is_rare and count >= max(MIN_AFFECTED, CERTAIN_SHARE * read):
-            sampled = case.sampled(case.sample.requests.is_affected)
-            key = conventions.EXCEPTION[0]
-            yield Reason(
-                "exception",
-                ROOT_EXCEPTION + text,
-                f"{count:,} of {read:,} {sampled}failed requests",
-                case.query(*[f"event.{key} = {literal(kind)}"] if kind else []),
+        if template and is_rare and count >= max(MIN_AFFECTED, CERTAIN_SHARE * read):
+            conditions = (
+                [f"event.{conventions.EXCEPTION[0]} = {literal(kind)}"] if kind else []
             )
+            claim = fact("exception", error=exception_text(fields))
+            return Reason(
+                "exception", claim, case.of_failed(count, read), case.query(*conditions)
+            ), message
+    return None
+
+
+def _of_logs(case: Case) -> tuple[Reason, str] | None:
+    """Frameworks that turn an exception into a response often only log it."""
+    failed = {low for each in case.alike for low in each.rows["trace_low"].tolist()}
+    by_error = defaultdict(list)
+    for each in case.logs:
+        is_own = any(each.traces) and not failed.isdisjoint(each.traces)
+        is_new = not (any(each.traces) or each.usual or case.main.is_unanswered)
+        if any(each.exception) and each.traces and (is_own or is_new):
+            by_error[normalise_message(exception_text(each.exception))].append(each)
+    own = max(
+        by_error.values(), key=lambda own: sum(len(e.traces) for e in own), default=[]
+    )
+    traces = [low for each in own for low in each.traces]
+    hits = sum(low in failed for low in traces)
+    if (hits or len(traces)) < max(
+        MIN_AFFECTED, CERTAIN_SHARE * max(len(failed), len(traces))
+    ):
+        return None
+    claim = fact("exception", error=exception_text(own[0].exception))
+    proof = fact(
+        "records",
+        count=len(traces),
+        hits=hits,
+        usual=sum(each.usual for each in own),
+        is_minimum=own[0].is_partial[0],
+        is_recent=own[0].is_partial[1],
+    )
+    words = [word for word in own[0].words if all(word in each.words for each in own)]
+    return Reason(
+        "exception", claim, proof, case.log_query(own[0]._replace(words=words))
+    ), own[0].exception[1]
+
+
+def _named_dependency(case: Case, message: str) -> str:
+    """Return the dependency whose address is in an error. Many drivers trace no connection."""
+    service = case.main.series.service
+    if case.blame.mechanism or case.blame.server != service:
+        return ""
+    words, named = set(_WORD.findall(message[:_MAX_SEARCHED_CHARS])), defaultdict(set)
+    for series in case.timeline.series:
+        if series.service == service and series.signal is Signal.CALL:
+            port = series.server.rpartition(":")[2]
+            if port.isdigit() and {host_of(series.server), port} <= words:
+                named[series.server].add(series.resource)
+    if len(named) != 1:
+        return ""
+    [(server, resources)] = named.items()
+    return min(resources) if len(resources) == 1 else server
 
 
 def _exceptions(span: SpanDetail) -> Iterator[list[str]]:

@@ -5,8 +5,11 @@ from typing import Final
 
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+    shorten,
+)
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.changes.sentences import seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
@@ -43,14 +46,11 @@ def slower_line(case: Case) -> Iterator[Reason]:
     most_s = float(main.rows["time_s"].max())
     if least_s < line.now_s - line.before_s <= most_s:
         frame = line.frame
-        source = f": {shorten(frame.source, _MAX_SOURCE_CHARS)}" if frame.source else ""
-        usual = f" instead of {seconds(line.before_s)}"
-        if not line.before_s:
-            usual = ", and in no sample of the healthy ones"
+        source = shorten(frame.source, _MAX_SOURCE_CHARS)
         yield Reason(
             "line",
-            f"The added time is spent at {shorten(frame.location)}{source}",
-            f"about {seconds(line.now_s)} per request{usual}",
+            fact("line", location=frame.location, source=source),
+            fact("line_time", time_s=line.now_s, usual_s=line.before_s),
             case.query(f"event:name = {literal(PROFILE_EVENT)}"),
         )
 

@@ -9,15 +9,17 @@ import numpy as np
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.blame import Mechanism
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Change, Query, Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+    shorten,
+    shorten_error,
+)
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange
 from zerostate.trace_analysis.changes.reasons.exceptions import (
-    ROOT_EXCEPTION,
     exception_text,
 )
 from zerostate.trace_analysis.changes.selectors import attribute_filter
-from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.symptoms import label_of
 from zerostate.trace_analysis.changes.thresholds import (
     CERTAIN_SHARE,
@@ -43,13 +45,6 @@ def search_words(template: str, body: str = "") -> list[str]:
     return [each for each in words if not body or each in body][:_MAX_WORDS]
 
 
-def _query(case: Case, change: LogChange) -> Query:
-    # Logs are searched by plain name.
-    names = {each.service: each.name for each in case.origins}
-    service = "" if change.is_event else names.get(change.service, change.service)
-    return Query("logs", " ".join(change.words), service, parameters=change.parameters)
-
-
 def is_new_action(change: LogChange) -> bool:
     """Return whether records report a reload or the like, and none that was read is earlier."""
     return not (change.usual or any(change.traces)) and bool(
@@ -67,12 +62,15 @@ def operator_action(case: Case) -> Iterator[Reason]:
         lead_s = start_s - min(each.times_s, default=0)
         is_first = is_new_action(each) and not each.is_partial[1]
         if is_first and -_CLOCK_SKEW_S <= lead_s <= ONSET_S:
-            when = f"{lead_s:.0f} s before" if lead_s >= 1 else "at"
             yield Reason(
                 "action",
-                f'{each.service} logged "{shorten(each.example, _MAX_CHARS)}"',
-                f"{when} the start, and not earlier",
-                _query(case, each),
+                fact(
+                    "log",
+                    service=each.service,
+                    message=shorten(each.example, _MAX_CHARS),
+                ),
+                fact("at_onset", lead_s=round(lead_s) if lead_s >= 1 else 0),
+                case.log_query(each),
             )
             return
 
@@ -98,8 +96,8 @@ def logged_exception(
             text = next(each for each in texts if normalise_message(each) == template)
             yield Reason(
                 "exception",
-                ROOT_EXCEPTION + text,
-                f"{count:,} of the first {len(exceptions):,} records",
+                fact("exception", error=text),
+                fact("of_records", hits=count, size=len(exceptions)),
                 Query(
                     "logs",
                     " ".join(search_words(series.operation)),
@@ -114,9 +112,7 @@ def new_message(case: Case) -> Iterator[Reason]:
     """Yield the new record that the affected requests write, or else a new warning."""
     affected = np.concatenate([each.rows["trace_low"] for each in case.symptoms])
     error = message_key(label_of(case.timeline.labels, case.main.rows).error)
-    is_unanswered = case.main.series.signal is Signal.TRANSIT and bool(
-        (case.main.rows["callee"] < 0).all()
-    )
+    is_unanswered = case.main.is_unanswered
     found = []
     for each in case.logs:
         traces = np.array([trace for trace in each.traces if trace], np.uint64)
@@ -157,20 +153,22 @@ def new_message(case: Case) -> Iterator[Reason]:
                 e[0].evidence,
             ),
         )
-        count, source = (
-            len(best.traces),
-            "Kubernetes reported" if best.is_event else f"{best.service} logged",
-        )
-        now = "at least " if best.is_partial[0] else ""
-        before = "shortly before" if best.is_partial[1] else "before"
-        where = f", {hits:,} of them in affected traces" if hits else ""
-        thrown = ""
-        if is_unanswered and any(best.exception):
-            thrown = f" with {exception_text(best.exception)}"
+        has_thrown = is_unanswered and any(best.exception)
         yield Reason(
             "log",
-            f'{source} "{shorten(best.example, _MAX_CHARS)}"{thrown}',
-            f"{now}{count:,} record{'' if count == 1 else 's'}{where},"
-            f" and {best.usual:,} {before}",
-            _query(case, best),
+            fact(
+                "log",
+                service="" if best.is_event else best.service,
+                message=shorten_error(best.example, _MAX_CHARS),
+                error=exception_text(best.exception) if has_thrown else "",
+            ),
+            fact(
+                "records",
+                count=len(best.traces),
+                hits=hits,
+                usual=best.usual,
+                is_minimum=best.is_partial[0],
+                is_recent=best.is_partial[1],
+            ),
+            case.log_query(best),
         )

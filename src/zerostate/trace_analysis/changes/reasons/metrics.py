@@ -8,10 +8,10 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism, saturations
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.facts import seconds, shorten
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import STALLING, Saturation, host_of
 from zerostate.trace_analysis.changes.selectors import attribute_filter
-from zerostate.trace_analysis.changes.sentences import seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array, Origin
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, NOTICEABLE_S

@@ -4,9 +4,11 @@ from collections.abc import Iterator
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.network.descriptions import failure_behind
 from zerostate.trace_analysis.changes.reasons.case import Case, literal
-from zerostate.trace_analysis.changes.sentences import shorten
 
 
 def recorded_fault(case: Case) -> Iterator[Reason]:
@@ -14,8 +16,8 @@ def recorded_fault(case: Case) -> Iterator[Reason]:
         key = conventions.NETWORK_KEYS["code"]
         yield Reason(
             "peer",
-            f"The requester recorded: {shorten(failure.message)}",
-            f"{failure.hits:,} of {failure.size:,} failures",
+            fact("peer", message=failure.message),
+            fact("of_failures", hits=failure.hits, size=failure.size),
             Query("traces", f"{{ span.{key} = {literal(failure.code)} }}"),
             is_stated=True,
         )

@@ -6,9 +6,11 @@ from typing import Final
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.detector.records import Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.reasons.attributes import plain_value
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE
 
 _MIN_DELIVERIES: Final = 5
@@ -46,18 +48,11 @@ def poison_message(case: Case) -> Iterator[Reason]:
         )
         is_repeated = count >= max(_MIN_DELIVERIES, CERTAIN_SHARE * len(spans))
         if (offset or name) and is_repeated and identity not in processed:
-            sampled = case.sampled(case.sample.requests.is_affected)
-            text = f"One message, {shorten(name)}, fails on every delivery"
-            if partition and offset:
-                text = f"One message blocks partition {shorten(partition)} at offset {shorten(offset)}"
-            elif not name:
-                text = (
-                    f"One message, at offset {shorten(offset)}, fails on every delivery"
-                )
+            kind = "blocked_partition" if partition and offset else "poison_message"
             yield Reason(
                 "message",
-                text,
-                f"{count:,} of {len(spans):,} {sampled}failed deliveries",
+                fact(kind, name=name, partition=partition, offset=offset),
+                case.of_failed(count, len(spans), "deliveries"),
                 case.query(
                     *(f"span.{key} = {literal(value)}" for key, value in identity)
                 ),

@@ -9,6 +9,9 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.reasons.case import (
     Case,
     any_of,
@@ -59,8 +62,8 @@ def crash_loop(case: Case) -> Iterator[Reason]:
         served = f"{of_service(processes[0])} && {any_of(map(_of_process, processes))}"
         yield Reason(
             "restarts",
-            f"{case.blame.server} went down and restarted {len(generations)} times",
-            "calls failed between each process and the next",
+            fact("restarts", service=case.blame.server, count=len(generations)),
+            fact("gaps"),
             Query("traces", f"{{ {served} }} || {case.query().text}"),
         )
 

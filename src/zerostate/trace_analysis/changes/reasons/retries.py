@@ -7,9 +7,11 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
 from zerostate.trace_analysis.changes.mechanisms import rows_of
 from zerostate.trace_analysis.changes.reasons.case import Case, any_of, of_service
-from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.thresholds import MIN_BASELINE
 from zerostate.trace_analysis.changes.tracks import Effect
 
@@ -41,11 +43,11 @@ def retry_storm(case: Case) -> Iterator[Reason]:
         origins = [
             timeline.origins[code] for code in np.unique(retried["origin"]).tolist()
         ]
-        callers = ", ".join(sorted({each.service for each in origins}))
+        callers = tuple(sorted({each.service for each in origins}))
         yield Reason(
             "retries",
-            f"Retries by {shorten(callers)} multiplied the load on {case.blame.server}",
-            f"{calls:.1f} calls per request instead of {usual:.1f}",
+            fact("retries", callers=callers, server=case.blame.server),
+            fact("calls_per_request", calls=calls, usual=usual),
             Query(
                 "traces",
                 f"{{ {any_of(map(of_service, origins))} && kind = client && status = error }}",

@@ -12,7 +12,9 @@ from zerostate.trace_analysis.changes.spans import Array, by_start
 from zerostate.trace_analysis.changes.statistics import rate_evidence
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
     BASELINE_S,
+    CERTAIN_SHARE,
     MIN_BASELINE,
     MIN_EVIDENCE,
 )
@@ -87,6 +89,24 @@ def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
             weights /= np.where(requests.is_affected, *lengths_s)
             return Sample(rows, requests._replace(weights=weights))
     return _sample(rows[:0], rows[:0], rows[:0])
+
+
+def longest_sample(timeline: Timeline, service: str, periods: Periods) -> Sample:
+    """Return the longest requests, weighted by their share of the time, and earlier ones.
+
+    The sample is empty unless so few requests could have kept the service busy.
+    """
+    now, before = (timeline.served({service}, *each) for each in periods)
+    now = now[~(now["is_open_ended"] | now["is_orphan"]) & (now["weight"] == 1)]
+    longest = now[np.argsort(-now["request_time_s"], kind="stable")[:_MAX_REQUESTS]]
+    total_s, (start_s, end_s) = now["request_time_s"].sum(), periods.during_s
+    if longest["request_time_s"].sum() <= max(end_s - start_s, CERTAIN_SHARE * total_s):
+        return _sample(now[:0], now[:0], now[:0])
+    # The requests that cause a slowdown begin before the first one that suffers.
+    rows, requests = _sample(
+        longest, now[:0], before[before["start_s"] < start_s - AFTERMATH_S]
+    )
+    return Sample(rows, requests._replace(weights=rows["request_time_s"] / total_s))
 
 
 def _sample(affected: Array, concurrent: Array, earlier: Array) -> Sample:

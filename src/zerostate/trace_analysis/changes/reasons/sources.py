@@ -13,11 +13,16 @@ from zerostate.trace_analysis.changes.reasons.exceptions import root_exception
 from zerostate.trace_analysis.changes.reasons.lines import slower_line
 from zerostate.trace_analysis.changes.reasons.logs import new_message, operator_action
 from zerostate.trace_analysis.changes.reasons.metrics import saturated_resources
+from zerostate.trace_analysis.changes.reasons.paths import unfinished_path
 from zerostate.trace_analysis.changes.reasons.peers import recorded_fault
 from zerostate.trace_analysis.changes.reasons.redeliveries import poison_message
 from zerostate.trace_analysis.changes.reasons.restarts import crash_loop
 from zerostate.trace_analysis.changes.reasons.retries import retry_storm
-from zerostate.trace_analysis.changes.reasons.surges import expensive_route, surge
+from zerostate.trace_analysis.changes.reasons.surges import (
+    expensive_client,
+    expensive_route,
+    surge,
+)
 from zerostate.trace_analysis.changes.reasons.tables import slow_table
 from zerostate.trace_analysis.changes.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, ONSET_S
@@ -30,6 +35,8 @@ SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
     shared_value,
     surge,
     expensive_route,
+    expensive_client,
+    unfinished_path,
     blocking_call,
     slow_table,
     operator_action,

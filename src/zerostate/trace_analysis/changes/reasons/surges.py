@@ -6,12 +6,15 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.impact import new_demand
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+)
+from zerostate.trace_analysis.changes.impact import MAX_SPARED, new_demand
 from zerostate.trace_analysis.changes.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.changes.reasons.case import Case, of_service, pattern_of
-from zerostate.trace_analysis.changes.sentences import shorten
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.statistics import evidence
+from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE
 
 _MIN_EVIDENCE: Final = 12.0
 _MIN_EXPLAINED_SHARE: Final = 0.7
@@ -47,36 +50,76 @@ def surge(case: Case) -> Iterator[Reason]:
         rate, usual = rates(each.has_value)
         score = float(evidence(now.sum(), len(now), before.sum(), len(before)))
         is_cause = rate - usual >= _MIN_EXPLAINED_SHARE * (total - usual_total)
-        if is_cause and now.mean() > before.mean() and score >= _MIN_EVIDENCE:
+        if (
+            is_cause
+            and now.mean() > before.mean()
+            and score >= _MIN_EVIDENCE + each.chance
+        ):
             found.append((score, each, rate, usual))
     if found:
-        _, best, rate, usual = max(found, key=lambda each: each[0])
+        _, best, rate, usual = max(
+            found, key=lambda each: (-len(each[1].values), each[0])
+        )
         yield Reason(
             "surge",
-            f"Requests with {best.text} surged",
-            f"about {_rounded(rate)} per second instead of {_rounded(usual)},"
-            f" of {_rounded(total)} in all",
+            fact("surge", condition=best.fact),
+            fact("rates", rate=rate, usual=usual, total=total),
             Query("traces", f"{{ {' && '.join(best.conditions())} }}"),
         )
 
 
 def expensive_route(case: Case) -> Iterator[Reason]:
-    timeline, server = case.timeline, case.blame.server
-    service = server if server in timeline.services else case.main.series.service
+    timeline, service = case.timeline, case.service
     if not (demand := new_demand(timeline, service, *case.periods.during_s)):
         return
     rows = demand.rows
     operation = timeline.series[rows["series"][0]].operation
     served = of_service(timeline.origins[rows["origin"][0]])
-    sampled = "sampled " if rows["weight"].max() > 1 else ""
     yield Reason(
         "route",
-        f"More requests to {shorten(operation)} kept {service} busy",
-        f"{len(rows):,} {sampled}requests took {100 * demand.share:.0f} % of its time,"
-        f" instead of {100 * demand.usual_share:.0f} %",
+        fact("route", operation=operation, service=service),
+        fact(
+            "route_time",
+            count=len(rows),
+            share=demand.share,
+            usual=demand.usual_share,
+            is_sampled=rows["weight"].max() > 1,
+        ),
         Query("traces", f"{{ {served} && name =~ {pattern_of(operation)} }}"),
     )
 
 
-def _rounded(rate: float) -> str:
-    return f"{float(f'{rate:.2g}'):,g}"
+def expensive_client(case: Case) -> Iterator[Reason]:
+    """Yield a new value whose requests took most of the time, although they may be few."""
+    requests, found = case.longest.requests, []
+    total = len(case.timeline.served({case.service}, *case.periods.during_s))
+    for each in candidates(case, case.longest):
+        is_new = not each.has_value[requests.is_earlier].any()
+        is_of_client = (each.key.scope, each.operator, len(each.values)) == (
+            "span",
+            "=",
+            1,
+        )
+        if (
+            is_new
+            and is_of_client
+            and not (each.is_of_process or is_result(case, each.key))
+        ):
+            count, others = (
+                each.has_value.sum(),
+                each.has_step[requests.is_earlier].sum(),
+            )
+            share = requests.weights[each.has_value].sum()
+            # A rare value of a victim is also missing from a small sample.
+            if share >= CERTAIN_SHARE and others * count >= MAX_SPARED * total:
+                proof = fact("client_time", count=count, share=share, others=others)
+                found.append((share, each, proof))
+    if found:
+        _, best, proof = max(found, key=lambda each: each[0])
+        query = Query("traces", f"{{ {' && '.join(best.conditions())} }}")
+        yield Reason(
+            "surge",
+            fact("client", condition=best.fact, service=case.service),
+            proof,
+            query,
+        )

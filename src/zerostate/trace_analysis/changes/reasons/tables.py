@@ -11,10 +11,13 @@ import numpy as np
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
+from zerostate.trace_analysis.changes.facts import (
+    fact,
+    shorten,
+)
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.mechanisms import rows_of
 from zerostate.trace_analysis.changes.reasons.case import Case, any_of, literal
-from zerostate.trace_analysis.changes.sentences import seconds, shorten
 from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.symptoms import label_of
 from zerostate.trace_analysis.changes.timeline import Timeline
@@ -44,12 +47,16 @@ def slow_table(case: Case) -> Iterator[Reason]:
     if statements == {statement} and table in shorten(statement):
         return  # The summary names that statement, which says more.
     pattern = literal(f"(?s).*{re.escape(table)}.*")
-    sampled = "sampled " if rows["weight"].max() > 1 else ""
     yield Reason(
         "table",
-        f"Requests waited for queries of the table {shorten(table)}",
-        f"at least {int(100 * shares[table])} % of the {seconds(float(rows['time_s'].sum()))}"
-        f" that {len(rows):,} {sampled}slow requests spent in the database",
+        fact("table", table=table),
+        fact(
+            "database_time",
+            share=shares[table],
+            time_s=rows["time_s"].sum(),
+            count=len(rows),
+            is_sampled=rows["weight"].max() > 1,
+        ),
         case.query(any_of(f"span.{key} =~ {pattern}" for key in conventions.STATEMENT)),
     )
 
