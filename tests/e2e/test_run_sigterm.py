@@ -1,5 +1,6 @@
-"""SIGTERM ends a traced process, whichever thread receives it and whenever it arrives."""
+"""SIGTERM and SIGHUP end a traced process exactly if they would end an untraced one."""
 
+import os
 import re
 
 import pytest
@@ -12,6 +13,7 @@ PRELUDE = f"""{SPAN}
 import ctypes, faulthandler, os, signal, threading
 libc = ctypes.CDLL(None)
 signal.alarm(60)  # ends a process that has survived
+os.register_at_fork(after_in_child=lambda: signal.alarm(60))
 
 def signal_native_thread():
     # The thread runs `raise(SIGTERM)`, and never has a Python thread state.
@@ -48,22 +50,50 @@ faulthandler.register(15)
 signal.signal(15, signal.SIG_DFL)
 block_during(lambda: os.kill(os.getpid(), 15))
 """,
+    "chaining faulthandler": """
+faulthandler.register(15, chain=True)
+faulthandler.register(signum=15, chain=True)
+block_during(signal_native_thread)
+""",
+    "removed faulthandler": """
+assert not faulthandler.unregister(15)
+faulthandler.register(15)
+assert faulthandler.unregister(15)
+block_during(signal_native_thread)
+""",
 }
+
+
+def run_program(directory, source):
+    files = {"job.py": PRELUDE + source}
+    return run(directory, files, PYTHONPATH=os.environ.get("PYTHONPATH", ""))
 
 
 @pytest.mark.parametrize("name", BLOCKED_PROGRAMS)
 def test_sigterm_ends_a_process_whose_main_thread_is_blocked(name, tmp_path):
-    done = run(tmp_path, {"job.py": PRELUDE + BLOCKED_PROGRAMS[name]})
+    done = run_program(tmp_path, BLOCKED_PROGRAMS[name])
 
     assert done.returncode == -15
     assert re.search(r"blocked .*terminated by SIGTERM", done.stderr)
 
 
-def test_sigterm_during_fork_ends_only_the_child(tmp_path):
-    source = """
+def test_sighup_ends_a_process_whose_main_thread_is_blocked(tmp_path):
+    source = "signal.signal(1, signal.SIG_DFL)\n"
+    done = run_program(
+        tmp_path, source + "block_during(lambda: os.kill(os.getpid(), 1))"
+    )
+
+    assert done.returncode == -1
+    assert re.search(r"blocked .*terminated by SIGHUP", done.stderr)
+
+
+@pytest.mark.parametrize("number", [1, 15])
+def test_signal_during_fork_ends_only_the_child(number, tmp_path):
+    source = f"""
 import functools, operator
 python = ctypes.pythonapi
-send = functools.partial(python["raise"], 15)
+signal.signal(1, signal.SIG_DFL)  # the tests may run under nohup
+send = functools.partial(python["raise"], {number})
 span("parent").end()
 # The steps of `os.fork`. Between those of one `map`, Python runs no signal handler.
 for steps in ([send, python.PyOS_AfterFork_Child], [send]):
@@ -74,11 +104,11 @@ for steps in ([send, python.PyOS_AfterFork_Child], [send]):
     python.PyOS_AfterFork_Parent()
     print(os.waitstatus_to_exitcode(os.wait()[1]))
 """
-    done = run(tmp_path, {"job.py": PRELUDE + source})
+    done = run_program(tmp_path, source)
 
-    assert (done.returncode, done.stdout) == (0, "-15\n-15\n")
+    assert (done.returncode, done.stdout) == (0, f"-{number}\n" * 2)
     assert "2 spans" in done.stderr
-    assert "SIGTERM" not in done.stderr
+    assert "terminated" not in done.stderr
 
 
 def test_change_of_the_handler_is_not_mistaken_for_sigterm(tmp_path):
@@ -101,6 +131,92 @@ signal.raise_signal(15)
 signal.signal(15, signal.SIG_DFL)
 check()
 """
-    done = run(tmp_path, {"job.py": PRELUDE + source})
+    done = run_program(tmp_path, source)
 
     assert (done.returncode, done.stdout) == (0, "0\n" * 4)
+
+
+def test_change_of_the_handler_does_not_call_faulthandler(tmp_path):
+    # It drops a signal that arrives inside its functions, which a test cannot time.
+    source = """
+import sys
+modules = set()
+sys.setprofile(lambda _, event, f: event == "c_call" and modules.add(f.__module__))
+signal.signal(15, signal.signal(15, print))
+sys.setprofile(None)
+print("_signal" in modules, "faulthandler" in modules)
+"""
+    assert run_program(tmp_path, source).stdout == "True False\n"
+
+
+def test_faulthandler_of_the_program_dumps_and_keeps_the_previous_action(tmp_path):
+    source = """
+def check(chain):
+    faulthandler.register(15, all_threads=False, chain=chain)
+    signal.raise_signal(15)
+    os.fork() or libc._exit(0)  # a new child checks immediately
+    print(os.wait()[1])
+    faulthandler.unregister(15)
+
+check(chain=False)
+libc.signal(15, ctypes.c_void_p(signal.SIG_IGN))
+check(chain=True)
+signal.signal(15, lambda *_: print("handled"))
+check(chain=True)
+"""
+    done = run_program(tmp_path, source)
+
+    assert (done.returncode, done.stdout) == (0, "0\n0\nhandled\n0\n")
+    assert done.stderr.count(" in check\n") == 3
+
+
+def test_threads_of_the_tracer_leave_blocked_signals_pending(tmp_path):
+    source = """
+if os.fork():
+    os.wait()
+span("starts the threads").end()
+numbers = [signal.SIGTERM, signal.SIGINT, signal.SIGALRM]
+assert not signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+for number in numbers:
+    for task in os.listdir("/proc/self/task"):
+        mask = open(f"/proc/self/task/{task}/status").read().split("SigBlk:")[1].split()[0]
+        assert int(mask, 16) & 1 << (number - 1)
+    os.kill(os.getpid(), number)
+    print(signal.sigtimedwait([number], 0).si_signo)
+"""
+    done = run_program(tmp_path, source)
+
+    assert (done.returncode, done.stdout) == (0, "15\n2\n14\n" * 2)
+
+
+def test_greenlets_of_the_tracer_do_not_block_signals(tmp_path):
+    source = """
+from gevent import monkey; monkey.patch_all()
+threading.Thread(name="zerostate-encode").start()
+print(signal.pthread_sigmask(signal.SIG_BLOCK, []))
+"""
+    assert run_program(tmp_path, source).stdout == "set()\n"
+
+
+def test_sigterm_stays_fatal_if_its_action_and_mask_change_during_the_flush(tmp_path):
+    source = """
+from zerostate.telemetry import TelemetryHandle
+def shutdown(*_):
+    libc.signal(15, ctypes.c_void_p(signal.SIG_IGN))
+    signal.pthread_sigmask(signal.SIG_BLOCK, [15])
+TelemetryHandle.shutdown = shutdown
+signal.raise_signal(15)
+"""
+    assert run_program(tmp_path, source).returncode == -15
+
+
+def test_watcher_ends_before_finalization(tmp_path):
+    source = """
+import atexit, sys
+from zerostate.telemetry.program.threads import NATIVE_THREADS
+(watcher,) = NATIVE_THREADS
+sys.setswitchinterval(60)  # a thread that is ending keeps the GIL
+atexit._run_exitfuncs()
+print(watcher in sys._current_frames())
+"""
+    assert run_program(tmp_path, source).stdout == "False\n"

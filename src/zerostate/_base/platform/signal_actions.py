@@ -1,6 +1,7 @@
 """Linux's ``sigaction``, for the state of a signal that Python does not expose."""
 
 import ctypes
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 _MASK_WORDS: Final = 128 // ctypes.sizeof(ctypes.c_ulong)
@@ -39,6 +40,12 @@ def set_mask_if_empty(number: int, blocked: int) -> None:
     if not action.mask[0]:
         action.mask[0] = 1 << (blocked - 1)
         _sigaction(number, ctypes.byref(action), None)
+
+
+def save(number: int) -> Callable[[], object]:
+    """Return a function that restores the current action with one system call."""
+    action = _current_action(number)
+    return lambda: _sigaction(number, ctypes.byref(action), None)
 
 
 def reset(number: int) -> None:

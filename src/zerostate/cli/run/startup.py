@@ -64,6 +64,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
     guard = functools.partial(_loading, isolation)
     is_exported = settings.exports and not settings.prints_tree
     with guard():
+        threads.block_signals_in_our_threads()
         telemetry = _init_tracer(settings)
         collect_metrics = start_other_signals(telemetry, is_exported=is_exported)
         root = RootSpan(telemetry.provider)

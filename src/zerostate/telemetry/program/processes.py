@@ -1,5 +1,6 @@
 """Hooks for the ways in which a program starts, replaces and ends processes."""
 
+import faulthandler
 import functools
 import os
 import re
@@ -8,14 +9,18 @@ import signal
 import subprocess
 import sys
 import threading
-from _thread import get_ident  # bound before gevent patches it
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Final, NoReturn, final
 
 from opentelemetry import trace
 
-from zerostate._base.platform.signal_watcher import SignalWatcher, restore_default
+from zerostate._base.platform import signal_masks
+from zerostate._base.platform.signal_watcher import (
+    SignalDetector,
+    SignalWatcher,
+    restore_default,
+)
 from zerostate.telemetry.environment import CONTEXT_VARIABLES, child_environment
 from zerostate.telemetry.program import threads
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, replace_built_in
@@ -26,6 +31,8 @@ _POSITION_OF_ENV: Final = 10
 _PYTHON: Final = re.compile(r"python[\d.]*[tw]?(\.exe)?")
 _SKIPS_START_UP_HOOK: Final = re.compile(r"-[A-Za-z]*[EIS][A-Za-z]*")
 _MAX_SHEBANG_BYTES: Final = 256
+
+_FATAL_SIGNALS: Final = [n for n in signal.Signals if n.name in {"SIGTERM", "SIGHUP"}]
 
 _spawning = threading.RLock()
 
@@ -115,21 +122,20 @@ def before_termination(callback: Callable[[str, Callable[[], None]], None]) -> N
 
     It receives the name of the signal, and must eventually call the function that ends
     the process. It runs on another thread if native code keeps the main thread from
-    handling a SIGTERM.
+    handling the signal.
 
     To the program, the handler appears as ``SIG_DFL``, which also restores it: uvicorn's
     workers, for one, reset the signal and raise it again after their shutdown.
     """
     termination, get_handler = _Termination(callback), signal.getsignal
     terminate = termination.handler
-    numbers = [n for n in signal.Signals if n.name in {"SIGTERM", "SIGHUP"}]
 
     def disguised(handler: object) -> object:
         return signal.SIG_DFL if handler is terminate else handler
 
     @functools.wraps(signal.signal)
     def set_disguised(signalnum: int, handler: Any) -> object:  # noqa: ANN401  # passed on
-        if signalnum in numbers and handler is signal.SIG_DFL:
+        if signalnum in _FATAL_SIGNALS and handler is signal.SIG_DFL:
             handler = terminate
         with HIDDEN_FRAME:
             return disguised(termination.install(signalnum, handler))
@@ -140,10 +146,13 @@ def before_termination(callback: Callable[[str, Callable[[], None]], None]) -> N
             return disguised(get_handler(signalnum))
 
     vars(signal).update(signal=set_disguised, getsignal=get_disguised)
+    if sys.platform == "linux":
+        termination.wrap_faulthandler("register")
+        termination.wrap_faulthandler("unregister")
     termination.watch()
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=termination.watch)
-    for number in numbers:
+    for number in _FATAL_SIGNALS:
         if get_handler(number) is signal.SIG_DFL:
             termination.install(number, terminate)
 
@@ -155,29 +164,43 @@ class _Termination:
     def __init__(self, callback: Callable[[str, Callable[[], None]], None]) -> None:
         self._callback = callback
         self._set, self._get = signal.signal, signal.getsignal
-        self._watcher = SignalWatcher(self._terminate_if_unhandled)
-        self._pid, self._main_thread_id = os.getpid(), get_ident()
+        self._detectors = [SignalDetector(number) for number in _FATAL_SIGNALS]
+        self._watcher = SignalWatcher(self._detectors, self._terminate_if_unhandled)
+        self._pid = os.getpid()
         self.handler = self._handle  # bound once, to be compared by identity
 
     def install(self, number: int, handler: Any) -> object:  # noqa: ANN401  # passed on
-        # The call fails on other threads, where it must not erase a received signal.
-        is_watched = number == signal.SIGTERM and get_ident() == self._main_thread_id
-        if is_watched:
-            self._watcher.disable()
-        try:
-            with HIDDEN_FRAME:
-                return self._set(number, handler)
-        finally:
-            if is_watched and self._get(number) is self.handler:
-                self._watcher.enable()
+        with HIDDEN_FRAME:
+            previous = self._set(number, handler)
+        if detector := self._detector(number):
+            if self._get(number) is self.handler:
+                detector.enable()
+            else:
+                detector.disable()
+        return previous
+
+    def wrap_faulthandler(self, name: str) -> None:
+        """Keep the program's calls of the function `name` from disabling a detector."""
+        original = getattr(faulthandler, name)
+
+        def call_released(*args: object, **kwargs: object) -> object:
+            detector = self._detector(args[0] if args else kwargs.get("signum"))
+            with HIDDEN_FRAME, detector.released() if detector else nullcontext():
+                return original(*args, **kwargs)
+
+        replace_built_in(faulthandler, name, call_released)
+
+    def _detector(self, number: object) -> SignalDetector | None:
+        return next((d for d in self._detectors if d.number == number), None)
 
     def watch(self) -> None:
         """Start watching, at start-up and as the tracer's last hook in a forked child."""
-        self._pid, self._main_thread_id = os.getpid(), get_ident()
-        if self._watcher.has_received():
-            # Python has discarded the signal. Or the parent received it before the fork,
-            # in which case this child would not exist without the tracer.
-            _die(signal.SIGTERM)
+        self._pid = os.getpid()
+        for detector in self._detectors:
+            if detector.has_received():
+                # Python has discarded the signal. Or the parent received it before the
+                # fork, in which case this child would not exist without the tracer.
+                _die(detector.number)
         caller = sys._getframe().f_back  # noqa: SLF001  # documented
         # A `preexec_fn` may need to be the only thread, and ``exec`` follows it.
         if caller is None or caller.f_globals is not vars(subprocess):
@@ -190,14 +213,15 @@ class _Termination:
             _die(number)  # this new child still has the parent's spans and locks
         self._callback(signal.Signals(number).name, functools.partial(_die, number))
 
-    def _terminate_if_unhandled(self) -> None:
-        if self._get(signal.SIGTERM) is self.handler:
-            restore_default(signal.SIGTERM)
-            self._callback("SIGTERM", functools.partial(_die, signal.SIGTERM))
+    def _terminate_if_unhandled(self, number: int) -> None:
+        if self._get(number) is self.handler:
+            restore_default(number)
+            self._callback(signal.Signals(number).name, functools.partial(_die, number))
 
 
 def _die(number: int) -> None:
     restore_default(number)  # `faulthandler` may have reinstalled its handler since
+    signal_masks.unblock(number)
     os.kill(os.getpid(), number)
     os._exit(128 + number)  # process 1 of a container ignores the signal
 

@@ -6,8 +6,11 @@ import re
 import sys
 import threading
 import warnings
+from _thread import get_ident  # bound before gevent patches it
 from typing import Any, Final
 
+from zerostate._base.platform import signal_masks
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _FORK_WARNING: Final = (
@@ -26,6 +29,29 @@ _all_threads: Final = threading.enumerate
 
 def _is_ours(thread: threading.Thread) -> bool:
     return thread.name.startswith("zerostate-")
+
+
+def block_signals_in_our_threads() -> None:
+    """Keep the threads that we start from receiving a signal that the program blocks."""
+    start = threading.Thread.start
+
+    @functools.wraps(start)
+    def start_masked(self: Any) -> None:  # noqa: ANN401  # has a private method
+        if _is_ours(self):
+            # Unlike `run`, this method is called before `start` returns.
+            bootstrap, starter_id = self._bootstrap, get_ident()
+
+            def bootstrap_masked() -> None:
+                del self._bootstrap  # a reference cycle
+                if get_ident() != starter_id:  # a greenlet shares the program's mask
+                    signal_masks.block_asynchronous()
+                bootstrap()
+
+            self._bootstrap = bootstrap_masked
+        with HIDDEN_FRAME:
+            start(self)
+
+    threading.Thread.start = start_masked  # type: ignore[method-assign]  # the only hook
 
 
 def hide_threads() -> None:
