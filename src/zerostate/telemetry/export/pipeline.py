@@ -10,12 +10,6 @@ from contextlib import suppress
 from logging import Logger
 from typing import Any, Final, Generic, TypeVar, cast, final
 
-from opentelemetry.context import (
-    _SUPPRESS_INSTRUMENTATION_KEY,
-    attach,
-    set_value,
-)
-
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export import exit_hooks
@@ -32,6 +26,7 @@ from zerostate.telemetry.export.durations import (
 from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.export.retry import random_ratio
 from zerostate.telemetry.export.snapshot import DropReason
+from zerostate.telemetry.export.suppression import run_suppressed
 from zerostate.units import NS_PER_S
 
 DEFAULT_TIMEOUT_S: Final = 30.0
@@ -133,6 +128,7 @@ class ExportPipeline(Generic[SpanT]):
 
     def _reset(self) -> None:
         self._threads: list[threading.Thread] = []
+        self._has_any_thread = False
         self._starting = threading.Lock()
         self._close_gate()
         self._flushed = threading.Condition()
@@ -186,7 +182,7 @@ class ExportPipeline(Generic[SpanT]):
         if not self._starting.acquire(blocking=False):
             return
         try:
-            if self._threads:
+            if self._threads or self._is_shut_down:
                 return
             if type(self._gate) is not type(threading.Lock()):
                 # gevent has patched `threading` since: waiting on the unpatched lock
@@ -197,7 +193,7 @@ class ExportPipeline(Generic[SpanT]):
             workers += [(delivery.name, delivery.run) for delivery in self._deliveries]
             threads = [
                 threading.Thread(
-                    target=_suppressed,
+                    target=run_suppressed,
                     args=(target,),
                     name=f"zerostate-{name}",
                     daemon=True,
@@ -206,6 +202,7 @@ class ExportPipeline(Generic[SpanT]):
             ]
             for thread in threads:
                 thread.start()
+                self._has_any_thread = True
             self._threads = threads
             exit_hooks.register_in_worker(self._at_exit)
         except RuntimeError as error:  # thread limit or interpreter shutdown
@@ -367,9 +364,22 @@ class ExportPipeline(Generic[SpanT]):
                 delivery.drain(drain_ns)
             for thread in deliverers:
                 thread.join(self._remaining_s(drain_ns))
+        elif self._queue and not (self._starting.locked() or self._has_any_thread):
+            run_suppressed(lambda: self._drain_without_threads(drain_ns))
+            is_encoded = not self._queue
         is_sent = all(delivery.is_empty for delivery in self._deliveries)
         self._abandon(until_ns)
         return is_encoded and is_sent
+
+    def _drain_without_threads(self, until_ns: int) -> None:
+        """Export on this thread, because Python 3.12 starts no others at exit.
+
+        Only the transports enforce the deadline, so DNS or a custom exporter can exceed it.
+        """
+        self._cycle(is_due=True)
+        for delivery in self._deliveries:
+            delivery.drain(until_ns)
+            delivery.run()
 
     def _abandon(self, until_ns: int) -> None:
         """Force the remaining deliveries to stop by the deadline."""
@@ -410,12 +420,6 @@ class ExportPipeline(Generic[SpanT]):
 def _abandon_all(deliveries: Sequence[DeliveryWorker]) -> None:
     for delivery in deliveries:
         delivery.abandon()
-
-
-def _suppressed(work: Callable[[], None]) -> None:
-    # Suppress instrumentation on this thread, or exports would generate more spans.
-    attach(set_value(_SUPPRESS_INSTRUMENTATION_KEY, True))
-    work()
 
 
 def _exit_hook(pipeline: "weakref.ref[ExportPipeline[SpanT]]") -> Callable[[], None]:

@@ -4,11 +4,13 @@
 than per response, and cannot be interrupted.
 """
 
+import _socket
 import os
 import re
 import socket
 import sys
 import threading
+from collections.abc import Sequence
 from dataclasses import dataclass
 from time import monotonic
 from typing import Final, final
@@ -134,9 +136,7 @@ class HttpConnection:
         if self._tls is not None and type(self._context) is not kind:
             self._context = self._tls.context()
         error: OSError = OSError(f"cannot resolve {self._lookup[0].decode()}")
-        for family, kind, protocol, _, address in socket.getaddrinfo(
-            *self._lookup, type=socket.SOCK_STREAM
-        ):
+        for family, kind, protocol, _, address in self._resolve():
             connection = socket.socket(family, kind, protocol)
             try:
                 self._set_socket(connection)
@@ -159,6 +159,13 @@ class HttpConnection:
                 self._pending = b""
                 return connection
         raise error
+
+    def _resolve(self) -> Sequence[tuple[int, int, int, str, tuple[object, ...]]]:
+        try:
+            return socket.getaddrinfo(*self._lookup, type=socket.SOCK_STREAM)
+        except RuntimeError:
+            # gevent's resolver needs a new thread, which Python 3.12 denies at exit.
+            return _socket.getaddrinfo(*self._lookup, type=socket.SOCK_STREAM)
 
     def _set_socket(self, connection: socket.socket) -> None:
         with self._lock:
