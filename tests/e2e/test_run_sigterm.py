@@ -220,3 +220,14 @@ atexit._run_exitfuncs()
 print(watcher in sys._current_frames())
 """
     assert run_program(tmp_path, source).stdout == "False\n"
+
+
+@pytest.mark.parametrize(("action", "code"), [("SIG_DFL", -15), ("SIG_IGN", 0)])
+def test_sigterm_after_finalization_has_the_action_of_the_program(
+    action, code, tmp_path
+):
+    source = f"""
+signal.signal(15, signal.{action})
+libc["__cxa_atexit"](libc["raise"], ctypes.c_void_p(15), None)
+"""
+    assert run_program(tmp_path, source).returncode == code

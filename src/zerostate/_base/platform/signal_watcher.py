@@ -100,14 +100,18 @@ class SignalDetector:
         """Stop watching the signal, whose Python handler has changed."""
         self._is_enabled = False
 
+    def release(self) -> None:
+        """Stop watching the signal, and remove our registration."""
+        self.disable()
+        if self._registration and self._registration.is_ours:
+            self._unregister()
+
     @contextmanager
     def released(self) -> Iterator[None]:
         """Let the program register or unregister the signal with `faulthandler`."""
         # Native code may have replaced the handler without Python's knowledge.
         was_watching = self._is_enabled and self._is_installed()
-        self.disable()
-        if self._registration and self._registration.is_ours:
-            self._unregister()
+        self.release()
         try:
             yield
         finally:
@@ -157,7 +161,8 @@ class SignalDetector:
         if sys.platform == "linux":
             is_replaced = not self._is_installed()
             restore = signal_actions.save(self.number)
-            if unregister(self.number) and is_replaced:
+            unregister(self.number)
+            if is_replaced:
                 restore()
 
 
@@ -192,6 +197,10 @@ class SignalWatcher:
         if self._thread_pid == os.getpid():
             self._stop_requested.release()
             self._stopped.acquire(timeout=STOP_TIMEOUT_S)
+        # Otherwise `faulthandler` reinstalls Python's handler late in finalization, and
+        # that handler crashes without an interpreter.
+        for detector in self._detectors:
+            detector.release()
 
     def _watch(self) -> None:
         try:
