@@ -109,6 +109,8 @@ _FORMATS: Final[Mapping[str, Callable[[Any], str]]] = {
     "names": lambda values: shorten(", ".join(values)),
     "each": lambda values: " ".join(map(str, values)),
     "s": lambda count: "" if count == 1 else "s",
+    "is": lambda count: "is" if count == 1 else "are",
+    "has": lambda count: "has" if count == 1 else "have",
     "was": lambda count: "was" if count == 1 else "were",
     "percent": lambda share: f"{100 * share:.0f} %",
     "least": lambda share: f"at least {int(100 * share)} %",

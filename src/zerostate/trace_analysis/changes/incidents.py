@@ -276,6 +276,7 @@ class Incident:
         lead = fact(
             "lead",
             subject=main.subject,
+            count=main.subject.values.get("count", 1),
             state=main.state,
             length_s=self.end_s - self.start_s,
             is_ongoing=status is Status.ONGOING,

@@ -23,20 +23,21 @@ _ADDRESS: Final = re.compile(r"[.:/]")
 
 def title_of(incident: Incident, status: Status) -> str:
     """Return a title of at most `MAX_TITLE_CHARS`. A long subject is truncated."""
-    main = incident.main
+    main, subject = incident.main, _subject(incident.main)
     predicate = str(
         fact(
             "predicate",
+            count=subject.values.get("count", 1),
             state=main.state,
             is_ongoing=status is Status.ONGOING,
             is_release=main.mechanism is Mechanism.DEPLOYMENT,
             has_failures=incident.requests[1] > 0 and main.effect not in FAILURES,
         )
     )
-    subject, max_chars = str(_subject(main)), MAX_TITLE_CHARS - len(predicate) - 1
-    if len(subject) > max_chars:
-        subject = f"{subject[: max_chars - 1]}…"
-    return f"{subject} {predicate}"
+    text, max_chars = str(subject), MAX_TITLE_CHARS - len(predicate) - 1
+    if len(text) > max_chars:
+        text = f"{text[: max_chars - 1]}…"
+    return f"{text} {predicate}"
 
 
 def _subject(episode: Episode) -> Fact:

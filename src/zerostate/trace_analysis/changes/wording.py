@@ -66,9 +66,9 @@ _SYMPTOMS: Final = {
 }
 
 _SUMMARIES: Final = {
-    "lead": "{subject} {is_ongoing:?has been}{is_ongoing:^was} {state}"
+    "lead": "{subject} {is_ongoing:?{count:has} been}{is_ongoing:^{count:was}} {state}"
     "{is_intermittent:? intermittently} for {is_minimum:?at least }{length_s:length}",
-    "predicate": "{is_ongoing:?is}{is_ongoing:^was} {state}"
+    "predicate": "{is_ongoing:?{count:is}}{is_ongoing:^{count:was}} {state}"
     "{is_release:? after its deployment}{has_failures:?, with failures}",
     "state": "{is_partial:?partly }{state}{pressures:? under {pressures:and}}",
     "contention": "contention",

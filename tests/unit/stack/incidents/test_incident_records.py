@@ -33,7 +33,7 @@ CLASSES = {
 }
 
 
-def example(kind, numbers):
+def example(kind, numbers):  # noqa: PLR0911  # one for each kind of type
     """Return a value in which every field is set, and no two strings or numbers are equal."""
     if kind is Fact:
         nested = fact(
