@@ -30,6 +30,8 @@ def test_curves_are_levels_or_rates_per_second(with_store):
         _request("counter", "old", [(-900, 60, 10**6), (-900, 120, 10**6 + 60)]),
         _request("counter", "restart", [(0, 60, 600), (150, 180, 30)]),
         _request("counter", "delta", [(0, 60, 6), (90, 120, 6)], temporality=DELTA),
+        _request("counter", "late start", [(59.999, 60, 2), (59.999, 120, 8)]),
+        _request("counter", "instant", [(59.999, 60, 2)], temporality=DELTA),
         _request("counter", "one point", [(-900, 60, 5)]),
         metric_request("histogram", histogram, name="histogram"),
     ]
@@ -41,6 +43,8 @@ def test_curves_are_levels_or_rates_per_second(with_store):
         "old": [{120: 1}],
         "restart": [{60: 10, 180: 1}],
         "delta": [{60: 0.1, 120: 0.2}],
+        "late start": [{120: 0.1}],
+        "instant": [],
         "one point": [],
         "histogram": [{60: 0.1, 120: 0.5}],
         "unknown": [],

@@ -1,7 +1,7 @@
 """The values of single time series at their own times, without steps or groups."""
 
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -12,8 +12,15 @@ from zerostate.stack.store.metrics.increments import (
     cumulative_increments,
     delta_increments,
 )
-from zerostate.stack.store.metrics.streams import Stream
+from zerostate.stack.store.metrics.streams import DEFAULT_INTERVAL_NS, Stream
 from zerostate.units import NS_PER_S
+
+_MIN_INTERVAL_RATIO: Final = 0.1
+"""An interval that is a smaller part of the export interval gives no rate.
+
+Some SDKs start an observable counter at its first collection, so that the first point
+has the total of the process's lifetime in an interval of a millisecond.
+"""
 
 
 class Curve(NamedTuple):
@@ -57,7 +64,10 @@ def _curve(stream: Stream, start_ns: int) -> Curve:
                 exports=np.array([(0, 0)], EXPORT),
             )
         order = np.argsort(steps.ends_ns, kind="stable")
-        rates = steps.amounts[:, 0] / (steps.ends_ns - steps.starts_ns) * NS_PER_S
+        lengths_ns = steps.ends_ns - steps.starts_ns
+        usual_ns = max(stream.interval_ns or DEFAULT_INTERVAL_NS, NS_PER_S)
+        order = order[lengths_ns[order] >= _MIN_INTERVAL_RATIO * usual_ns]
+        rates = steps.amounts[:, 0] / lengths_ns * NS_PER_S
         times, values = steps.ends_ns[order], rates[order]
     is_finite = np.isfinite(values)
     return Curve(series, times[is_finite], values[is_finite])
