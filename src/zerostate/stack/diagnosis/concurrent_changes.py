@@ -9,6 +9,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from statistics import median
 from typing import Final
 
+import numpy as np
+
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.diagnosis.evidence import MAX_SERVICES
 from zerostate.stack.diagnosis.incident_schemas import Incident
@@ -180,7 +182,7 @@ async def _add_metrics(
         except InvalidQueryError:
             chart, result["complete"] = None, False
         changes = _metric_changes(query, chart, periods) if chart else ()
-        best = max(changes, key=lambda each: each["score"], default=None)
+        best = max(changes, key=lambda e: (e["score"], e["during"]), default=None)
         # SDKs export some measurements under both an old and a new name.
         if best and not any(_is_alias(best, each) for each in result["metrics"]):
             best["values"] = best["values"] if series["values"] else []
@@ -198,10 +200,12 @@ def _metric_changes(
     statistic = "rate" if chart.kind == "counter" else "avg"
     columns = zip(*(group.labels for group in chart.groups), strict=True)
     varying = [at for at, texts in enumerate(columns) if len(set(texts)) > 1]
-    for group in chart.groups:
-        values = [
-            v if math.isfinite(v) else None for v in group.values[statistic].tolist()
-        ]
+    lines = np.array([group.values[statistic] for group in chart.groups])
+    if chart.kind in ("counter", "up_down_counter"):
+        # An export may omit the parts of a sum that are 0, such as blocked threads.
+        lines[np.isnan(lines) & np.isfinite(lines).any(axis=0)] = 0
+    for group, line in zip(chart.groups, lines.tolist(), strict=True):
+        values = [v if math.isfinite(v) else None for v in line]
         starts = range(query.start_ns, query.end_ns, query.step_ns)
         steps = [(at, v) for at, v in zip(starts, values, strict=True) if v is not None]
         before = [v for at, v in steps if periods.is_baseline(at, at + query.step_ns)]

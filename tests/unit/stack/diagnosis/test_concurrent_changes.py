@@ -1,10 +1,12 @@
-"""The metrics that changed with an incident whose series is coarse or empty."""
+"""The metrics that changed with an incident."""
 
 import asyncio
 
 import pytest
 
+from kit.stack.incidents import watched
 from kit.stack.metrics import T0_S, metric_request, point
+from kit.stack.reasons import FAULT, metric, slowdown
 from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.diagnosis.concurrent_changes import concurrent_changes, periods_of
 
@@ -46,6 +48,31 @@ def test_changed_metric_is_found(first_s, step_s, count):
 
     changes = asyncio.run(run())
 
-    [metric] = changes["metrics"]
-    assert (metric["before"], metric["during"], len(metric["values"])) == (1, 9, count)
+    [change] = changes["metrics"]
+    assert (change["before"], change["during"], len(change["values"])) == (1, 9, count)
     assert (changes["services"], changes["complete"]) == (["api"], True)
+
+
+@pytest.mark.parametrize(
+    ("kind", "other", "expected"),
+    [
+        ("updown", "threads", [({"state": "blocked"}, 0, 40)]),
+        ("updown", "another metric", []),
+        ("gauge", "threads", []),
+    ],
+)
+def test_part_of_a_sum_is_zero_while_exports_omit_it(kind, other, expected):
+    old = metric(other, 10, kind=kind, facts={"state": "runnable"})
+    new = metric(
+        "threads", 40, kind=kind, facts={"state": "blocked"}, times_s=FAULT[5::10]
+    )
+
+    async def run():
+        async with watched(slowdown().batch()) as stack:
+            await stack.store.metrics.write_protobuf(old + new)
+            [incident] = await stack.incidents(1_000)
+            return await stack.listing.changes(incident["id"])
+
+    changes = asyncio.run(run())["metrics"]
+
+    assert [(e["attributes"], e["before"], e["during"]) for e in changes] == expected
