@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise
@@ -39,7 +39,12 @@ from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.call_status import Fault, http_status, status_of
+from zerostate.trace_analysis.call_status import (
+    Fault,
+    http_status,
+    rejection_of,
+    status_of,
+)
 from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_fingerprint import root_cause
@@ -62,10 +67,10 @@ class TraceError(NamedTuple):
         has_orphans: Whether the unresponsive service left spans without a parent.
         row: The origin span.
         exception: The attributes of its last exception event, or of its exception log.
-        impact: If the root span succeeded, ``job`` for a failure in work that it left
-            behind, and otherwise ``handled``. ``background`` if the root is a client span
-            without children, such as a worker's polling. ``logged`` for a log record
-            outside failed traces. Otherwise ``request``.
+        impact: If the root span succeeded or rejected its request, ``job`` for a failure in
+            work that it left behind, and otherwise ``handled``. ``background`` if the root
+            is a client span without children, such as a worker's polling. ``logged`` for a
+            log record outside failed traces. Otherwise ``request``.
         endpoint: The service and the name of the request or job that contains the origin.
         program: The error of the task's program, if that is what failed.
     """
@@ -151,8 +156,7 @@ class ErrorDiagnoser:
         if row is None:
             raise TraceNotFoundError("No traces found")
         span = row.span
-        impact, entry = _impact(origin, spans)
-        note = HANDLED_NOTE if impact == "handled" else ""
+        impact, entry, note = await _impact(origin, spans, load)
         service, headline = origin.service, f"Error origin{note} in {origin.service}"
         attributes = dict(span.attributes)
         caller, has_orphans = "", False
@@ -305,10 +309,12 @@ def _locate(
     return (spans, None, None) if index is None else (spans, spans[index], texts[index])
 
 
-def _impact(
-    origin: SpanOutline, spans: Sequence[SpanOutline]
-) -> tuple[Impact, SpanOutline]:
-    """Return `TraceError.impact`, and the span of the affected request or job."""
+async def _impact(
+    origin: SpanOutline,
+    spans: Sequence[SpanOutline],
+    load: Callable[[bytes], Awaitable[Sequence[StoredSpan]]],
+) -> tuple[Impact, SpanOutline, str]:
+    """Return `TraceError.impact`, the affected request or job, and the headline's note."""
     by_id = {span.span_id: span for span in spans}
     path = [origin]
     while parent := by_id.pop(path[-1].parent_id, None):
@@ -318,9 +324,14 @@ def _impact(
     entry = routes[-1] if routes else path[-1]
     roots = [root for root in spans if not root.parent_id]
     if roots == spans == [origin] and origin.kind == SpanKind.CLIENT:
-        return "background", entry
+        return "background", entry, ""
+    top, note = path[-1], HANDLED_NOTE
     if not roots or any(root.status == StatusCode.ERROR for root in roots):
-        return "request", entry
+        is_outermost = top.kind == SpanKind.SERVER and roots in ([], [top])
+        rows = await load(top.stored_id) if is_outermost else ()
+        if not any(rejection_of(dict(each.span.attributes)) for each in rows):
+            return "request", entry, ""
+        note = ""
     for span, parent in pairwise(path):
         is_detached = (
             span.kind == SpanKind.CONSUMER
@@ -332,8 +343,9 @@ def _impact(
             )
         )
         if is_detached:
-            return "job" if span.status == StatusCode.ERROR else "handled", span
-    return "handled", entry
+            has_failed = span.status == StatusCode.ERROR
+            return ("job", span, "") if has_failed else ("handled", span, note)
+    return "handled", entry, note
 
 
 def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:

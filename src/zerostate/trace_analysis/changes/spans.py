@@ -130,7 +130,8 @@ class Shape(NamedTuple):
         server: The callee without its database name.
         is_blocking: Whether the span waits by design, like a stream or a blocking read.
         is_rejected: Whether the callee responded that the request is invalid.
-        rejection: The status of a server span that is neither a success nor an error.
+        rejection: The status of a server span that declined its request. Such a span has
+            not failed, although some instrumentations mark it as an error.
     """
 
     name: str
@@ -161,6 +162,8 @@ class Shape(NamedTuple):
     ) -> Self:
         """Read a span. `error` is its status message, or None if it did not fail."""
         name = re.sub(ID_IN_NAME, r"\1?", name[:MAX_TEXT_CHARS])
+        rejection = rejection_of(attributes) if kind == Kind.SERVER else ""
+        error = None if rejection else error
         status = status_of({} if error is None else attributes)
         if error is not None:
             # The first of several lines may be only a heading.
@@ -174,7 +177,6 @@ class Shape(NamedTuple):
             re.search(keys.LONG_POLL_NAMES, name)
         )
         if kind == Kind.SERVER:
-            rejection = rejection_of(attributes) if error is None else ""
             return shape._replace(rejection=rejection, is_blocking=is_stream)
         if kind == Kind.PRODUCER:
             return shape._replace(peer=queue_of(attributes))
@@ -278,6 +280,8 @@ class Spans(NamedTuple):
         order = order[~is_repeated | is_shared]
         rows = rows.take(order[np.argsort(rows["start_s"][order], kind="stable")])
         rows["time_s"] = np.clip(rows["time_s"], 0, _MAX_TIME_S)
+        can_fail = np.array([not each.rejection for each in shapes], bool)
+        rows["failed"] &= can_fail[rows["shape"]]
         index = np.arange(len(rows))
         parents = find(rows["key"], rows["parent"])
         parents = np.where(parents < 0, index, parents)

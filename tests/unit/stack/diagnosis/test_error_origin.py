@@ -8,6 +8,7 @@ import pytest
 
 from kit.stack.cli_client import store_client
 from kit.stack.logs import log_request, text_record
+from kit.stack.recording import Recording, http
 from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.trace.error_origin import fetch_error_origin, origin_line
@@ -225,3 +226,22 @@ def test_excerpt_of_too_many_failures_keeps_the_last_and_is_partial(diagnose_bot
 
     assert origin["spanId"] == span_id(239).hex()
     assert list(omissions) == ["origin"]
+
+
+@pytest.mark.parametrize(
+    ("statuses", "impact"),
+    [([404], "handled"), ([403, 403], "handled"), ([500, 404], "request")],
+)
+def test_error_of_a_rejected_request_is_handled(statuses, impact):
+    spans, last = Recording(), None
+    for status in statuses:
+        last = spans.add("web GET", 0, parent=last, facts=http(status), error="raised")
+
+    async def run():
+        async with async_temporary_store(spans.batch()) as store:
+            diagnoser = error_origin.ErrorDiagnoser(None, store.reader)
+            return await diagnoser.diagnose(last.trace_id)
+
+    found = asyncio.run(run())
+
+    assert (found.impact, found.origin["headline"]) == (impact, "Error origin in web")

@@ -176,11 +176,14 @@ def test_tolerated_call_is_failing_unless_it_is_a_rejection(status, expected):
     assert briefs(spans.incidents(200)) == expected
 
 
-@pytest.mark.parametrize("status", [401, 404, 429])
-def test_rejections_that_displace_successes_are_an_incident(status):
-    spans = Recording()
-    for at in range(300):
-        spans.add("web GET", at, facts=http(status if 200 <= at < 260 else 200))
+@pytest.mark.parametrize(
+    ("status", "error"), [(401, None), (404, None), (404, "Http404"), (429, None)]
+)
+def test_rejections_that_displace_successes_are_an_incident(status, error):
+    spans = Recording().serve(
+        "web GET", [*range(200), *range(260, 300)], facts=http(200)
+    )
+    spans.serve("web GET", range(200, 260), facts=http(status), error=error)
 
     [incident] = spans.incidents(300)
 
@@ -192,10 +195,25 @@ def test_rejections_that_displace_successes_are_an_incident(status):
     )
 
 
-@pytest.mark.parametrize("rate", [1, 5])
-def test_crawler_that_adds_rejections_is_no_incident(rate):
+def test_release_that_raises_not_found_on_a_working_route_is_blamed():
+    spans = Recording()
+    for at in range(300):
+        resource = {"service.version": "12"[at >= 200]}
+        status, error = (404, "Http404") if at >= 200 else (200, None)
+        spans.add("web GET /", at, facts=http(200), resource=resource)
+        spans.add("web GET /a", at, facts=http(status), error=error, resource=resource)
+
+    [incident] = spans.incidents(300)
+
+    assert incident["mechanism"]["kind"] == "deployment"
+    assert "100 requests were rejected" in incident["summary"]
+
+
+@pytest.mark.parametrize(("rate", "error"), [(1, None), (5, None), (1, "Http404")])
+def test_crawler_that_adds_rejections_is_no_incident(rate, error):
     spans = Recording().serve("web GET", range(300), facts=http(200))
-    spans.serve("web GET", [200 + n / rate for n in range(60 * rate)], facts=http(404))
+    times_s = [200 + n / rate for n in range(60 * rate)]
+    spans.serve("web GET", times_s, facts=http(404), error=error)
 
     assert spans.incidents(300) == []
 
