@@ -1,5 +1,6 @@
 """The stack samples of a span: their encoding as an event, and their analysis."""
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, TypeAlias
@@ -243,10 +244,13 @@ def encode_profile(profile: Profile) -> dict[str, int | str | tuple[str, ...]]:
 
 
 def decode_profile(attributes: Mapping[str, object]) -> Profile | None:
-    """Decode the attributes of a `PROFILE_EVENT`; return None if they are malformed."""
-    samples = attributes.get(_SAMPLES)
+    """Decode the attributes of a `PROFILE_EVENT`; return None if they are malformed.
+
+    The values may be strings, with arrays as JSON, which is how ClickHouse stores them.
+    """
     stacks: dict[Stack, Times] = {}
     try:
+        [samples] = _numbers(str(attributes.get(_SAMPLES)))
         frames = [_frame(text) for text in _strings(attributes, _FRAMES, MAX_FRAMES)]
         for text in _strings(attributes, _STACKS, MAX_STACKS):
             wall_us, cpu_us, *indices = _numbers(text)
@@ -254,18 +258,21 @@ def decode_profile(attributes: Mapping[str, object]) -> Profile | None:
             times = Times(wall_us * 1000, min(wall_us, cpu_us) * 1000)
             stacks[stack] = times.plus(stacks.get(stack, Times()))
         current = tuple(frames[i] for i in _numbers(str(attributes.get(_CURRENT, ""))))
-    except (ValueError, IndexError):
+    except (ValueError, IndexError, RecursionError):
         return None
-    if not isinstance(samples, int) or not _sum(stacks.values()).wall_ns:
+    if not _sum(stacks.values()).wall_ns:
         return None
-    return Profile(stacks, samples, attributes.get(_HAS_CPU) is True, current)
+    return Profile(stacks, samples, attributes.get(_HAS_CPU) in (True, "true"), current)
 
 
 def _strings(attributes: Mapping[str, object], key: str, limit: int) -> Sequence[str]:
     values = attributes.get(key)
+    if isinstance(values, str):
+        values = json.loads(values)
     if not isinstance(values, list | tuple) or len(values) > limit:
         raise ValueError(key)
-    return [str(value) for value in values]
+    # JSON can encode unpaired surrogates, which UTF-8 cannot.
+    return [str(value).encode(errors="replace").decode() for value in values]
 
 
 def _numbers(text: str) -> list[int]:
