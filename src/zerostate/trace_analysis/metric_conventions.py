@@ -1,7 +1,7 @@
 """The metrics that show a resource to be saturated, and how to read each.
 
-The names are those of the semantic conventions, of the ones that they replaced, and of the
-Collector's receivers. Most other metrics that move in an incident are its effects.
+The names are those of the semantic conventions, of the ones that they replaced, of Micrometer
+and of the Collector's receivers. Most other metrics that move in an incident are its effects.
 """
 
 from enum import StrEnum
@@ -45,6 +45,7 @@ class Meter(NamedTuple):
         totals: The metrics of the capacity by which the value is divided.
         is_maximum: Whether each series is a resource of its own, instead of a summand.
         languages: The values of ``telemetry.sdk.language`` to which the limit is confined.
+        is_per_worker: Whether the limit is multiplied by the number of processes in the owner.
     """
 
     resource: Resource
@@ -58,13 +59,21 @@ class Meter(NamedTuple):
     totals: tuple[str, ...] = ()
     is_maximum: bool = False
     languages: tuple[str, ...] = ()
+    is_per_worker: bool = False
 
     @property
     def is_of_host(self) -> bool:
         return self.names[0].startswith("system.")
 
 
-SECONDS_PER_UNIT: Final = {"ms": 1e-3, "us": 1e-6, "ns": 1e-9, "nanoseconds": 1e-9}
+SECONDS_PER_UNIT: Final = {
+    **dict.fromkeys(("ms", "milliseconds"), 1e-3),
+    **dict.fromkeys(("us", "microseconds"), 1e-6),
+    **dict.fromkeys(("ns", "nanoseconds"), 1e-9),
+}
+
+CONTAINER_PREFIXES: Final = ("container.", "k8s.container.")
+"""These metrics describe a whole container. Others may name the one of their process."""
 
 CADVISOR_PREFIX: Final = "container_"
 CADVISOR_LABELS: Final = ("namespace", "pod", "container")
@@ -73,6 +82,9 @@ CADVISOR_LABELS: Final = ("namespace", "pod", "container")
 _CPU_STATES: Final = ("state", "cpu.mode", "system.cpu.state")
 _BUSY: Final = _CPU_STATES, "(?!idle|wait|iowait|guest).*"
 _POOL_STATES: Final = ("state", "db.client.connection.state")
+
+_ONE_CORE_LANGUAGES: Final = ("python", "nodejs", "ruby", "php")
+"""Their processes run code on one core, however many the machine has."""
 
 METERS: Final = (
     Meter(
@@ -101,7 +113,7 @@ METERS: Final = (
         Resource.GARBAGE_COLLECTION,
         "time in collections",
         (
-            *("jvm.gc.duration", "process.runtime.jvm.gc.duration"),
+            *("jvm.gc.duration", "process.runtime.jvm.gc.duration", "jvm.gc.pause"),
             *("v8js.gc.duration", "dotnet.gc.pause.time"),
             "process.runtime.dotnet.gc.duration",
             "process.runtime.go.gc.pause_total_ns",
@@ -162,10 +174,20 @@ METERS: Final = (
     ),
     Meter(
         Resource.POOL,
+        "connections in use",
+        ("hikaricp.connections.active",),
+        Unit.SHARE,
+        0.99,
+        totals=("hikaricp.connections.max",),
+        is_maximum=True,
+    ),
+    Meter(
+        Resource.POOL,
         "waiting requests",
         (
             "db.client.connection.pending_requests",
             "db.client.connections.pending_requests",
+            "hikaricp.connections.pending",
         ),
         Unit.COUNT,
         2,
@@ -178,7 +200,7 @@ METERS: Final = (
             *("process.cpu.utilization", "jvm.cpu.recent_utilization"),
             *("k8s.container.cpu_limit_utilization", "k8s.pod.cpu_limit_utilization"),
             "k8s.container.cpu.limit.utilization",
-            "process.runtime.jvm.cpu.utilization",
+            *("process.runtime.jvm.cpu.utilization", "process.cpu.usage"),
         ),
         Unit.SHARE,
         0.8,
@@ -195,17 +217,35 @@ METERS: Final = (
     ),
     Meter(
         Resource.CPU,
-        "usage",
-        (
-            *("process.cpu.time", "process.runtime.cpython.cpu_time"),
-            *("k8s.pod.cpu.usage", "k8s.pod.cpu.time", "container.cpu.usage.total"),
+        "share of the limit",
+        ("container.cpu.usage", "container.cpu.time", "container.cpu.usage.total"),
+        Unit.SHARE,
+        0.8,
+        totals=(
+            "k8s.container.cpu_limit",
+            "k8s.container.cpu.limit",
+            "container.cpu.limit",
         ),
+    ),
+    Meter(
+        Resource.CPU,
+        "usage",
+        ("process.cpu.time", "process.runtime.cpython.cpu_time"),
         Unit.CORES,
         0.8,
         3,
         only=_BUSY,
-        # Their processes run code on one core, however many the machine has.
-        languages=("python", "nodejs", "ruby", "php"),
+        languages=_ONE_CORE_LANGUAGES,
+    ),
+    Meter(
+        Resource.CPU,
+        "usage",
+        ("k8s.pod.cpu.usage", "k8s.pod.cpu.time", "container.cpu.usage.total"),
+        Unit.CORES,
+        0.8,
+        3,
+        languages=_ONE_CORE_LANGUAGES,
+        is_per_worker=True,
     ),
     Meter(
         Resource.EVENT_LOOP,
@@ -246,6 +286,25 @@ METERS: Final = (
     ),
     Meter(
         Resource.MEMORY,
+        "share of the limit",
+        ("container.memory.working_set", "container.memory.usage.total"),
+        Unit.SHARE,
+        0.95,
+        1.1,
+        totals=(
+            *("k8s.container.memory_limit", "k8s.container.memory.limit"),
+            "container.memory.usage.limit",
+        ),
+    ),
+    Meter(
+        Resource.MEMORY,
+        "long-lived heap after collections",
+        ("jvm.memory.usage.after.gc",),
+        Unit.SHARE,
+        0.6,
+    ),
+    Meter(
+        Resource.MEMORY,
         "heap after collections",
         ("jvm.memory.used_after_last_gc",),
         Unit.SHARE,
@@ -268,11 +327,20 @@ METERS: Final = (
     Meter(
         Resource.THREADS,
         "blocked threads",
-        ("jvm.thread.count",),
+        ("jvm.thread.count", "jvm.threads.states"),
         Unit.COUNT,
         2,
         3,
-        only=(("jvm.thread.state",), "blocked"),
+        only=(("jvm.thread.state", "state"), "blocked"),
+    ),
+    Meter(
+        Resource.THREADS,
+        "request threads in use",
+        ("tomcat.threads.busy",),
+        Unit.SHARE,
+        0.99,
+        totals=("tomcat.threads.config.max",),
+        is_maximum=True,
     ),
     Meter(
         Resource.THREADS,
@@ -280,6 +348,7 @@ METERS: Final = (
         (
             *("process.thread.count", "process.threads", "jvm.thread.count"),
             *("go.goroutine.count", "process.runtime.go.goroutines"),
+            "jvm.threads.live",
         ),
         Unit.COUNT,
         30,

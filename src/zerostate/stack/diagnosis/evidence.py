@@ -43,6 +43,7 @@ from zerostate.trace_analysis.conventions import FLAG_EVENT, UNKNOWN_SERVICE
 from zerostate.trace_analysis.metric_conventions import (
     CADVISOR_LABELS,
     CADVISOR_PREFIX,
+    CONTAINER_PREFIXES,
     INCREASES,
     METER_NAMES,
     SECONDS_PER_UNIT,
@@ -216,7 +217,8 @@ def _reading(name: str, curve: Curve) -> Reading:
     # Older Go SDKs state the unit only in the name.
     scale = SECONDS_PER_UNIT.get(series.unit or name.rpartition("_")[2], 1)
     owner, attributes = Origin.of(service, series.resource), series.attributes
-    container = series.resource.get("k8s.container.name", "")
+    is_of_container = name.startswith(CONTAINER_PREFIXES)
+    container = series.resource.get("k8s.container.name", "") if is_of_container else ""
     if name.startswith(CADVISOR_PREFIX) and all(map(attributes.get, CADVISOR_LABELS)):
         # The other labels change when the container restarts.
         attributes = {key: attributes[key] for key in CADVISOR_LABELS}

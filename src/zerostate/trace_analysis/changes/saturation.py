@@ -3,6 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple, final
 
 import numpy as np
@@ -109,11 +110,12 @@ class Meters:
     """The values of `METERS` over time, by the resource that reported them."""
 
     def __init__(self, readings: Iterable[Reading] = ()) -> None:
-        by_name = defaultdict[str, dict[tuple[Origin, str], list[Reading]]](dict)
+        by_name = defaultdict[str, dict[tuple[str, ...], list[Reading]]](dict)
         for each in readings:
-            # A container keeps its name when it restarts, but not its id.
-            owner = each.owner._replace(process="") if each.container else each.owner
-            by_name[each.name].setdefault((owner, each.container), []).append(each)
+            # A container's id changes when it restarts, and only some receivers name its node.
+            place = each.owner.environment, each.owner.instance, each.container
+            key = place if each.container and each.owner.instance else each.owner
+            by_name[each.name].setdefault(key, []).append(each)
         self._curves: dict[Meter, list[Reading]] = {}
         for meter in METERS:
             self._curves[meter] = [
@@ -143,12 +145,15 @@ class Meters:
         for meter, curves in self._curves.items():
             if meter.resource in found or not curves:
                 continue
-            own = {each: _saturation(meter, curves, each, periods) for each in affected}
+            measure = partial(
+                _saturation, meter, curves, periods, [*affected, *healthy]
+            )
+            own = {each: measure(each) for each in affected}
             served = sum(count for each, count in affected.items() if own[each])
             if not served or served < _MIN_SERVED_SHARE * sum(affected.values()):
                 continue
             # A host's saturation need not show in each of its processes.
-            others = [_saturation(meter, curves, each, periods) for each in healthy]
+            others = list(map(measure, healthy))
             is_common = (
                 2 * sum(map(bool, others)) > len(others) and not meter.is_of_host
             )
@@ -174,8 +179,7 @@ def _curves(
         identity = [item for item in each.attributes.items() if item[0] not in keys]
         groups[frozenset(identity if meter.is_maximum else ())].append(each)
     for shared, group in groups.items():
-        times_s = np.concatenate([each.times_s for each in group])
-        times_s = times_s[np.unique(times_s.round(), return_index=True)[1]]
+        times_s = _exports_s(group)
         values = _sum(filter(is_counted, group), times_s)
         has_parts = not all(map(is_counted, group))
         if meter.is_part and has_parts:
@@ -185,12 +189,14 @@ def _curves(
         elif meter.is_part:
             values = values / len(group)
         if meter.totals:
-            own = (e for e in totals if shared <= e.attributes.items())
-            capacity = _sum(filter(is_counted, own), times_s)
-            times_s, values = (
-                times_s[capacity > 0],
-                values[capacity > 0] / capacity[capacity > 0],
-            )
+            if not (own := [e for e in totals if shared <= e.attributes.items()]):
+                continue
+            # Another receiver may report the capacity, on its own schedule.
+            exports_s = _exports_s(own)
+            latest = (np.searchsorted(exports_s, times_s + 1) - 1).clip(min=0)
+            capacity = _sum(filter(is_counted, own), exports_s[latest])
+            times_s = times_s[capacity > 0]
+            values = values[capacity > 0] / capacity[capacity > 0]
         used = group if meter.is_part else filter(is_counted, group)
         attributes = shared_attributes(each.source.attributes for each in used)
         splits = [k for k in keys if k in group[0].attributes and k not in attributes]
@@ -198,6 +204,11 @@ def _curves(
             attributes=attributes, group_by=splits[0] if has_parts and splits else ""
         )
         yield group[0]._replace(times_s=times_s, values=values, source=source)
+
+
+def _exports_s(readings: Sequence[Reading]) -> Array:
+    times_s = np.concatenate([each.times_s for each in readings])
+    return np.asarray(times_s[np.unique(times_s.round(), return_index=True)[1]])
 
 
 def _sum(readings: Iterable[Reading], times_s: Array) -> Array:
@@ -215,7 +226,11 @@ def _values(curve: Reading, period_s: tuple[float, float]) -> Array:
 
 
 def _saturation(
-    meter: Meter, curves: Sequence[Reading], origin: Origin, periods: Periods
+    meter: Meter,
+    curves: Sequence[Reading],
+    periods: Periods,
+    processes: Sequence[Origin],
+    origin: Origin,
 ) -> Saturation | None:
     if meter.languages and origin.language not in meter.languages:
         return None
@@ -252,7 +267,9 @@ def _saturation(
             # A disk that fills slowly passes its limit long before it runs out.
             has_run_out = usual < 1 and 1 - value <= min(_EMPTY_SHARE, (1 - usual) / 2)
             has_grown = (is_below or has_run_out) and value >= meter.min_ratio * usual
-        if has_grown and value >= meter.limit:
+        workers = (describes(curve.owner, each) for each in processes)
+        limit = meter.limit * (sum(workers) if meter.is_per_worker else 1)
+        if has_grown and value >= limit:
             found.append(Saturation(meter, curve, usual, value))
     return max(found, key=lambda each: each.during, default=None)
 

@@ -66,6 +66,12 @@ def _scraped(name, usual, during=None, **labels):
     )
 
 
+def _limit(name, value, container="app"):
+    """Return a limit of the cluster receiver, which has its own schedule and attributes."""
+    resource = _in_pod(container) | _CONTAINER | {"k8s.node.name": "a"}
+    return metric(name, value, resource=resource, times_s=range(9, 200, 30))
+
+
 _SATURATED = {
     "The CPU limit throttled web (throttled time 40 %, instead of 1.0 %)": [
         metric(
@@ -144,6 +150,27 @@ _SATURATED = {
     "Threads piled up in web (count 200, instead of 20)": [
         metric("jvm.thread.count", 20, 200)
     ],
+    "web was bound by its CPU (share of the limit 100 %, instead of 20 %)": [
+        metric("container.cpu.usage", 0.1, 0.5, resource=_in_pod("app")),
+        _limit("k8s.container.cpu_limit", 0.5),
+        _limit("k8s.container.cpu_limit", 4, "proxy"),
+    ],
+    "The memory of web filled up (share of the limit 98 %, instead of 60 %)": [
+        metric("container.memory.working_set", 3e8, 4.9e8, resource=_in_pod("app")),
+        _limit("k8s.container.memory_limit", 5e8),
+    ],
+    # Micrometer has its own names and units.
+    "Garbage collection stalled web (time in collections 80 %, instead of 1.0 %)": [
+        metric("jvm.gc.pause", 10, 800, kind="histogram", unit="milliseconds")
+    ],
+    "The connection pool of web was exhausted"
+    " (connections in use 100 %, instead of 10 %)": [
+        *_parts("hikaricp.connections.active", "pool", {"a": (1, 10), "b": (1, 1)}),
+        *_parts("hikaricp.connections.max", "pool", {"a": (10, 10), "b": (5, 5)}),
+    ],
+    "Threads piled up in web (blocked threads 30, instead of 0)": _parts(
+        "jvm.threads.states", "state", {"blocked": (0, 30), "waiting": (9, 9)}
+    ),
 }
 
 _UNSATURATED = [
@@ -169,6 +196,20 @@ _UNSATURATED = [
         facts={"jvm.gc.name": "ZGC Major Cycles"},
     ),
     metric("process.runtime.go.gc.pause_total_ns", 1e5, 9e5, **_COUNTER),
+    # Older receivers report a missing limit as 0.
+    metric("container.cpu.usage", 0.1, 0.5, resource=_in_pod("app")),
+    _limit("k8s.container.cpu_limit", 0),
+    # Workers that add up to a core.
+    *(
+        metric(
+            "process.cpu.time",
+            0.1,
+            0.5,
+            resource=_WEB | _in_pod("app") | {"process.pid": pid},
+            **_COUNTER,
+        )
+        for pid in "12"
+    ),
     # Two of many cores, and two containers at half their limits.
     metric("jvm.cpu.time", 0.2, 1.9, **_COUNTER),
     metric("jvm.cpu.count", 16),
@@ -230,6 +271,17 @@ def test_one_core_is_a_limit_only_for_a_runtime_that_cannot_use_more(
     usage, language, count
 ):
     assert len(_reasons(usage, language=language)) == count
+
+
+@pytest.mark.parametrize(("cores", "count"), [(1, 0), (4, 1)])
+def test_pod_can_use_one_core_per_worker(cores, count):
+    spans = requests(
+        lambda at: {"resource": {"process.pid": at % 4}} | slow(at in FAULT),
+        resource=_POD | {"telemetry.sdk.language": "python"},
+    )
+    usage = metric("k8s.pod.cpu.usage", 0.1, cores, resource=_POD)
+
+    assert len(examine(spans, metrics=[usage]).reasons) == count
 
 
 @pytest.mark.parametrize(("cores", "count"), [(1, 1), (8, 0)])
