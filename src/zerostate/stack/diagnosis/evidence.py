@@ -8,6 +8,7 @@ import math
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeAlias, final
 from urllib.parse import urlencode
 
@@ -24,22 +25,29 @@ from zerostate.stack.diagnosis.log_changes import (
     places_of,
 )
 from zerostate.stack.diagnosis.trace_sample import sample_traces
-from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp import Attributes, SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogPage, LogQuery, LogReader, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis
 from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.store.metrics.curves import Curve
 from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.stack.store.model.attribute_text import canonical_value
+from zerostate.stack.store.model.records import SpanOrigin
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange, SpanDetail
 from zerostate.trace_analysis.changes.reasons.logs import is_new_action
 from zerostate.trace_analysis.changes.reasons.sources import reasons_of
 from zerostate.trace_analysis.changes.saturation import Meters, Reading, Source
 from zerostate.trace_analysis.changes.selectors import identity_of
-from zerostate.trace_analysis.changes.spans import Origin, keys_of
+from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Origin, keys_of
 from zerostate.trace_analysis.changes.thresholds import ONSET_S
-from zerostate.trace_analysis.conventions import FLAG_EVENT, UNKNOWN_SERVICE
+from zerostate.trace_analysis.conventions import (
+    EXCEPTION,
+    FLAG_EVENT,
+    FLAG_KEY,
+    UNKNOWN_SERVICE,
+)
 from zerostate.trace_analysis.metric_conventions import (
     CADVISOR_LABELS,
     CADVISOR_PREFIX,
@@ -65,6 +73,9 @@ _ROUTES: Final = {
     "metrics": ("/api/zs/metrics/chart", "name"),
 }
 """The route that runs each kind of `Query`, and the parameter of its text."""
+
+_TEXT_KEYS: Final = frozenset((*EXCEPTION, FLAG_KEY)).union(*ORIGIN_KEYS.values())
+"""Their values are not numbers, even if they look like one: version 1.1 is not 1.10."""
 
 _Flags: TypeAlias = dict[tuple[bytes, bytes], list[dict[str, object]]]
 """The attributes of log records, by their trace id and span id."""
@@ -153,9 +164,9 @@ class EvidenceReader:
         )
 
         def add(page: LogPage) -> None:
-            for record in (log.record for log in page.logs):
+            for record, origin in ((log.record, log.origin) for log in page.logs):
                 key = record.trace_id, record.span_id
-                found.setdefault(key, []).append(dict(record.attributes))
+                found.setdefault(key, []).append(_values(record.attributes, origin))
 
         with attempt(keep=False):
             page = await fitting_page(self.logs, query)
@@ -258,6 +269,11 @@ def _nanos(first_s: float, last_s: float) -> tuple[int, int]:
     return max(0, round(first_s * NS_PER_S)), max(0, round(last_s * NS_PER_S))
 
 
+def _values(attributes: Attributes, origin: SpanOrigin) -> dict[str, object]:
+    convert = partial(canonical_value, is_stringified=origin.is_stringified)
+    return {k: value if k in _TEXT_KEYS else convert(value) for k, value in attributes}
+
+
 def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetail]]:
     """Return the spans of each trace by start, by the last 64 bits of its id."""
     resources: dict[int, tuple[Origin, dict[str, object]]] = {}
@@ -273,14 +289,16 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
         spans = []
         for row, key, parent in zip(rows, keys.tolist(), parents.tolist(), strict=True):
             if id(row.origin) not in resources:
-                attributes: dict[str, object] = dict(row.origin.resource.attributes)
+                attributes = _values(row.origin.resource.attributes, row.origin)
                 resources[id(row.origin)] = (
                     Origin.of(row.origin.service_name, attributes),
                     attributes,
                 )
             origin, resource = resources[id(row.origin)]
             failed = row.span.status.code == StatusCode.ERROR
-            events = [(each.name, dict(each.attributes)) for each in row.span.events]
+            events = [
+                (e.name, _values(e.attributes, row.origin)) for e in row.span.events
+            ]
             spans.append(
                 SpanDetail(
                     key,
@@ -288,7 +306,7 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
                     row.span.name,
                     origin,
                     failed,
-                    dict(row.span.attributes),
+                    _values(row.span.attributes, row.origin),
                     resource,
                     events,
                     flags.get((row.span.trace_id, row.span.span_id), ()),
