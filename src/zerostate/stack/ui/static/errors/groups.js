@@ -15,7 +15,7 @@ export const PREFIXES = { exact: "", estimated: "≈ ", lower_bound: "≥ " };
 const IMPACTS = {
   job: "A background job failed after its request had succeeded.",
   logged: "An exception in a log record, outside any failed trace.",
-  handled: "The root span succeeded.",
+  handled: "The root span succeeded or rejected the request.",
   background: "A client span outside any request, such as a worker's polling.",
 };
 const STATUS_MARKS = { regressed: ["warn", "regression"], resolved: ["good", "resolved"], ignored: ["quiet", "ignored"] };

@@ -4,7 +4,7 @@
 import { duration } from "../base/format.js";
 
 /** @type {Map<string, number>} */
-const NANOSECONDS = new Map([["ns", 1], ["us", 1e3], ["ms", 1e6], ["s", 1e9], ["seconds", 1e9], ["min", 6e10], ["h", 3.6e12]]);
+const NANOSECONDS = new Map([["ns", 1], ["us", 1e3], ["ms", 1e6], ["milliseconds", 1e6], ["s", 1e9], ["seconds", 1e9], ["min", 6e10], ["h", 3.6e12]]);
 
 /** @type {Map<string, number>} */
 const BYTES = new Map([["By", 1], ["bytes", 1], ["kBy", 1e3], ["KiBy", 2 ** 10], ["MBy", 1e6], ["MiBy", 2 ** 20], ["GBy", 1e9], ["GiBy", 2 ** 30]]);
