@@ -276,7 +276,8 @@ class Explainer:
             elif not is_due:
                 # The past is explained in slices, so that new data does not wait for it.
                 self._deferred.update(range(first_s // 60, end_s // 60))
-                result |= {key: old} if old else {}
+                # Without its inputs, it stays due when no more logs or metrics arrive.
+                result |= {key: old._replace(inputs=[])} if old else {}
             elif int(cluster[0].start_s // 60) in self._archive.minutes:
                 # Evidence that keeps timing out would otherwise use up every slice.
                 is_retry = old is not None and not old.is_settled and old[:3] == new[:3]

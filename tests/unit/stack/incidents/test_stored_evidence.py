@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 from kit.stack.incidents import erase, stored, watched
-from kit.stack.reasons import FAULT, logged, requests, slow, slowdown
+from kit.stack.reasons import FAULT, logged, metric, requests, slow, slowdown
 from kit.stack.recording import Recording
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.diagnosis.evidence import EvidenceReader
-from zerostate.stack.incidents import investigator, surveys
+from zerostate.stack.incidents import explainer, investigator, surveys
 from zerostate.stack.store import LogQuery
 
 _WARNINGS = logged("no account for alice", FAULT)
@@ -211,3 +211,21 @@ def test_survey_that_overlaps_a_deletion_is_not_stored(monkeypatch):
             assert b"alice" not in stored(stack)
 
     asyncio.run(run())
+
+
+def test_late_metrics_reach_incidents_that_wait_for_a_later_slice(monkeypatch):
+    monkeypatch.setattr(explainer, "SLICE_S", 0)
+    spans = Recording()
+    for name in "abc":
+        for at in range(200):
+            resource = {"deployment.environment": name}
+            spans.add("web GET", at, resource=resource, **slow(at in FAULT))
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            await stack.body(1_000)
+            cpu = metric("process.cpu.utilization", 0.1, 1)
+            await stack.store.metrics.write_protobuf(cpu)
+            return await stack.incidents(1_060)
+
+    assert [len(each["reasons"]) for each in asyncio.run(run())] == [1, 1, 1]
