@@ -268,6 +268,12 @@ NAME_RESOLUTION_ERRORS: Final = (
 )
 """Matches the errors of glibc, Python, Node.js, the JVM, Go, .NET, gRPC, curl and libpq."""
 
+SDK_LOGGERS: Final = (
+    r"(?:io\.)?opentelemetry\.(?!sdk\._logs(?:\._internal)?$|instrumentation\.(?:log|structlog))"
+    r"|zerostate\.telemetry"
+)
+"""Matches the start of the scopes of an SDK's own records, but not those of its log bridges."""
+
 INVALID_CALL_ERRORS: Final = (
     r"(?i)does(?: not|n't) exist|no such (?:column|table|function)|unknown (?:column|command)"
     r"|invalid (?:column|object) name|syntax|violates|HTTP 4(?:0[045]|1[0-5]|22)"

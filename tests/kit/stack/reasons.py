@@ -175,7 +175,9 @@ def thrown(kind, message, stacktrace=""):
     return Event(name="exception", attributes=attributes)
 
 
-def logged(text, times_s, *, severity=WARN, resource=None, traces=None, facts=()):
+def logged(
+    text, times_s, *, severity=WARN, resource=None, traces=None, facts=(), scope=""
+):
     """Return an export request with a record at each time, which replaces ``#`` in `text`.
 
     Args:
@@ -186,7 +188,7 @@ def logged(text, times_s, *, severity=WARN, resource=None, traces=None, facts=()
     group = request.resource_logs.add()
     resource = resource or {"service.name": "web"}
     group.resource.attributes.extend(encode_attributes(tuple(resource.items())))
-    group.scope_logs.add().log_records.extend(
+    group.scope_logs.add(scope={"name": scope}).log_records.extend(
         text_record(
             text.replace("#", str(at)),
             T0_NS + round(at * 10**9),

@@ -1,6 +1,7 @@
 """The rate of each kind of log record during a fault and before it."""
 
 import asyncio
+import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
@@ -155,6 +156,9 @@ def _compare(
                 exception=exception_of(log),
                 is_event=bool(
                     conventions.first_text(attributes, *conventions.EVENT_REASON)
+                ),
+                is_of_sdk=bool(
+                    re.match(conventions.SDK_LOGGERS, log.origin.scope.name)
                 ),
                 is_partial=(later.after is not None, earlier.after is not None),
                 parameters=(

@@ -42,6 +42,9 @@ _MAX_ESCALATION_S: Final = 1_800
 _SIMILAR_RATIO: Final = 2
 _BUSIER_RATIO: Final = 4
 
+_WEAK_REASONS: Final = ("log", "instance", "version")
+"""These vary between the episodes of one fault."""
+
 _OF_THE_REQUESTS: Final = ("attribute", "line")
 """These reasons describe the requests of one episode, and may be false for the others."""
 
@@ -419,7 +422,9 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     is_same = _has_subject_of(episode, last) or episode.track == last.track
     if is_deployment and not (is_same or episode.error):
         return False
-    if pause_s > QUIET_S and _follows_rollback(last, episode):
+    if pause_s > QUIET_S and (
+        _follows_rollback(last, episode) or _have_other_reasons(last, episode)
+    ):
         return False
     # One error is one fault, whichever routes happen to be called.
     if message_key(episode.error):
@@ -432,6 +437,19 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     )
     is_same_signal = episode.chart.series.signal is last.chart.series.signal
     return is_alike and is_same_signal and (bool(shared) or episode.track == last.track)
+
+
+def _have_other_reasons(one: Episode, other: Episode) -> bool:
+    """Return whether two episodes are both explained, and no reason applies to both."""
+    keys, other_keys = (
+        {
+            (e.kind, message_key(e.text))
+            for e in each.reasons
+            if e.kind not in _WEAK_REASONS
+        }
+        for each in (one, other)
+    )
+    return bool(keys and other_keys) and keys.isdisjoint(other_keys)
 
 
 def _follows_rollback(release: Episode, episode: Episode) -> bool:

@@ -20,6 +20,7 @@ _SUBJECTS: Final = {
     "place": "{kind}{count:s} {names:and}",
     "shared_place": "{kind:title}{count:s} {name}",
     "name_resolution": "Name resolution",
+    "owner": "{name}{instance:? instance {instance:short}}",
     "network": "The network of {name}",
     "queue": "The queue {name}",
     "pool": "{name}'s connection pool",
@@ -131,6 +132,16 @@ _REASONS: Final = {
     "blocked_partition": "One message blocks partition {partition:short} at offset {offset:short}",
     "restarts": "{service} went down and restarted {count} times",
     "retries": "Retries by {callers:names} multiplied the load on {server}",
+    "saturated_cpu_throttling": "The CPU limit throttled {owner}",
+    "saturated_garbage_collection": "Garbage collection stalled {owner}",
+    "saturated_restarts": "The container of {owner} restarted",
+    "saturated_disk": "A disk of {owner} was saturated",
+    "saturated_connection_pool": "The connection pool of {owner} was exhausted",
+    "saturated_cpu": "{owner} was bound by its CPU",
+    "saturated_event_loop": "The event loop of {owner} was blocked",
+    "saturated_host_cpu": "The CPU of {owner} was saturated",
+    "saturated_memory": "The memory of {owner} filled up",
+    "saturated_threads": "Threads piled up in {owner}",
     "surge": "Requests with {condition} surged",
     "route": "More requests to {operation:short} kept {service} busy",
     "client": "Requests with {condition} kept {service} busy",
@@ -143,7 +154,9 @@ _PROOFS: Final = {
     + _STATE
     + " requests, and {other_hits:,} of {others:,} {are_others_sampled:?sampled }"
     "{is_against_past:?earlier ones}{is_against_past:^others}",
-    "of_failed": "{hits:,} of {size:,} " + _SAMPLED + "failed {noun}",
+    "of_failed": "{hits:,} of {size:,} "
+    + _SAMPLED
+    + "{is_rejected:?rejected}{is_rejected:^failed} {noun}",
     "of_failures": "{hits:,} of {size:,} failures",
     "of_records": "{hits:,} of the first {size:,} records",
     "of_unanswered": "{hits:,} of {size:,} "
@@ -160,6 +173,13 @@ _PROOFS: Final = {
     "at_onset": "{lead_s:?{lead_s} s before}{lead_s:^at} the start, and not earlier",
     "records": "{is_minimum:?at least }{count:,} record{count:s}"
     "{hits:?, {hits:,} of them in affected traces}, and {usual:,} {is_recent:?shortly }before",
+    "increase": "{metric} rose by {count:.0f}",
+    "level": "{label} {value}{usual:?, instead of {usual}}",
+    "in_share": "{value:share}",
+    "in_bytes": "{value:megabytes}",
+    "in_cores": "{value:about} cores",
+    "in_seconds": "{value:time}",
+    "in_count": "{value:,.0f}",
     "gaps": "calls failed between each process and the next",
     "calls_per_request": "{calls:.1f} calls per request instead of {usual:.1f}",
     "rates": "about {rate:about} per second instead of {usual:about}, of {total:about} in all",

@@ -24,6 +24,6 @@ def test_fact_that_was_stored_without_a_later_field_has_a_text():
 def test_every_kind_in_the_source_has_a_template():
     sources = (each.read_text() for each in Path(changes.__file__).parent.rglob("*.py"))
 
-    kinds = set(re.findall(r'\bfact\(\s*"(\w+)"', "".join(sources)))
+    kinds = set(re.findall(r'(?<![\w.])fact\(\s*"(\w+)"', "".join(sources)))
 
     assert {"failure"} < kinds <= TEMPLATES.keys()

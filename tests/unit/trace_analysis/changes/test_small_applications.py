@@ -14,6 +14,7 @@ from kit.stack.reasons import (
     logged,
     requests,
     slow,
+    slowdown,
     thrown,
 )
 from kit.stack.recording import Recording, http
@@ -273,3 +274,41 @@ def test_worker_that_polls_under_the_span_of_its_process_can_fall_silent():
     )
 
     assert briefs(spans.incidents(900)) == [("worker", "ongoing", 599, None, 0, 0)]
+
+
+@pytest.mark.parametrize(
+    ("scope", "is_reason"),
+    [
+        ("opentelemetry.context", False),
+        ("opentelemetry.exporter.otlp.proto.grpc.exporter", False),
+        ("io.opentelemetry.exporter.internal.http.HttpExporter", False),
+        ("opentelemetry.sdk._logs._internal", True),
+        ("@opentelemetry/instrumentation-pino", True),
+    ],
+)
+def test_warning_of_an_sdk_is_no_reason(scope, is_reason):
+    logs = [logged("something failed", FAULT, scope=scope)]
+
+    assert ("log" in examine(slowdown(), logs=logs).reasons) is is_reason
+
+
+@pytest.mark.parametrize(("later", "count"), [("KeyError", 1), ("TypeError", 2)])
+def test_failures_with_one_status_recur_only_with_the_same_exception(later, count):
+    def fields(at):
+        exception = thrown("KeyError" if at in FAULT else later, "badge")
+        is_failing = at in FAULT or at - 200 in FAULT
+        return (
+            {"error": "", "facts": http(500), "events": [exception]}
+            if is_failing
+            else {}
+        )
+
+    assert len(examine_all(requests(fields, range(450)))) == count
+
+
+def test_query_finds_a_tenant_whose_name_is_a_number():
+    spans = requests(
+        lambda at: slow(at in FAULT and at % 2) | {"facts": {"tenant": str(at % 2)}}
+    )
+
+    assert examine(spans).traces("attribute") == list(FAULT[1::2])

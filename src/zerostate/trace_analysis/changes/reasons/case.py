@@ -64,6 +64,7 @@ class LogChange(NamedTuple):
         usual: The number of earlier records.
         exception: The type, the message and the stack trace of the example, if it has any.
         is_event: Whether they are Kubernetes events.
+        is_of_sdk: Whether they are about telemetry itself, like a failed export.
         is_partial: Whether there were too many records to read all of the fault's, and all
             earlier ones.
         parameters: The conditions of the search, besides `words`, that the fault's records meet.
@@ -81,6 +82,7 @@ class LogChange(NamedTuple):
     evidence: float
     exception: tuple[str, ...] = ()
     is_event: bool = False
+    is_of_sdk: bool = False
     is_partial: tuple[bool, bool] = (False, False)
     parameters: tuple[tuple[str, str], ...] = ()
 
@@ -182,7 +184,7 @@ class Case:
     def with_telemetry(
         self, spans: Mapping[int, Sequence[SpanDetail]], logs: Sequence[LogChange]
     ) -> "Case":
-        return replace(self, spans=spans, logs=logs)
+        return replace(self, spans=spans, logs=[e for e in logs if not e.is_of_sdk])
 
     def traces(self) -> list[bytes]:
         """Return the ids of the traces to read, the most important first."""
@@ -224,7 +226,14 @@ class Case:
 
     def of_failed(self, hits: int, size: int, noun: str = "requests") -> Fact:
         is_sampled = self.is_sampled(self.sample.requests.is_affected)
-        return fact("of_failed", hits=hits, size=size, noun=noun, is_sampled=is_sampled)
+        return fact(
+            "of_failed",
+            hits=hits,
+            size=size,
+            noun=noun,
+            is_rejected=self.main.effect is Effect.REJECTING,
+            is_sampled=is_sampled,
+        )
 
     def query(self, *conditions: str) -> Query:
         """Return the search for the affected traces that have a span with the conditions."""

@@ -8,7 +8,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism, saturations
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.facts import seconds, shorten
+from zerostate.trace_analysis.changes.facts import Fact, fact
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import STALLING, Saturation, host_of
 from zerostate.trace_analysis.changes.selectors import attribute_filter
@@ -16,33 +16,20 @@ from zerostate.trace_analysis.changes.spans import Array, Origin
 from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, NOTICEABLE_S
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
-from zerostate.trace_analysis.metric_conventions import Resource, Unit
+from zerostate.trace_analysis.metric_conventions import Unit
 
 _MAX_STEPS: Final = 1_000
 """The steps of a chart, with a margin to the limit of its route."""
 
-_TEXTS: Final = {
-    Resource.THROTTLING: "The CPU limit throttled {}",
-    Resource.GARBAGE_COLLECTION: "Garbage collection stalled {}",
-    Resource.RESTARTS: "The container of {} restarted",
-    Resource.DISK: "A disk of {} was saturated",
-    Resource.POOL: "The connection pool of {} was exhausted",
-    Resource.CPU: "{} was bound by its CPU",
-    Resource.EVENT_LOOP: "The event loop of {} was blocked",
-    Resource.HOST_CPU: "The CPU of {} was saturated",
-    Resource.MEMORY: "The memory of {} filled up",
-    Resource.THREADS: "Threads piled up in {}",
-}
-
 
 def saturated_resources(case: Case) -> Iterator[Reason]:
     server, timeline = case.blame.server, case.timeline
-    subject = server
+    instance = ""
     if server in timeline.services:
         is_own = np.array([*(e.service == server for e in timeline.origins), False])
         origins = case.served_by[is_own[case.served_by]]
         found = saturations(timeline, case.meters, origins, case.periods)
-        subject += _only_instance(case, origins)
+        instance = _only_instance(case, origins)
     elif case.blame.mechanism is Mechanism.ZONE:
         return
     else:
@@ -67,9 +54,11 @@ def saturated_resources(case: Case) -> Iterator[Reason]:
             STALLING[: STALLING.index(resource)]
         )
         if (has_delay or resource not in STALLING) and not is_implied:
-            name = f"host {each.curve.owner.host}" if each.meter.is_of_host else subject
-            text = _TEXTS[resource].format(name)
-            yield Reason(resource, text, _evidence(each), _query(case, each))
+            owner = fact("owner", name=server, instance=instance)
+            if each.meter.is_of_host:
+                owner = fact("place", kind="host", names=(each.curve.owner.host,))
+            claim = fact(f"saturated_{resource}", owner=owner)
+            yield Reason(resource, claim, _proof(each), _query(case, each))
 
 
 def _only_instance(case: Case, origins: Array) -> str:
@@ -81,15 +70,16 @@ def _only_instance(case: Case, origins: Array) -> str:
     )
     if case.blame.value or len(own) != 1 or "" in own or serving <= own:
         return ""
-    return f" instance {shorten(min(own))}"
+    return min(own)
 
 
-def _evidence(saturation: Saturation) -> str:
+def _proof(saturation: Saturation) -> Fact:
     meter, curve, before, during = saturation
     if meter.unit is Unit.INCREASE:
-        return f"{curve.name} rose by {during:.0f}"
-    usual = "" if before is None else f", instead of {_format(before, meter.unit)}"
-    return f"{meter.label} {_format(during, meter.unit)}{usual}"
+        return fact("increase", metric=curve.name, count=during)
+    unit = f"in_{meter.unit.name.lower()}"
+    usual = None if before is None else fact(unit, value=before)
+    return fact("level", label=meter.label, value=fact(unit, value=during), usual=usual)
 
 
 def _query(case: Case, saturation: Saturation) -> Query:
@@ -112,15 +102,3 @@ def _query(case: Case, saturation: Saturation) -> Query:
     return Query(
         "metrics", curve.name, service, parameters=parameters, statistic=statistic
     )
-
-
-def _format(value: float, unit: Unit) -> str:
-    if unit is Unit.SHARE:
-        # What is left of a resource that is nearly used up needs its digits too.
-        decimals = 2 if 0.99 < value < 1 else 0 if value >= 0.02 else 1  # noqa: PLR2004  # two digits
-        return f"{100 * value:.{decimals}f} %"
-    if unit is Unit.BYTES:
-        return f"{value / 1e6:,.0f} MB"
-    if unit is Unit.CORES:
-        return f"{float(f'{value:.2g}'):g} cores"
-    return seconds(value) if unit is Unit.SECONDS else f"{value:,.0f}"

@@ -47,7 +47,8 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
     affected = by_start(np.concatenate([none, *(each.rows for each in symptoms)]))
     concurrent, earlier = [none], [none]
     for each in symptoms:
-        first_s, last_s = each.rows["start_s"][[0, -1]]
+        pool = [e for e in symptoms if e.series[3:] == each.series[3:]]
+        first_s, last_s = min(e.start_s for e in pool), max(e.last_s for e in pool)
         # The baseline of a comparison may cover the same time as its selection.
         starts_s = each.baseline["start_s"]
         is_during = (starts_s >= first_s) & (starts_s <= last_s)
