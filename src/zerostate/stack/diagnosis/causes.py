@@ -21,12 +21,12 @@ from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Filter, SpansetExpression, is_span_level
 from zerostate.trace_analysis.changes.attribution import Attribution, attribute
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import seconds
 from zerostate.trace_analysis.changes.log_templates import Log
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import Spans, keys_of
 from zerostate.trace_analysis.changes.saturation import Periods
-from zerostate.trace_analysis.changes.spans import Spans, keys_of
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.units import NS_PER_S
 

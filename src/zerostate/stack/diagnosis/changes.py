@@ -33,8 +33,8 @@ from zerostate.stack.traceql.syntax import (
     SpansetOr,
     Type,
 )
-from zerostate.trace_analysis.changes.scales import Scale
-from zerostate.trace_analysis.changes.statistics import is_increase
+from zerostate.trace_analysis.changes.measure.scales import Scale
+from zerostate.trace_analysis.changes.measure.statistics import is_increase
 from zerostate.units import NS_PER_S
 
 MAX_OPERATIONS: Final = 100

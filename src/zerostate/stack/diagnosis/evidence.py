@@ -35,12 +35,12 @@ from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.attribute_text import canonical_value
 from zerostate.stack.store.model.records import SpanOrigin
 from zerostate.trace_analysis.changes.detector.records import Reason
+from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS, Origin, keys_of
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange, SpanDetail
 from zerostate.trace_analysis.changes.reasons.logs import is_new_action
 from zerostate.trace_analysis.changes.reasons.sources import reasons_of
 from zerostate.trace_analysis.changes.saturation import Meters, Reading, Source
 from zerostate.trace_analysis.changes.selectors import identity_of
-from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Origin, keys_of
 from zerostate.trace_analysis.changes.thresholds import ONSET_S
 from zerostate.trace_analysis.conventions import (
     EXCEPTION,

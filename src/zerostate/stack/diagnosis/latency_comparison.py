@@ -17,8 +17,8 @@ from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.changes.attribution import Attribution, attribute
+from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS, Spans, keys_of
 from zerostate.trace_analysis.changes.reasons.attributes import plain_value
-from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Spans, keys_of
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _MIN_SHARE: Final = 0.5

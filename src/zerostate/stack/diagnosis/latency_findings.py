@@ -30,9 +30,9 @@ from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUT
 from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis
 from zerostate.stack.store.capabilities.stored_results import Result
 from zerostate.stack.store.context.omissions import has_omission
-from zerostate.trace_analysis.changes.charges import Signal
-from zerostate.trace_analysis.changes.scales import Scale
-from zerostate.trace_analysis.changes.statistics import is_increase
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.scales import Scale
+from zerostate.trace_analysis.changes.measure.statistics import is_increase
 from zerostate.trace_analysis.finding import MAX_SUBJECT_CHARS
 from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
 

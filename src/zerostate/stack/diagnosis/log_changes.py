@@ -1,7 +1,6 @@
 """The rate of each kind of log record during a fault and before it."""
 
 import asyncio
-import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
@@ -17,10 +16,10 @@ from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes import selectors
+from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS, Origin
+from zerostate.trace_analysis.changes.measure.statistics import rate_evidence
 from zerostate.trace_analysis.changes.reasons.case import LogChange
 from zerostate.trace_analysis.changes.reasons.logs import search_words
-from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Origin
-from zerostate.trace_analysis.changes.statistics import rate_evidence
 from zerostate.trace_analysis.error_fingerprint import normalise_message
 from zerostate.trace_analysis.log_messages import Message, message_of
 from zerostate.units import NS_PER_S
@@ -157,9 +156,7 @@ def _compare(
                 is_event=bool(
                     conventions.first_text(attributes, *conventions.EVENT_REASON)
                 ),
-                is_of_sdk=bool(
-                    re.match(conventions.SDK_LOGGERS, log.origin.scope.name)
-                ),
+                scope=log.origin.scope.name,
                 is_partial=(later.after is not None, earlier.after is not None),
                 parameters=(
                     ("severity", "warn" if severity else ""),

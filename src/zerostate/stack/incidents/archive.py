@@ -10,10 +10,13 @@ from typing import Final, NamedTuple, final
 from zerostate._base.caches import LruCache
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.records import decode_summary, encode_summary
-from zerostate.trace_analysis.changes.charges import Series
 from zerostate.trace_analysis.changes.detector.records import Change
-from zerostate.trace_analysis.changes.messages import CONTEXT_MINUTES, with_queue_cells
-from zerostate.trace_analysis.changes.summaries import Summary
+from zerostate.trace_analysis.changes.measure.charges import Series
+from zerostate.trace_analysis.changes.measure.messages import (
+    CONTEXT_MINUTES,
+    with_queue_cells,
+)
+from zerostate.trace_analysis.changes.measure.summaries import Summary
 from zerostate.trace_analysis.changes.thresholds import RESOLUTIONS_S, STEP_S
 
 LOGS: Final = 0

@@ -27,7 +27,7 @@ from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import LogQuery, Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.trace_analysis.changes.arrays import combine, encode
+from zerostate.trace_analysis.changes.measure.arrays import combine, encode
 from zerostate.units import NS_PER_S
 
 READ_WAIT_S: Final = 10

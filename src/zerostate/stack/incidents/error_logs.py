@@ -14,14 +14,18 @@ from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery, LogReader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.logs import StoredLog
-from zerostate.trace_analysis.changes.arrays import encode
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.episodes import Episode, Example
+from zerostate.trace_analysis.changes.measure.arrays import encode
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.spans import Origin
+from zerostate.trace_analysis.changes.measure.summaries import (
+    CELL,
+    Summary,
+    merge_cells,
+)
 from zerostate.trace_analysis.changes.outlines import outline
 from zerostate.trace_analysis.changes.reasons.logs import logged_exception
-from zerostate.trace_analysis.changes.spans import Origin
-from zerostate.trace_analysis.changes.summaries import CELL, Summary, merge_cells
 from zerostate.trace_analysis.changes.thresholds import STEP_S
 from zerostate.trace_analysis.error_fingerprint import normalise_message
 from zerostate.units import NS_PER_S

@@ -19,24 +19,20 @@ from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, SLICE_S, Summariser
 from zerostate.stack.incidents.witnesses import Witnesses
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.trace_analysis.changes.charges import Charges, Signal
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.episodes import Chart, Episode
-from zerostate.trace_analysis.changes.incidents import (
-    Incident,
-    assemble,
-    clusters,
-    window_s,
-)
-from zerostate.trace_analysis.changes.messages import CONTEXT_MINUTES
+from zerostate.trace_analysis.changes.incidents import Incident, clusters, window_s
+from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
+from zerostate.trace_analysis.changes.measure.messages import CONTEXT_MINUTES
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.outlines import (
     chart_of,
     chart_step_s,
     outline,
 )
+from zerostate.trace_analysis.changes.recurrence import assemble
 from zerostate.trace_analysis.changes.remainders import unexplained, with_bypass
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, EXPORT_DELAY_S
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _STAGES: Final = ((Signal.REQUEST,), (Signal.UNFINISHED,), (Signal.LOG,))

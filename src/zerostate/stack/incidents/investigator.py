@@ -17,12 +17,12 @@ from zerostate.trace_analysis.changes.episodes import (
     Episode,
     explain_symptoms,
 )
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.outlines import hanging_episode, unfinished
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.revisions import merge_releases, with_reasons
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.symptoms import Symptom, symptoms
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _MAX_CASES: Final = 10

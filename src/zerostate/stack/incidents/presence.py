@@ -11,8 +11,8 @@ from zerostate._base.repositories import compare_url, is_hash, short_revision, w
 from zerostate.stack.diagnosis.incident_schemas import Deployment
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.trace_analysis.changes.arrays import combine, encode
-from zerostate.trace_analysis.changes.charges import Charges, Signal
+from zerostate.trace_analysis.changes.measure.arrays import combine, encode
+from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
 from zerostate.trace_analysis.changes.thresholds import DAY_S
 from zerostate.trace_analysis.service_names import service_names
 from zerostate.units import NS_PER_MS

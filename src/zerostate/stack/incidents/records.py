@@ -24,13 +24,13 @@ from zerostate.errors import StoreCorruptError
 from zerostate.stack.diagnosis.schemas import ConcurrentChanges
 from zerostate.trace_analysis.changes import episodes
 from zerostate.trace_analysis.changes.blame import Mechanism
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector import records as detector
 from zerostate.trace_analysis.changes.facts import (
     Fact,
 )
-from zerostate.trace_analysis.changes.spans import Origin
-from zerostate.trace_analysis.changes.summaries import CELL, MESSAGE, Summary
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.spans import Origin
+from zerostate.trace_analysis.changes.measure.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
 FORMAT_VERSION: Final = 4

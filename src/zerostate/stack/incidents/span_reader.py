@@ -10,10 +10,10 @@ import numpy as np
 from zerostate._base.caches import LruCache
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
-from zerostate.trace_analysis.changes.charges import Charges, Signal
+from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
+from zerostate.trace_analysis.changes.measure.spans import Spans
+from zerostate.trace_analysis.changes.measure.summaries import with_shared_operations
 from zerostate.trace_analysis.changes.network.tasks import charges_with_tasks
-from zerostate.trace_analysis.changes.spans import Spans
-from zerostate.trace_analysis.changes.summaries import with_shared_operations
 from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
 from zerostate.units import NS_PER_S
 

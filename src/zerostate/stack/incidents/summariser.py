@@ -21,9 +21,9 @@ from zerostate.stack.incidents.span_reader import (
 )
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery
-from zerostate.trace_analysis.changes.charges import Charges
 from zerostate.trace_analysis.changes.detector.replay import Position
-from zerostate.trace_analysis.changes.summaries import Summary, summarise
+from zerostate.trace_analysis.changes.measure.charges import Charges
+from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
 from zerostate.units import NS_PER_S
 

@@ -8,12 +8,10 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import blame, periods_of
-from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
 from zerostate.trace_analysis.changes.episodes import Cause, Example, kind_of
 from zerostate.trace_analysis.changes.facts import (
     fact,
 )
-from zerostate.trace_analysis.changes.forest import charges_of
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.log_templates import (
     Deviation,
@@ -21,15 +19,17 @@ from zerostate.trace_analysis.changes.log_templates import (
     deviations,
     templates_by_request,
 )
+from zerostate.trace_analysis.changes.measure.charges import Charges, Series, Signal
+from zerostate.trace_analysis.changes.measure.forest import charges_of
+from zerostate.trace_analysis.changes.measure.scales import Scale
+from zerostate.trace_analysis.changes.measure.spans import Array, Spans, find, roots
+from zerostate.trace_analysis.changes.measure.statistics import evidence, median
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
-from zerostate.trace_analysis.changes.scales import Scale
 from zerostate.trace_analysis.changes.sentences import describe
-from zerostate.trace_analysis.changes.spans import Array, Spans, find, roots
-from zerostate.trace_analysis.changes.statistics import evidence, median
 from zerostate.trace_analysis.changes.symptoms import Symptom, label_of, measured
 from zerostate.trace_analysis.changes.thresholds import MIN_SHARE
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 MAX_CAUSES: Final = 10

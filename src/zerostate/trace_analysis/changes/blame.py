@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
     Confinement,
@@ -25,6 +24,11 @@ from zerostate.trace_analysis.changes.facts import (
     listed,
 )
 from zerostate.trace_analysis.changes.impact import MAX_SPARED, Loss, new_demand
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.scales import TIME
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start
+from zerostate.trace_analysis.changes.measure.statistics import median, quantile
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import (
     STALLING,
@@ -32,9 +36,6 @@ from zerostate.trace_analysis.changes.saturation import (
     Periods,
     Saturation,
 )
-from zerostate.trace_analysis.changes.scales import TIME
-from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.statistics import median, quantile
 from zerostate.trace_analysis.changes.symptoms import (
     Symptom,
     are_retries,
@@ -47,7 +48,6 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_BASELINE,
     ONSET_S,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _MIN_VERSION_EVIDENCE: Final = 5.0

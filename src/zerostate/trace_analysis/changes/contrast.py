@@ -5,8 +5,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import evidence
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import evidence
 from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED, MIN_BASELINE
 
 MIN_CONFINEMENT_EVIDENCE: Final = 8.0

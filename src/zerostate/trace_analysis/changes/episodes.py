@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism, periods_of
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import (
     Fact,
@@ -17,6 +16,17 @@ from zerostate.trace_analysis.changes.facts import (
 )
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
 from zerostate.trace_analysis.changes.impact import Loss, from_onset
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.scales import WAIT
+from zerostate.trace_analysis.changes.measure.spans import (
+    Array,
+    Origin,
+    find,
+    span_keys,
+)
+from zerostate.trace_analysis.changes.measure.statistics import median
+from zerostate.trace_analysis.changes.measure.summaries import as_requests
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.mechanisms import (
     Explanation,
     explain,
@@ -24,18 +34,13 @@ from zerostate.trace_analysis.changes.mechanisms import (
 )
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
-from zerostate.trace_analysis.changes.scales import WAIT
 from zerostate.trace_analysis.changes.sentences import describe
-from zerostate.trace_analysis.changes.spans import Array, Origin, find, span_keys
-from zerostate.trace_analysis.changes.statistics import median
-from zerostate.trace_analysis.changes.summaries import as_requests
 from zerostate.trace_analysis.changes.symptoms import Symptom, label_of, measured
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Track
 
 MAX_CAUSES: Final = 5

@@ -8,6 +8,7 @@ from string import Formatter
 from typing import Any, Final, TypeAlias
 
 import numpy as np
+from typing_extensions import override
 
 from zerostate.trace_analysis.changes.wording import TEMPLATES
 from zerostate.units import NS_PER_S, format_duration
@@ -36,6 +37,7 @@ class Fact:
     kind: str
     values: Mapping[str, Value]
 
+    @override
     def __str__(self) -> str:
         values = defaultdict(lambda: None, self.values)
         return _Formatter().vformat(TEMPLATES[self.kind], (), values)
@@ -54,8 +56,10 @@ class Fact:
         return Fact(self.kind, own | values if kind == self.kind else own)
 
 
-def fact(kind: str, /, **values: Value) -> Fact:
-    plain = {k: v.item() if isinstance(v, np.generic) else v for k, v in values.items()}
+def fact(kind: str, /, **values: "Value | np.number[Any] | np.bool_") -> Fact:
+    plain: dict[str, Any] = {
+        k: v.item() if isinstance(v, np.generic) else v for k, v in values.items()
+    }
     return Fact(str(kind), plain)
 
 
@@ -123,6 +127,7 @@ _FORMATS: Final[Mapping[str, Callable[[Any], str]]] = {
 class _Formatter(Formatter):
     """Values are only inserted, so the text of a span is never read as a template."""
 
+    @override
     def format_field(self, value: object, format_spec: str) -> str:
         if format_spec.startswith(("?", "^")):
             return format_spec[1:] if bool(value) == (format_spec[0] == "?") else ""

@@ -7,9 +7,10 @@ from functools import cached_property
 from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.harmless import is_harmless
 from zerostate.trace_analysis.changes.impact import Loss, losses_of
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network.faults import is_of_network, is_ordinary
 from zerostate.trace_analysis.changes.places import blame_places
 from zerostate.trace_analysis.changes.saturation import Meters
@@ -22,7 +23,6 @@ from zerostate.trace_analysis.changes.thresholds import (
     ONSET_S,
     QUIET_S,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _TRIGGERS: Final = (Mechanism.DEPLOYMENT, Mechanism.CACHE_MISSES)

@@ -6,8 +6,9 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.impact import Loss
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import median
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import median
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     MAX_WARM_UP_DELAY_S,
@@ -17,7 +18,6 @@ from zerostate.trace_analysis.changes.thresholds import (
     NOTICEABLE_S,
     WARM_UP_S,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _MIN_YOUNG_SHARE: Final = 0.7

@@ -12,9 +12,10 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Series
-from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.statistics import quantile, rate_evidence
+from zerostate.trace_analysis.changes.measure.charges import Series
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start
+from zerostate.trace_analysis.changes.measure.statistics import quantile, rate_evidence
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.symptoms import Symptom, label_of
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
@@ -27,7 +28,6 @@ from zerostate.trace_analysis.changes.thresholds import (
     ONSET_S,
     QUIET_S,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
 from zerostate.trace_analysis.error_fingerprint import message_key
 

@@ -7,11 +7,11 @@ from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Series
-from zerostate.trace_analysis.changes.forest import request_keys
-from zerostate.trace_analysis.changes.spans import Array, Spans, find, keys_of
-from zerostate.trace_analysis.changes.statistics import evidence
-from zerostate.trace_analysis.changes.timeline import Timeline
+from zerostate.trace_analysis.changes.measure.charges import Series
+from zerostate.trace_analysis.changes.measure.forest import request_keys
+from zerostate.trace_analysis.changes.measure.spans import Array, Spans, find, keys_of
+from zerostate.trace_analysis.changes.measure.statistics import evidence
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.log_messages import message_of
 
 _MAX_READ_CHARS: Final = 300

@@ -11,7 +11,6 @@ from zerostate.trace_analysis.changes.blame import (
     Mechanism,
     field_of,
 )
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.facts import (
     Fact,
     Statement,
@@ -20,18 +19,19 @@ from zerostate.trace_analysis.changes.facts import (
     shorten,
 )
 from zerostate.trace_analysis.changes.grouping import Group, consumers
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start
+from zerostate.trace_analysis.changes.measure.statistics import median
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network.descriptions import describe_fault
 from zerostate.trace_analysis.changes.network.faults import is_of_network
 from zerostate.trace_analysis.changes.sentences import describe
-from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
     QUIET_S,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.trace_analysis.conventions import PROBE_NAMES
 

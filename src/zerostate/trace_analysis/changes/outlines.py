@@ -5,7 +5,6 @@ from collections.abc import Sequence
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Blame, periods_of
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Change, History
 from zerostate.trace_analysis.changes.episodes import (
     MAX_POINTS,
@@ -18,13 +17,14 @@ from zerostate.trace_analysis.changes.episodes import (
 from zerostate.trace_analysis.changes.facts import (
     fact,
 )
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import by_start
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.mechanisms import STATES
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
-from zerostate.trace_analysis.changes.spans import by_start
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, RESOLUTIONS_S
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Observer, Track
 
 

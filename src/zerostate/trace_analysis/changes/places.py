@@ -13,17 +13,17 @@ from zerostate.trace_analysis.changes.blame import (
     periods_of,
     saturations,
 )
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.facts import listed
 from zerostate.trace_analysis.changes.impact import Loss
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.scales import TIME
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import median
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.saturation import Meters
-from zerostate.trace_analysis.changes.scales import TIME
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_BASELINE
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _MIN_SHARE: Final = 0.7

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Change, History, Status
 from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     QUIET_S,

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple, final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.measure.spans import Array, Origin
 from zerostate.trace_analysis.changes.selectors import shared_attributes
-from zerostate.trace_analysis.changes.spans import Array, Origin
 from zerostate.trace_analysis.conventions import UNKNOWN_SERVICE, first_text
 from zerostate.trace_analysis.metric_conventions import METERS, Meter, Resource, Unit
 

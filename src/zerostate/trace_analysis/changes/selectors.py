@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS
+from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.conventions import OBJECT_NAME, first_of
 
 _FIELDS: Final = ("environment", "namespace", "instance", "process", "host", "version")

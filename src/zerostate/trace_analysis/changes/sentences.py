@@ -6,10 +6,10 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Label, Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import Fact, fact, shorten_error
-from zerostate.trace_analysis.changes.statistics import median
+from zerostate.trace_analysis.changes.measure.charges import Label, Signal
+from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.symptoms import (
     Symptom,
     are_retries,

@@ -11,20 +11,24 @@ from zerostate.trace_analysis.changes.blame import (
     Mechanism,
     fails_with,
 )
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.impact import Loss
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.scales import CALLS
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import (
+    evidence,
+    is_increase,
+    median,
+)
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.saturation import host_of
-from zerostate.trace_analysis.changes.scales import CALLS
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import evidence, is_increase, median
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
     MIN_EVIDENCE,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 
 NAME_RESOLUTION: Final = "name resolution"
 

@@ -8,12 +8,13 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Label, Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Change
-from zerostate.trace_analysis.changes.scales import CALLS, TIME
-from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.statistics import evidence, median
-from zerostate.trace_analysis.changes.summaries import as_requests
+from zerostate.trace_analysis.changes.measure.charges import Label, Series, Signal
+from zerostate.trace_analysis.changes.measure.scales import CALLS, TIME
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start
+from zerostate.trace_analysis.changes.measure.statistics import evidence, median
+from zerostate.trace_analysis.changes.measure.summaries import as_requests
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     CERTAIN_SHARE,
@@ -23,7 +24,6 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_REQUEST_SLOWDOWN,
     ONSET_S,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import DELAYS, Effect, scale_of
 from zerostate.trace_analysis.error_fingerprint import normalise_message
 

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.charges import Series, Signal
-from zerostate.trace_analysis.changes.scales import (
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.scales import (
     CALLS,
     MAX_LEVEL,
     OCCURRENCE,
@@ -16,8 +16,8 @@ from zerostate.trace_analysis.changes.scales import (
     WAIT,
     Scale,
 )
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.summaries import Flag, Summary, has_flag
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.summaries import Flag, Summary, has_flag
 from zerostate.trace_analysis.changes.thresholds import STEP_S
 
 

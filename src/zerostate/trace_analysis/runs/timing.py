@@ -7,10 +7,10 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Signal
-from zerostate.trace_analysis.changes.forest import charges_of
-from zerostate.trace_analysis.changes.scales import TIME
-from zerostate.trace_analysis.changes.spans import (
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.forest import charges_of
+from zerostate.trace_analysis.changes.measure.scales import TIME
+from zerostate.trace_analysis.changes.measure.spans import (
     Kind,
     Origin,
     Shape,
@@ -18,7 +18,7 @@ from zerostate.trace_analysis.changes.spans import (
     Spans,
     span_keys,
 )
-from zerostate.trace_analysis.changes.statistics import is_increase, median
+from zerostate.trace_analysis.changes.measure.statistics import is_increase, median
 from zerostate.trace_analysis.changes.thresholds import (
     MIN_AFFECTED,
     MIN_REQUEST_SLOWDOWN,

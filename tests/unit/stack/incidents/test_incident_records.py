@@ -20,7 +20,7 @@ from zerostate.stack.incidents.surveys import _Survey
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.replay import Position
 from zerostate.trace_analysis.changes.facts import Fact, fact
-from zerostate.trace_analysis.changes.summaries import CELL, MESSAGE
+from zerostate.trace_analysis.changes.measure.summaries import CELL, MESSAGE
 from zerostate.trace_analysis.changes.wording import TEMPLATES
 
 CLASSES = {

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from zerostate.trace_analysis.changes.detector import alarms as subject
-from zerostate.trace_analysis.changes.scales import OCCURRENCE, TIME
-from zerostate.trace_analysis.changes.summaries import CELL
+from zerostate.trace_analysis.changes.measure.scales import OCCURRENCE, TIME
+from zerostate.trace_analysis.changes.measure.summaries import CELL
 from zerostate.trace_analysis.changes.tracks import HIT
 
 _SLOW = subject.Test(TIME, 0.05, 0)

@@ -8,8 +8,8 @@ from kit.stack.recording import JOBS, MYSQL, Recording, http
 from kit.stack.traffic import stored_spans
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.span_samples import columns_of
-from zerostate.trace_analysis.changes.charges import Signal
-from zerostate.trace_analysis.changes.forest import charges_of
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.forest import charges_of
 
 _QUERY = {"kind": SpanKind.CLIENT, "facts": MYSQL}
 

@@ -9,9 +9,9 @@ import pytest
 from kit.stack.incidents import causes
 from kit.stack.recording import Recording, http
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Change, Progress, Status
 from zerostate.trace_analysis.changes.harmless import is_harmless
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 

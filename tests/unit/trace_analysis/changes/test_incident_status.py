@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Change, Progress, Status
 from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.outlines import outline
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 

@@ -8,11 +8,11 @@ from kit.stack.recording import JOBS, Recording
 from kit.stack.traffic import START_S, stored_spans
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.span_samples import columns_of
-from zerostate.trace_analysis.changes.charges import Signal
-from zerostate.trace_analysis.changes.forest import charges_of
-from zerostate.trace_analysis.changes.messages import with_queue_cells
-from zerostate.trace_analysis.changes.scales import MAX_LEVEL
-from zerostate.trace_analysis.changes.summaries import Summary, summarise
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.forest import charges_of
+from zerostate.trace_analysis.changes.measure.messages import with_queue_cells
+from zerostate.trace_analysis.changes.measure.scales import MAX_LEVEL
+from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
 
 
 def _until_300(at):

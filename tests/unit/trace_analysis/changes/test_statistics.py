@@ -5,8 +5,8 @@ from math import log, nan
 import numpy as np
 import pytest
 
-from zerostate.trace_analysis.changes.scales import Scale
-from zerostate.trace_analysis.changes.statistics import (
+from zerostate.trace_analysis.changes.measure.scales import Scale
+from zerostate.trace_analysis.changes.measure.statistics import (
     Shares,
     evidence,
     is_increase,

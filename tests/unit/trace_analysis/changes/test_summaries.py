@@ -8,7 +8,6 @@ import pytest
 from kit.stack.recording import Recording
 from kit.stack.traffic import START_S, stored_spans
 from zerostate.stack.store.capabilities.span_samples import columns_of
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.progress import acceptance_s, follow
 from zerostate.trace_analysis.changes.detector.records import (
     Change,
@@ -16,8 +15,9 @@ from zerostate.trace_analysis.changes.detector.records import (
     digest_of,
 )
 from zerostate.trace_analysis.changes.detector.replay import Position
-from zerostate.trace_analysis.changes.forest import charges_of
-from zerostate.trace_analysis.changes.summaries import (
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.forest import charges_of
+from zerostate.trace_analysis.changes.measure.summaries import (
     CELL,
     OTHER_OPERATIONS,
     Summary,

@@ -5,10 +5,10 @@ import pytest
 from zerostate.stack.incidents.explainer import _Explained
 from zerostate.stack.incidents.records import decode_fact, encode_fact
 from zerostate.trace_analysis.changes.blame import Mechanism
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.records import Status
 from zerostate.trace_analysis.changes.episodes import Cause, Chart, Episode, Example
 from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.titles import MAX_TITLE_CHARS, title_of
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
-from zerostate.trace_analysis.changes.statistics import evidence
+from zerostate.trace_analysis.changes.measure.statistics import evidence
 
 Value: TypeAlias = str | float
 

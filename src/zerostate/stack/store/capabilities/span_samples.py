@@ -23,7 +23,12 @@ from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS, SpanOrigin, StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.trace_analysis.changes.spans import Origin, Shape, SpanRecord, Spans
+from zerostate.trace_analysis.changes.measure.spans import (
+    Origin,
+    Shape,
+    SpanRecord,
+    Spans,
+)
 
 BUCKETS: Final = 2**BUCKET_BITS
 """The last two bytes of a trace id are its bucket. Samplers decide by the bytes before."""

@@ -11,9 +11,12 @@ from typing import NamedTuple, final
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.scales import Scale
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import Shares, weighted_evidence
+from zerostate.trace_analysis.changes.measure.scales import Scale
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import (
+    Shares,
+    weighted_evidence,
+)
 from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED
 
 

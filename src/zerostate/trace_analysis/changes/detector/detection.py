@@ -27,10 +27,14 @@ from zerostate.trace_analysis.changes.detector.records import (
     Status,
 )
 from zerostate.trace_analysis.changes.detector.silences import Silences
-from zerostate.trace_analysis.changes.scales import Scale
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import quantile
-from zerostate.trace_analysis.changes.summaries import CELL, Summary, concatenate
+from zerostate.trace_analysis.changes.measure.scales import Scale
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import quantile
+from zerostate.trace_analysis.changes.measure.summaries import (
+    CELL,
+    Summary,
+    concatenate,
+)
 from zerostate.trace_analysis.changes.tracks import (
     HIT,
     Effect,

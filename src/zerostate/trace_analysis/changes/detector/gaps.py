@@ -11,8 +11,8 @@ from zerostate.trace_analysis.changes.detector.records import (
     Change,
     Status,
 )
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.summaries import (
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.summaries import (
     Flag,
     has_flag,
     last_starts_s,

@@ -5,12 +5,16 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import History
-from zerostate.trace_analysis.changes.scales import LEVELS_PER_OCTAVE
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import quantile, rate_evidence
-from zerostate.trace_analysis.changes.summaries import Flag, has_flag, last_starts_s
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.scales import LEVELS_PER_OCTAVE
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import quantile, rate_evidence
+from zerostate.trace_analysis.changes.measure.summaries import (
+    Flag,
+    has_flag,
+    last_starts_s,
+)
 from zerostate.trace_analysis.changes.thresholds import DAY_S, STEP_S
 from zerostate.trace_analysis.changes.tracks import Effect, Observer, Track
 

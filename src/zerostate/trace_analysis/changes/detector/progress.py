@@ -7,7 +7,6 @@ from dataclasses import replace
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.materiality import Suspicion
 from zerostate.trace_analysis.changes.detector.records import (
     IGNORED,
@@ -16,10 +15,11 @@ from zerostate.trace_analysis.changes.detector.records import (
     Status,
     digest_of,
 )
-from zerostate.trace_analysis.changes.scales import MAX_LEVEL, Scale
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import quantile
-from zerostate.trace_analysis.changes.summaries import (
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.scales import MAX_LEVEL, Scale
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import quantile
+from zerostate.trace_analysis.changes.measure.summaries import (
     CELL,
     Flag,
     concatenate,

@@ -14,8 +14,6 @@ import numpy as np
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.arrays import encode
-from zerostate.trace_analysis.changes.charges import Series, Signal
 from zerostate.trace_analysis.changes.detector.gaps import (
     RECENT_S,
     Gap,
@@ -33,8 +31,10 @@ from zerostate.trace_analysis.changes.detector.records import (
     Status,
     Witness,
 )
-from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.summaries import (
+from zerostate.trace_analysis.changes.measure.arrays import encode
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start
+from zerostate.trace_analysis.changes.measure.summaries import (
     OTHER_OPERATIONS,
     Flag,
     Summary,

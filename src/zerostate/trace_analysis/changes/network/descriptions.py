@@ -7,17 +7,17 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.facts import (
     Fact,
     fact,
     shorten,
 )
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import median
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import faults, tasks
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.symptoms import Symptom
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _MAX_MESSAGE_CHARS: Final = 200

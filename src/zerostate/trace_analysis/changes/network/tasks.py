@@ -10,9 +10,9 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Charges, Signal
-from zerostate.trace_analysis.changes.forest import charges_of
-from zerostate.trace_analysis.changes.spans import (
+from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
+from zerostate.trace_analysis.changes.measure.forest import charges_of
+from zerostate.trace_analysis.changes.measure.spans import (
     Array,
     Kind,
     PeerFacts,

@@ -21,6 +21,13 @@ from zerostate.trace_analysis.changes.facts import (
     Fact,
     fact,
 )
+from zerostate.trace_analysis.changes.measure.spans import (
+    ID_IN_NAME,
+    MAX_TEXT_CHARS,
+    ORIGIN_KEYS,
+    Array,
+    Origin,
+)
 from zerostate.trace_analysis.changes.reasons.case import (
     Case,
     SpanDetail,
@@ -30,13 +37,6 @@ from zerostate.trace_analysis.changes.reasons.case import (
 )
 from zerostate.trace_analysis.changes.reasons.samples import Sample
 from zerostate.trace_analysis.changes.selectors import attribute_filter
-from zerostate.trace_analysis.changes.spans import (
-    ID_IN_NAME,
-    MAX_TEXT_CHARS,
-    ORIGIN_KEYS,
-    Array,
-    Origin,
-)
 from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED
 
 _MAX_VALUE_CHARS: Final = 100

@@ -11,8 +11,8 @@ from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.facts import (
     fact,
 )
+from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.changes.reasons.case import Case, literal
-from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS
 
 
 def blamed_value(case: Case) -> Iterator[Reason]:

@@ -10,13 +10,15 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Blame
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.detector.records import Query
 from zerostate.trace_analysis.changes.facts import (
     Fact,
     fact,
 )
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import Array, Origin
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.reasons.samples import (
     Sample,
     load_sample,
@@ -24,11 +26,10 @@ from zerostate.trace_analysis.changes.reasons.samples import (
     sample_of,
 )
 from zerostate.trace_analysis.changes.saturation import Meters, Periods
-from zerostate.trace_analysis.changes.spans import Array, Origin
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, QUIET_S, STEP_S
-from zerostate.trace_analysis.changes.timeline import Timeline
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
+from zerostate.trace_analysis.conventions import SDK_LOGGERS
 
 _MAX_ORIGINS: Final = 50
 _MAX_ALTERNATIVES: Final = 10
@@ -64,7 +65,7 @@ class LogChange(NamedTuple):
         usual: The number of earlier records.
         exception: The type, the message and the stack trace of the example, if it has any.
         is_event: Whether they are Kubernetes events.
-        is_of_sdk: Whether they are about telemetry itself, like a failed export.
+        scope: The name of the example's logger.
         is_partial: Whether there were too many records to read all of the fault's, and all
             earlier ones.
         parameters: The conditions of the search, besides `words`, that the fault's records meet.
@@ -82,7 +83,7 @@ class LogChange(NamedTuple):
     evidence: float
     exception: tuple[str, ...] = ()
     is_event: bool = False
-    is_of_sdk: bool = False
+    scope: str = ""
     is_partial: tuple[bool, bool] = (False, False)
     parameters: tuple[tuple[str, str], ...] = ()
 
@@ -184,7 +185,8 @@ class Case:
     def with_telemetry(
         self, spans: Mapping[int, Sequence[SpanDetail]], logs: Sequence[LogChange]
     ) -> "Case":
-        return replace(self, spans=spans, logs=[e for e in logs if not e.is_of_sdk])
+        logs = [e for e in logs if not re.match(SDK_LOGGERS, e.scope)]
+        return replace(self, spans=spans, logs=logs)
 
     def traces(self) -> list[bytes]:
         """Return the ids of the traces to read, the most important first."""

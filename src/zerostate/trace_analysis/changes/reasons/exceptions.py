@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import (
     fact,
     shorten_error,
 )
+from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
 from zerostate.trace_analysis.changes.saturation import host_of
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED

@@ -3,15 +3,15 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import (
     fact,
     shorten,
 )
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.trace_analysis.profiles import (

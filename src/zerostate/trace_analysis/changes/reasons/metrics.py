@@ -9,11 +9,11 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import Mechanism, saturations
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.facts import Fact, fact
+from zerostate.trace_analysis.changes.measure.spans import Array, Origin
+from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import STALLING, Saturation, host_of
 from zerostate.trace_analysis.changes.selectors import attribute_filter
-from zerostate.trace_analysis.changes.spans import Array, Origin
-from zerostate.trace_analysis.changes.statistics import median
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, NOTICEABLE_S
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect
 from zerostate.trace_analysis.metric_conventions import Unit
@@ -70,7 +70,7 @@ def _only_instance(case: Case, origins: Array) -> str:
     )
     if case.blame.value or len(own) != 1 or "" in own or serving <= own:
         return ""
-    return min(own)
+    return str(min(own))
 
 
 def _proof(saturation: Saturation) -> Fact:

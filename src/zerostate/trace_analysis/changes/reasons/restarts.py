@@ -7,18 +7,18 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
 from zerostate.trace_analysis.changes.facts import (
     fact,
 )
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.changes.reasons.case import (
     Case,
     any_of,
     literal,
     of_service,
 )
-from zerostate.trace_analysis.changes.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, MIN_AFFECTED
 
 _MIN_RESTARTS: Final = 2

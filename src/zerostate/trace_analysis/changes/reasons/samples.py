@@ -5,11 +5,12 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.contrast import EARLIEST, Requests
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start
+from zerostate.trace_analysis.changes.measure.statistics import rate_evidence
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.saturation import Periods
-from zerostate.trace_analysis.changes.spans import Array, by_start
-from zerostate.trace_analysis.changes.statistics import rate_evidence
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
@@ -18,7 +19,6 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_BASELINE,
     MIN_EVIDENCE,
 )
-from zerostate.trace_analysis.changes.timeline import Timeline
 
 _MAX_REQUESTS: Final = 80
 """Of the affected requests, and of the concurrent others. Half as many are earlier ones."""

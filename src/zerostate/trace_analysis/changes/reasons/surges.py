@@ -10,10 +10,10 @@ from zerostate.trace_analysis.changes.facts import (
     fact,
 )
 from zerostate.trace_analysis.changes.impact import MAX_SPARED, new_demand
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import evidence
 from zerostate.trace_analysis.changes.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.changes.reasons.case import Case, of_service, pattern_of
-from zerostate.trace_analysis.changes.spans import Array
-from zerostate.trace_analysis.changes.statistics import evidence
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE
 
 _MIN_EVIDENCE: Final = 12.0

@@ -9,18 +9,18 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.changes.charges import Signal
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import (
     fact,
     shorten,
 )
 from zerostate.trace_analysis.changes.impact import Loss
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.mechanisms import rows_of
 from zerostate.trace_analysis.changes.reasons.case import Case, any_of, literal
-from zerostate.trace_analysis.changes.spans import Array
 from zerostate.trace_analysis.changes.symptoms import label_of
-from zerostate.trace_analysis.changes.timeline import Timeline
 
 _MIN_SHARE: Final = 0.7
 _MIN_RISE: Final = 0.3

@@ -61,7 +61,12 @@ from zerostate.stack.store.segments.rollups.span_columns import (
     weights_of,
 )
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
-from zerostate.trace_analysis.changes.spans import ERROR_KEYS, Array, Origin, Spans
+from zerostate.trace_analysis.changes.measure.spans import (
+    ERROR_KEYS,
+    Array,
+    Origin,
+    Spans,
+)
 
 _ATTRIBUTES: Final = {
     key: [column_name(key, suffix) for suffix in "si"] for key in SPAN_KEYS

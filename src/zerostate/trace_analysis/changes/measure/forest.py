@@ -6,20 +6,20 @@ import numpy as np
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.calls import TimedCall, duplicate_calls
-from zerostate.trace_analysis.changes.arrays import (
+from zerostate.trace_analysis.changes.measure.arrays import (
     combine,
     encode,
     largest_of,
     union_lengths,
 )
-from zerostate.trace_analysis.changes.charges import (
+from zerostate.trace_analysis.changes.measure.charges import (
     CHARGE,
     Charges,
     Label,
     Series,
     Signal,
 )
-from zerostate.trace_analysis.changes.spans import (
+from zerostate.trace_analysis.changes.measure.spans import (
     Array,
     Kind,
     Origin,

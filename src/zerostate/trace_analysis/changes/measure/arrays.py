@@ -5,7 +5,7 @@ from typing import Final, TypeVar
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.measure.spans import Array
 
 _DENSE_RATIO: Final = 8
 """Up to this many possible keys per row, counting them is faster than sorting."""

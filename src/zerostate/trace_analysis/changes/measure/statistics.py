@@ -4,8 +4,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.scales import Scale
-from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.measure.scales import Scale
+from zerostate.trace_analysis.changes.measure.spans import Array
 
 
 def evidence(

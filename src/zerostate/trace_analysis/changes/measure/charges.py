@@ -7,10 +7,10 @@ from typing import Final, NamedTuple, Self
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.arrays import (
+from zerostate.trace_analysis.changes.measure.arrays import (
     encode,
 )
-from zerostate.trace_analysis.changes.spans import (
+from zerostate.trace_analysis.changes.measure.spans import (
     Array,
     Origin,
 )

@@ -5,11 +5,11 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.arrays import encode
-from zerostate.trace_analysis.changes.charges import Series, Signal
-from zerostate.trace_analysis.changes.scales import MAX_LEVEL, WAIT
-from zerostate.trace_analysis.changes.spans import Array, find
-from zerostate.trace_analysis.changes.summaries import (
+from zerostate.trace_analysis.changes.measure.arrays import encode
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.scales import MAX_LEVEL, WAIT
+from zerostate.trace_analysis.changes.measure.spans import Array, find
+from zerostate.trace_analysis.changes.measure.summaries import (
     CELL,
     Summary,
     concatenate,

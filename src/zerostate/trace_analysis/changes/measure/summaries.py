@@ -8,10 +8,10 @@ from typing import Any, Final, NamedTuple, Self
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.arrays import combine, encode
-from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
-from zerostate.trace_analysis.changes.scales import CALLS, TIME
-from zerostate.trace_analysis.changes.spans import Array
+from zerostate.trace_analysis.changes.measure.arrays import combine, encode
+from zerostate.trace_analysis.changes.measure.charges import Charges, Series, Signal
+from zerostate.trace_analysis.changes.measure.scales import CALLS, TIME
+from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED, STEP_S
 
 OTHER_OPERATIONS: Final = "other operations"

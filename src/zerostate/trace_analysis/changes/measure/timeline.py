@@ -7,9 +7,9 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.arrays import encode
-from zerostate.trace_analysis.changes.charges import Charges, Series, Signal
-from zerostate.trace_analysis.changes.spans import Array, by_start, find
+from zerostate.trace_analysis.changes.measure.arrays import encode
+from zerostate.trace_analysis.changes.measure.charges import Charges, Series, Signal
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start, find
 from zerostate.trace_analysis.changes.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.service_names import service_names
 
