@@ -268,6 +268,12 @@ NAME_RESOLUTION_ERRORS: Final = (
 )
 """Matches the errors of glibc, Python, Node.js, the JVM, Go, .NET, gRPC, curl and libpq."""
 
+RESPONSE_EXCEPTIONS: Final = (
+    r"(?:HTTP(?!Error|Status)[A-Z]\w+|HttpException|ResponseStatusException"
+    r"|(?:InternalServerError|ServiceUnavailable)(?:Exception)?)\b"
+)
+"""Matches the types of the exceptions that only stand for the response of a web framework."""
+
 SDK_LOGGERS: Final = (
     r"(?:io\.)?opentelemetry\.(?!sdk\._logs(?:\._internal)?$|instrumentation\.(?:log|structlog))"
     r"|zerostate\.telemetry"

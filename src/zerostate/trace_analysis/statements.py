@@ -48,9 +48,13 @@ _COLUMN: Final = r'[A-Za-z_"`][A-Za-z0-9_."`]*(?: (?:AS|as) [A-Za-z0-9_."`]+)?'
 COLUMN_LIST: Final = rf"([ (])(?:{_COLUMN},[ \n]*){{4,}}{_COLUMN}"
 """Five or more columns, after the captured separator. Valid in Python and RE2."""
 
+_NAME: Final = r'(?:ONLY )?(?!LATERAL\b)(?:["`\[]?\w+["`\]]?\.){0,2}["`\[]?(\w+)'
 _TABLE: Final = re.compile(
-    r"(?i)\b(?:EXTRACT ?\(\S+ FROM|DISTINCT FROM)\b|(?:\b(?:FROM|JOIN|INTO)|^UPDATE)"
-    r' (?:ONLY )?(?!LATERAL\b)(?:["`\[]?\w+["`\]]?\.){0,2}["`\[]?(\w+)(?![\w(.])'
+    r"(?i)\b(?:EXTRACT ?\(\S+ FROM|DISTINCT FROM)\b"
+    rf"|\b(?:FROM|JOIN) {_NAME}(?![\w(.])|(?:\bINTO|(?:^|[()] ?)UPDATE) {_NAME}"
+)
+_COMMON_TABLE: Final = re.compile(
+    r'(?i)(?:\bWITH(?: RECURSIVE)? |, ?)["`]?(\w+)["`]?(?: ?\([^()]*\))? AS (?:(?:NOT )?MATERIALIZED )?\('
 )
 
 
@@ -61,7 +65,9 @@ def fold_columns(statement: str) -> str:
 
 def tables_of(template: str) -> tuple[str, ...]:
     """Return the names of the tables in the template of an SQL statement, without schemas."""
-    return tuple(dict.fromkeys(filter(None, _TABLE.findall(template))))
+    names = dict.fromkeys(map("".join, _TABLE.findall(template)))
+    temporary = {"", *_COMMON_TABLE.findall(template)}
+    return tuple(each for each in names if each not in temporary)
 
 
 class Statement(NamedTuple):

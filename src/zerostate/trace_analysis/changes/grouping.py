@@ -22,6 +22,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_SILENCE_S,
     ONSET_S,
     QUIET_S,
+    STALL_S,
 )
 from zerostate.trace_analysis.changes.tracks import Effect
 
@@ -84,7 +85,17 @@ class Group:
             )
             pools[rank, series.signal, series.server, each.symptom.effect].append(each)
         losses = {key: Loss([e.symptom for e in own]) for key, own in pools.items()}
-        key = max(pools, key=lambda each: (each[0], losses[each].impact))
+        # Stalled queries hold the connections for which the other requests wait.
+        if any(
+            e.series.signal is Signal.CALL and e.delay_s >= STALL_S
+            for e in losses.values()
+        ):
+            losses = {
+                k: e
+                for k, e in losses.items()
+                if e.series.signal is not Signal.CONNECTION
+            }
+        key = max(losses, key=lambda each: (each[0], losses[each].impact))
         main = losses[key].core.main
         blamed = next(e for e in pools[key] if e.symptom.baseline is main.baseline)
         return blamed._replace(symptom=main)

@@ -12,6 +12,7 @@ from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode
 from zerostate.trace_analysis.changes.facts import (
     Fact,
 )
+from zerostate.trace_analysis.changes.reasons.exceptions import is_response
 from zerostate.trace_analysis.changes.thresholds import (
     ONSET_S,
 )
@@ -32,19 +33,17 @@ def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
     episode = replace(episode, causes=[*named, *others][:MAX_CAUSES])
     marked, circumstance = list(reasons), episode.circumstance
     for at, each in enumerate(reasons):
-        if (
-            each.kind == "exception"
-            and isinstance(each.claim, Fact)
-            and isinstance(circumstance, Fact)
-        ):
-            error = str(each.claim.values["error"])
+        if each.kind == "exception" and isinstance(circumstance, Fact):
+            error = each.value("error")
             # The status message of a failure is often that of its exception, without the type.
             is_same = bool(episode.error) and episode.error[-_COMPARED_CHARS:] in error
             # After other reasons, a sentence of its own might not fit into the summary.
             is_displaced = not message_key(episode.error) and any(
                 not e.is_stated for e in reasons[:at]
             )
-            if (is_same or is_displaced) and circumstance.has("failure"):
+            if (
+                is_same or is_displaced or is_response(episode.error)
+            ) and circumstance.has("failure"):
                 marked[at] = each._replace(is_stated=True)
                 circumstance = circumstance.revised("failure", error=error)
     return replace(episode, reasons=tuple(marked), circumstance=circumstance)

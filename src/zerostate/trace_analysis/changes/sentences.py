@@ -75,7 +75,9 @@ def summary_of(
             first = f"{shorten_error(reasons[0].text, MAX_SUMMARY_CHARS // 2)}. "
     room = MAX_SUMMARY_CHARS - len(first) - len(consequence)
     text = first + shorten_error(lead + circumstance, room) + consequence
-    for reason in sorted(others, key=lambda each: each.kind != "exception"):
+    for reason in sorted(
+        others, key=lambda each: each.kind not in ("exception", "line")
+    ):
         if len(text) + len(sentence := f" {reason.fact}.") <= MAX_SUMMARY_CHARS:
             text += sentence
     return text

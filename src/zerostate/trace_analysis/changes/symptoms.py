@@ -76,9 +76,15 @@ class Symptom:
         """The time of the last observation, or the end of a silence."""
         return max(float(self.rows["start_s"][-1]), self.until_s)
 
+    @property
+    def _times_s(self) -> Array:
+        """A call without a server span has no time in transit, but its caller did wait."""
+        times_s = self.rows["time_s"].astype(float)
+        return np.where(np.isnan(times_s), self.rows["step_s"], times_s)
+
     @cached_property
     def end_s(self) -> float:
-        ends_s = self.rows["start_s"] + np.nan_to_num(self.rows["time_s"])
+        ends_s = self.rows["start_s"] + self._times_s
         return max(float(ends_s.max()), self.until_s)
 
     @cached_property
@@ -92,10 +98,7 @@ class Symptom:
     @cached_property
     def delays_s(self) -> Array:
         """The time that each row lost."""
-        times_s = self.rows["time_s"].astype(float)
-        # A call without a server span has no time in transit, but its caller did wait.
-        times_s = np.where(np.isnan(times_s), self.rows["step_s"], times_s)
-        return np.asarray(np.maximum(times_s - self.usual_s, 0))
+        return np.asarray(np.maximum(self._times_s - self.usual_s, 0))
 
     @cached_property
     def impact(self) -> float:

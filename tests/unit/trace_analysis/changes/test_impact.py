@@ -112,8 +112,13 @@ def test_route_that_occupies_its_service_is_blamed_instead_of_the_database():
         ('select * from "public"."a" left join `b` on a.id = b.id', ("a", "b")),
         ("SELECT EXTRACT(year FROM day) FROM a FOR UPDATE NOWAIT", ("a",)),
         ("UPDATE a SET n = ? FROM unnest(?)", ("a",)),
+        (
+            "WITH x AS (SELECT ?), y(n) AS MATERIALIZED (SELECT n FROM x JOIN a) SELECT * FROM y",
+            ("a",),
+        ),
+        ("WITH x AS (UPDATE a SET n = ?) INSERT INTO b(n) SELECT n FROM x", ("a", "b")),
     ],
-    ids=["columns", "join", "keywords", "function"],
+    ids=["columns", "join", "keywords", "function", "with", "writes"],
 )
 def test_tables_of_statement(statement, tables):
     assert tables_of(fold_columns(statement)[:300]) == tables

@@ -138,7 +138,11 @@ def test_exception_blames_the_dependency_whose_address_it_has(port, cause, is_lo
     )
     for at in TIMES:
         if at in FAULT:
-            events = () if is_logged else [exception]
+            events = (
+                [thrown("HTTPServiceUnavailable", "try later")]
+                if is_logged
+                else [exception]
+            )
             traces[at] = spans.add(
                 "web GET", at, error="", facts=http(503), events=events
             ).trace_id
@@ -312,3 +316,33 @@ def test_query_finds_a_tenant_whose_name_is_a_number():
     )
 
     assert examine(spans).traces("attribute") == list(FAULT[1::2])
+
+
+def test_size_that_only_tells_writes_from_reads_is_no_reason():
+    def fields(at):
+        facts = {
+            "http.method": "PUT" if at % 2 else "GET",
+            "body.size": at % 2 * (70 + at % 7),
+        }
+        return slow(at in FAULT and at % 2) | {"facts": facts}
+
+    assert examine(requests(fields, name="web /notes")).reasons == {}
+
+
+def test_lock_is_named_although_more_time_is_lost_in_the_queue_for_a_connection():
+    spans = Recording()
+    for at in range(400):
+        wait_s = 360 - at if 300 <= at < 360 else 0.002
+        times_s = (0.002, wait_s) if at < 306 else (wait_s, 0.002)
+        top = spans.add("web GET", at, sum(times_s) + 0.01)
+        call(spans, top, "web connect", times_s[0], facts=_query(""))
+        call(
+            spans,
+            top,
+            "web SELECT",
+            times_s[1],
+            delay_s=times_s[0] + 0.001,
+            facts=_query(),
+        )
+
+    assert "for SELECT id FROM books" in examine(spans).incident["summary"]

@@ -90,6 +90,12 @@ class Reason(NamedTuple):
     def evidence(self) -> str:
         return str(self.proof)
 
+    def value(self, name: str) -> str:
+        """Return a value of the claim, or an empty string."""
+        return (
+            "" if isinstance(self.claim, str) else str(self.claim.values.get(name, ""))
+        )
+
     @property
     def fact(self) -> Fact:
         return fact("reason", claim=self.claim, proof=self.proof)

@@ -21,6 +21,7 @@ from zerostate.trace_analysis.changes.facts import (
     Fact,
     fact,
 )
+from zerostate.trace_analysis.changes.measure.arrays import encode
 from zerostate.trace_analysis.changes.measure.spans import (
     ID_IN_NAME,
     MAX_TEXT_CHARS,
@@ -155,7 +156,8 @@ def shared_value(case: Case) -> Iterator[Reason]:
     """Yield the value that best separates the affected requests from the others."""
     sample, tested = case.sample, list(candidates(case, case.sample))
     is_read = case.is_read(sample)
-    requests = Requests(*(each[is_read] for each in sample.requests))
+    requests = sample.requests._replace(operations=_operations(case))
+    requests = Requests(*(each[is_read] for each in requests))
     # The more values are tried, the likelier it is that one fits by chance.
     min_evidence = MIN_CONFINEMENT_EVIDENCE + math.log(len(tested) or 1)
     found = [
@@ -199,6 +201,17 @@ def shared_value(case: Case) -> Iterator[Reason]:
             evidence,
             query,
         )
+
+
+def _operations(case: Case) -> Array:
+    """Return a code for the series and method of each request. Some names omit the method."""
+    rows, keys = case.sample.rows, []
+    for row, spans in zip(rows, case.spans_of(rows), strict=True):
+        own = next((e.attributes for e in spans if e.key == row["request"]), {})
+        keys.append(
+            (row["series"], conventions.first_text(own, *conventions.HTTP_METHOD))
+        )
+    return encode(keys, {})
 
 
 def _is_version(key: Key) -> bool:

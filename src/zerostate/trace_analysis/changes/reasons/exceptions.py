@@ -11,15 +11,12 @@ from zerostate.trace_analysis.changes.facts import (
     fact,
     shorten_error,
 )
-from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.changes.saturation import host_of
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
 from zerostate.trace_analysis.error_fingerprint import normalise_message, root_cause
 
 _MAX_DEPTH: Final = 64
-_MAX_SEARCHED_CHARS: Final = 500
-_WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
+MAX_MESSAGE_CHARS: Final = 500
 
 
 def exception_text(fields: Sequence[str]) -> str:
@@ -28,28 +25,20 @@ def exception_text(fields: Sequence[str]) -> str:
     # The package takes the room that the message needs, and a numeric type says nothing.
     kind = "" if root.type.isdigit() else root.type.rpartition(".")[2]
     message = root.message.strip().partition("\n")[0]
-    return shorten_error(": ".join(filter(None, (kind, message))))
+    return shorten_error(": ".join(filter(None, (kind, message))), MAX_MESSAGE_CHARS)
+
+
+def is_response(error: str) -> bool:
+    return bool(re.match(conventions.RESPONSE_EXCEPTIONS, error))
 
 
 def root_exception(case: Case) -> Iterator[Reason]:
-    """Yield the exception from the spans or else the logs, and the dependency that it names."""
-    if not case.is_failure:
-        return
-    reason, message = _of_spans(case) or _of_logs(case) or (None, "")
-    if reason:
-        yield reason
-        if name := _named_dependency(case, message):
-            yield Reason(
-                "dependency",
-                fact("dependency", name=name),
-                reason.proof,
-                reason.query,
-                is_stated=True,
-                cause=name,
-            )
+    if case.is_failure:
+        found = filter(None, (_of_spans(case), _of_logs(case)))
+        yield from sorted(found, key=lambda each: is_response(each.value("error")))[:1]
 
 
-def _of_spans(case: Case) -> tuple[Reason, str] | None:
+def _of_spans(case: Case) -> Reason | None:
     rows, counts = case.sample.affected, Counter[str]()
     examples: dict[str, Sequence[str]] = {}
     read = 0
@@ -59,7 +48,7 @@ def _of_spans(case: Case) -> tuple[Reason, str] | None:
             counts[template := normalise_message(exception_text(found))] += 1
             examples.setdefault(template, found)
     for template, count in counts.most_common(1):
-        kind, message, _ = fields = examples[template]
+        kind, *_ = fields = examples[template]
         others = [each for each in case.spans_of(case.sample.healthy) if each]
         usual = sum(template in set(_templates(each)) for each in others)
         # An exception that healthy requests handle as often is not why these failed.
@@ -71,11 +60,11 @@ def _of_spans(case: Case) -> tuple[Reason, str] | None:
             claim = fact("exception", error=exception_text(fields))
             return Reason(
                 "exception", claim, case.of_failed(count, read), case.query(*conditions)
-            ), message
+            )
     return None
 
 
-def _of_logs(case: Case) -> tuple[Reason, str] | None:
+def _of_logs(case: Case) -> Reason | None:
     """Frameworks that turn an exception into a response often only log it."""
     failed = {low for each in case.alike for low in each.rows["trace_low"].tolist()}
     by_error = defaultdict(list)
@@ -105,24 +94,7 @@ def _of_logs(case: Case) -> tuple[Reason, str] | None:
     words = [word for word in own[0].words if all(word in each.words for each in own)]
     return Reason(
         "exception", claim, proof, case.log_query(own[0]._replace(words=words))
-    ), own[0].exception[1]
-
-
-def _named_dependency(case: Case, message: str) -> str:
-    """Return the dependency whose address is in an error. Many drivers trace no connection."""
-    service = case.main.series.service
-    if case.blame.mechanism or case.blame.server != service:
-        return ""
-    words, named = set(_WORD.findall(message[:_MAX_SEARCHED_CHARS])), defaultdict(set)
-    for series in case.timeline.series:
-        if series.service == service and series.signal is Signal.CALL:
-            port = series.server.rpartition(":")[2]
-            if port.isdigit() and {host_of(series.server), port} <= words:
-                named[series.server].add(series.resource)
-    if len(named) != 1:
-        return ""
-    [(server, resources)] = named.items()
-    return min(resources) if len(resources) == 1 else server
+    )
 
 
 def _exceptions(span: SpanDetail) -> Iterator[list[str]]:

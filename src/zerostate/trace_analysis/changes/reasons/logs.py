@@ -12,11 +12,11 @@ from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector.records import Change, Query, Reason
 from zerostate.trace_analysis.changes.facts import (
     fact,
-    shorten,
     shorten_error,
 )
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange
 from zerostate.trace_analysis.changes.reasons.exceptions import (
+    MAX_MESSAGE_CHARS,
     exception_text,
 )
 from zerostate.trace_analysis.changes.selectors import attribute_filter
@@ -31,7 +31,6 @@ from zerostate.trace_analysis.error_fingerprint import message_key, normalise_me
 
 _MIN_RATE_RATIO: Final = 10
 _MIN_TRACED_SHARE: Final = 0.8
-_MAX_CHARS: Final = 110
 _MAX_WORDS: Final = 6
 _WORD: Final = re.compile(r"[^\W\d]{3,}")
 
@@ -67,7 +66,7 @@ def operator_action(case: Case) -> Iterator[Reason]:
                 fact(
                     "log",
                     service=each.service,
-                    message=shorten(each.example, _MAX_CHARS),
+                    message=shorten_error(each.example, MAX_MESSAGE_CHARS),
                 ),
                 fact("at_onset", lead_s=round(lead_s) if lead_s >= 1 else 0),
                 case.log_query(each),
@@ -159,7 +158,7 @@ def new_message(case: Case) -> Iterator[Reason]:
             fact(
                 "log",
                 service="" if best.is_event else best.service,
-                message=shorten_error(best.example, _MAX_CHARS),
+                message=shorten_error(best.example, MAX_MESSAGE_CHARS),
                 error=exception_text(best.exception) if has_thrown else "",
             ),
             fact(

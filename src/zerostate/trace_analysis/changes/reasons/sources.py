@@ -9,6 +9,7 @@ from zerostate.trace_analysis.changes.reasons.attributes import shared_value
 from zerostate.trace_analysis.changes.reasons.blamed import blamed_value
 from zerostate.trace_analysis.changes.reasons.blockers import blocking_call
 from zerostate.trace_analysis.changes.reasons.case import Case
+from zerostate.trace_analysis.changes.reasons.dependencies import named_dependency
 from zerostate.trace_analysis.changes.reasons.exceptions import root_exception
 from zerostate.trace_analysis.changes.reasons.lines import slower_line
 from zerostate.trace_analysis.changes.reasons.logs import new_message, operator_action
@@ -57,8 +58,10 @@ def reasons_of(case: Case) -> list[Reason]:
     for source in (recorded_fault,) if is_network else SOURCES:
         for reason in source(case):
             found.setdefault(reason.kind, _with_period(case, reason))
-    # The attributes that a message's deliveries share only identify it.
-    if "message" in found:
+    if error := found.get("exception") or found.get("log"):
+        found |= {each.kind: each for each in named_dependency(case, error)}
+    # What the deliveries of a message or the requests of a surge share only identifies them.
+    if "message" in found or "surge" in found:
         found.pop("attribute", None)
     # That a crashing service refuses its callers says nothing about why it crashes.
     if "restarts" in found and case.main.series.service != case.blame.server:

@@ -9,6 +9,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.changes.contrast import MAX_VALUES
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import (
     fact,
@@ -23,7 +24,10 @@ from zerostate.trace_analysis.changes.reasons.case import Case, any_of, literal
 from zerostate.trace_analysis.changes.symptoms import label_of
 
 _MIN_SHARE: Final = 0.7
-_MIN_RISE: Final = 0.3
+_TIE: Final = 0.01
+"""Tables that are always joined cannot be told apart."""
+
+_MIN_RISE_RATIO: Final = 2
 """If all queries slow down alike, the busiest table merely keeps its share."""
 
 
@@ -38,21 +42,25 @@ def slow_table(case: Case) -> Iterator[Reason]:
     # Of tables that are joined, the one at fault has no healthy queries meanwhile.
     meanwhile = calls(rows["start_s"][0], rows["start_s"][-1])
     healthy = _shares(timeline, meanwhile[~np.isin(meanwhile["span"], rows["span"])])
-    table = max(shares, key=lambda each: shares[each] - healthy[each], default="")
-    if shares[table] < max(_MIN_SHARE, usual[table] + _MIN_RISE):
-        return
+    scores = {
+        name: share - healthy[name]
+        for name, share in shares.items()
+        if share >= _MIN_SHARE and 1 - share < (1 - usual[name]) / _MIN_RISE_RATIO
+    }
+    tables = [name for name in scores if scores[name] >= max(scores.values()) - _TIE]
     statement = label_of(timeline.labels, case.main.rows, case.main.delays_s).text
     labels = (timeline.labels[code] for code in np.unique(rows["label"]).tolist())
-    statements = {each.text for each in labels if table in each.tables}
-    if statements == {statement} and table in shorten(statement):
+    statements = {each.text for each in labels if set(tables) & set(each.tables)}
+    if statements <= {statement} and all(each in shorten(statement) for each in tables):
         return  # The summary names that statement, which says more.
-    pattern = literal(f"(?s).*{re.escape(table)}.*")
+    tables = tables[:MAX_VALUES]
+    pattern = literal(f"(?s).*({'|'.join(map(re.escape, tables))}).*")
     yield Reason(
         "table",
-        fact("table", table=table),
+        fact("table", tables=tuple(tables), count=len(tables)),
         fact(
             "database_time",
-            share=shares[table],
+            share=max(map(shares.__getitem__, tables)),
             time_s=rows["time_s"].sum(),
             count=len(rows),
             is_sampled=rows["weight"].max() > 1,
