@@ -346,3 +346,15 @@ def test_lock_is_named_although_more_time_is_lost_in_the_queue_for_a_connection(
         )
 
     assert "for SELECT id FROM books" in examine(spans).incident["summary"]
+
+
+def test_requests_that_suffer_slightly_do_not_hide_the_value_of_the_others():
+    def fields(at):
+        return slow(at in FAULT, (5, 0.2, 0.01)[at % 3]) | {
+            "facts": {"plan": "abc"[at % 3]}
+        }
+
+    assert (
+        "plan = a (13 of 13 sampled slow"
+        in examine(requests(fields)).reasons["attribute"]
+    )

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.contrast import EARLIEST, Requests
+from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array, by_start
 from zerostate.trace_analysis.changes.measure.statistics import rate_evidence
@@ -44,6 +45,9 @@ class Sample(NamedTuple):
 def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
     """Sample the affected requests, and healthy ones of the same operations."""
     none = timeline.rows[:0]
+    abnormal = np.concatenate([none, *(each.rows for each in symptoms)])["trace_low"]
+    # Requests with minor delays suffer from the others, so they have nothing in common.
+    symptoms = Loss(symptoms).core.symptoms if symptoms else ()
     affected = by_start(np.concatenate([none, *(each.rows for each in symptoms)]))
     concurrent, earlier = [none], [none]
     for each in symptoms:
@@ -58,8 +62,12 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
         concurrent.append(rows[~(rows["request_failed"] | rows["request_rejected"])])
         earlier.append(each.baseline[~is_during])
     healthy = [np.concatenate(each) for each in (concurrent, earlier)]
-    healthy = [e[~np.isin(e["trace_low"], affected["trace_low"])] for e in healthy]
-    return _sample(affected, *healthy)
+    healthy = [e[~np.isin(e["trace_low"], abnormal)] for e in healthy]
+    sample = _sample(affected, *healthy)
+    if len(affected):
+        ratio = len(np.unique(abnormal)) / len(np.unique(affected["trace_low"]))
+        sample.requests.weights[sample.requests.is_affected] *= ratio
+    return sample
 
 
 def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
