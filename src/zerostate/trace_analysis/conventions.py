@@ -102,6 +102,9 @@ RPC_STATUS: Final = (
 SWITCHING_PROTOCOLS: Final = "101"
 """The span of a request with this status lasts as long as its WebSocket session."""
 
+OVERLOAD_STATUSES: Final = ("HTTP 499", "gRPC status 8")
+"""A server that marks one of these as an error may well be at fault."""
+
 NOT_FOUND_STATUSES: Final = ("HTTP 404", "gRPC status 5")
 
 PROBE_NAMES: Final = (
@@ -269,10 +272,15 @@ NAME_RESOLUTION_ERRORS: Final = (
 """Matches the errors of glibc, Python, Node.js, the JVM, Go, .NET, gRPC, curl and libpq."""
 
 RESPONSE_EXCEPTIONS: Final = (
-    r"(?:HTTP(?!Error|Status)[A-Z]\w+|HttpException|ResponseStatusException"
-    r"|(?:InternalServerError|ServiceUnavailable)(?:Exception)?)\b"
+    r"(?:(?:HTTP)?(?:InternalServerError|ServiceUnavailable|BadGateway)(?:Exception)?"
+    r"|(?:HTTP|Http|ResponseStatus)Exception)\b"
 )
 """Matches the types of the exceptions that only stand for the response of a web framework."""
+
+CONFIDENTIAL_WORDS: Final = (
+    r"passw(?:or)?d|pwd|secret|token(?![a-z])|authorization|cookie|credential|signature"
+    r"|(?:api|access|private|signing|session)[._-]?key|connection[._-]?string"
+)
 
 SDK_LOGGERS: Final = (
     r"(?:io\.)?opentelemetry\.(?!sdk\._logs(?:\._internal)?$|instrumentation\.(?:log|structlog))"

@@ -44,7 +44,9 @@ _JSON_BATCH: Final = re.compile(r"""["'](?:\$in|\$gte?|\$lte?|skip)["']""")
 MAX_UNFOLDED_CHARS: Final = 50_000
 """The part of a statement that is searched for lists of columns."""
 
-_COLUMN: Final = r'[A-Za-z_"`][A-Za-z0-9_."`]*(?: (?:AS|as) [A-Za-z0-9_."`]+)?'
+# Quotes must be balanced, or the literals after a folded list would escape their masking.
+_IDENTIFIER: Final = r'(?:[A-Za-z_][A-Za-z0-9_]*|"[A-Za-z0-9_.]+"|`[A-Za-z0-9_.]+`)'
+_COLUMN: Final = rf"{_IDENTIFIER}(?:\.{_IDENTIFIER})*(?: (?:AS|as) {_IDENTIFIER})?"
 COLUMN_LIST: Final = rf"([ (])(?:{_COLUMN},[ \n]*){{4,}}{_COLUMN}"
 """Five or more columns, after the captured separator. Valid in Python and RE2."""
 

@@ -55,9 +55,10 @@ class HangingRequests:
             self._steps = steps
 
     def reported_s(self, environment: str, service: str, since_s: float) -> float:
-        """Return until when requests of a service that began since a time were running, or 0."""
+        """Return until when requests of a service that began since a time waited for a call, or 0."""
         rows, series = self.charges.rows, self.charges.series
         is_own = np.array([each[:2] == (environment, service) for each in series], bool)
+        rows = rows[~self.charges.has_signal(Signal.OWN)]
         rows = rows[is_own[rows["series"]] & (rows["request_start_s"] >= since_s)]
         return float((rows["request_start_s"] + rows["request_time_s"]).max(initial=0))
 
@@ -69,6 +70,12 @@ def _measure(entries: Sequence[Entry]) -> tuple[Charges, dict[int, Summary]]:
         rows["is_job"] | rows["is_orphan"] | np.isnan(rows["time_s"])
     )
     is_call = charges.has_signal(Signal.CALL) | charges.has_signal(Signal.CONNECTION)
+    # A request that waits for another one adds nothing to it.
+    is_request &= ~np.isin(rows["request"], rows["caller"][is_request])
+    # Without a route, the streams that a proxy forwards look like its other requests.
+    is_comparable = ["://" in e.server or "/" in e.operation for e in charges.series]
+    is_query = np.array([bool(each.tables) for each in charges.labels], bool)
+    is_call &= np.array(is_comparable, bool)[rows["series"]] | is_query[rows["label"]]
     is_call &= np.isin(rows["request"], rows["request"][is_request])
     rows["time_s"][is_own] = np.nan
     rows["is_orphan"] = rows["is_open_ended"] = is_request

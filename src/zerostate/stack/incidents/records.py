@@ -197,12 +197,13 @@ class _Episode(_Map):
     healthy_example: _Example | None
     reasons: tuple[_Reason, ...] = ()
     origins: tuple[_Origin, ...] = ()
+    failing_s: float = 0
 
     def __post_init__(self) -> None:
         # Up to version 3, subjects were text, whose parts a title needs.
         if not isinstance(text := self.subject, str):
             return
-        name, _, part = text.partition(" (")
+        name, _, part = text.partition(" (") if text.endswith(")") else (text, "", "")
         self.subject = _Fact("resource", {"name": name, "part": part.removesuffix(")")})
         for cause in self.causes:
             if text == f"The queue {cause.name}":

@@ -1,6 +1,5 @@
 """The resource that is responsible for a symptom, where it is not the one that was charged."""
 
-import re
 from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
@@ -23,13 +22,14 @@ from zerostate.trace_analysis.changes.facts import (
     fact,
     listed,
 )
-from zerostate.trace_analysis.changes.impact import MAX_SPARED, Loss, new_demand
+from zerostate.trace_analysis.changes.impact import Loss, new_demand
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.scales import TIME
 from zerostate.trace_analysis.changes.measure.spans import Array, by_start
 from zerostate.trace_analysis.changes.measure.statistics import median, quantile
-from zerostate.trace_analysis.changes.measure.timeline import Timeline
+from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.changes.network import faults
+from zerostate.trace_analysis.changes.releases import starts_with_release
 from zerostate.trace_analysis.changes.saturation import (
     STALLING,
     Meters,
@@ -39,14 +39,13 @@ from zerostate.trace_analysis.changes.saturation import (
 from zerostate.trace_analysis.changes.symptoms import (
     Symptom,
     are_retries,
-    label_of,
+    fails_with,
     makes_more_calls,
 )
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     MIN_AFFECTED,
     MIN_BASELINE,
-    ONSET_S,
 )
 from zerostate.trace_analysis.changes.tracks import Effect
 
@@ -57,6 +56,8 @@ _MAX_DELAY_RATIO: Final = 3
 """A packet delay applies once to a response, but several times to a call with a handshake."""
 
 _TOTAL_SHARE: Final = 0.9
+_MIN_CROWDED_SHARE: Final = 0.7
+
 _MIN_POOL_WAIT_S: Final = 0.1
 """A refused connection fails faster than this, and a pool's timeout does not."""
 
@@ -143,10 +144,7 @@ def blame(  # noqa: C901, PLR0911  # a list of rules
             each.series.server == series.server and each.series.signal is Signal.CALL
             for each in others
         )
-        is_refused = symptom.effect is Effect.FAILING and (
-            median(rows["time_s"]) < _MIN_POOL_WAIT_S
-        )
-        if not (has_slow_queries or is_refused or is_shared):
+        if not (has_slow_queries or is_shared) and _waits_for_pool(timeline, loss):
             return Blame(symptom, series.service, Mechanism.POOL)
     elif makes_more_calls(rows, baseline) and not are_retries(rows, baseline):
         return Blame(symptom, series.service, Mechanism.MORE_CALLS)
@@ -166,34 +164,30 @@ def _release(timeline: Timeline, loss: Loss, sharers: Sequence[Loss]) -> Blame |
         is_callee = each is not loss and each.series.service == loss.series.server
         if is_callee or not (proof and proof.is_new):
             return None
-        if proof.is_against_past and not _starts_with(timeline, each, proof.values):
+        if proof.is_against_past and not starts_with_release(
+            timeline, each, proof.values
+        ):
             return None
         found.append((len(each.rows), each.series.service, proof))
     _, service, proof = max(found)
     return Blame(loss.main, service, Mechanism.DEPLOYMENT, proof.values, proof)
 
 
-def _starts_with(timeline: Timeline, loss: Loss, versions: Sequence[str]) -> bool:
-    """Return whether a loss began with a release, judging by all routes of its service."""
-    requests, chances = loss.spared(timeline)
-    is_released = np.isin(field_of(timeline, "version", requests["origin"]), versions)
-    if chances[is_released].sum() > MAX_SPARED:
-        return False
-    released_s = requests["start_s"][is_released].min(initial=loss.start_s)
-    if (
-        loss.start_s - released_s <= ONSET_S
-        or loss.series.server == loss.series.service
-    ):
-        return True
-    # A callee may have broken at any time since then, so the calls must have changed.
-    main = loss.main
-    label = label_of(timeline.labels, main.rows)
-    calls = timeline.rows[timeline.rows["start_s"] < released_s]
-    usual = {timeline.labels[code].text for code in np.unique(calls["label"]).tolist()}
-    if loss.is_delay:
-        return label.text not in usual or makes_more_calls(main.rows, main.baseline)
-    is_new_callee = not len(timeline.during(main.code, -np.inf, released_s))
-    return is_new_callee or fails_with(timeline, main, conventions.INVALID_CALL_ERRORS)
+def _waits_for_pool(timeline: Timeline, loss: Loss) -> bool:
+    """Return whether other requests could have held the connections. Else opening one is slow."""
+    rows = loss.rows
+    if not loss.is_delay:
+        return median(rows["time_s"]) >= _MIN_POOL_WAIT_S
+    served = timeline.served({loss.series.service}, -np.inf, loss.end_s)
+    ends_s = np.sort(served["start_s"] + served["request_time_s"])
+    started, ended = (
+        np.searchsorted(each, rows["start_s"], "right")
+        for each in (served["start_s"], ends_s)
+    )
+    # In a sample, the requests in flight are unknown.
+    return bool(
+        rows["weight"].max() > 1 or np.mean(started - ended > 1) >= _MIN_CROWDED_SHARE
+    )
 
 
 def _is_starved(timeline: Timeline, loss: Loss, concurrent: Sequence[Loss]) -> bool:
@@ -202,17 +196,6 @@ def _is_starved(timeline: Timeline, loss: Loss, concurrent: Sequence[Loss]) -> b
     if not (loss.is_delay and any(e.series.server == service for e in concurrent)):
         return False
     return new_demand(timeline, service, loss.start_s, loss.end_s) is not None
-
-
-def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
-    """Return whether a pattern matches the errors of most of a symptom's failures."""
-    codes, counts = np.unique(symptom.rows["label"], return_counts=True)
-    matches = sum(
-        count
-        for code, count in zip(codes.tolist(), counts.tolist(), strict=True)
-        if re.search(pattern, timeline.labels[code].error)
-    )
-    return symptom.effect is Effect.FAILING and 2 * matches > len(symptom.rows)
 
 
 def _lacks_descriptors(timeline: Timeline, symptom: Symptom) -> bool:
@@ -242,11 +225,6 @@ def _is_relay_slow(
         and each.series.server in ends
         for each in others
     )
-
-
-def field_of(timeline: Timeline, field: str, origins: Array) -> Array:
-    """Return a field of each of the origins, or an empty string for -1."""
-    return np.array([*(getattr(each, field) for each in timeline.origins), ""])[origins]
 
 
 def confined(

@@ -15,7 +15,7 @@ from zerostate.trace_analysis.changes.facts import (
     fact,
 )
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
-from zerostate.trace_analysis.changes.impact import Loss, from_onset
+from zerostate.trace_analysis.changes.impact import Loss, from_onset, rare_routes
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.scales import WAIT
 from zerostate.trace_analysis.changes.measure.spans import (
@@ -111,6 +111,7 @@ class Episode:
         track: The track of the change that stands for it.
         error: The message of its failures, if it has one.
         time_s: The median time of its abnormal steps.
+        failing_s: The time of its first failure, if it has any.
         path: The resource, then the services and operations up to an entry point.
         requests: The affected requests at their entry points, or the delayed messages.
         abnormal: The weight of its abnormal observations: failures, then the others.
@@ -137,6 +138,7 @@ class Episode:
     evidence: Statement = ""
     error: str = ""
     time_s: float = 0
+    failing_s: float = 0
     operations: tuple[Impact, ...] = ()
     requests: float = 0
     failed_requests: float = 0
@@ -183,7 +185,9 @@ def _episode(
     end_s = max(each.end_s for each in timed)
     if any(each.series.signal is Signal.QUEUE for each in timed):
         end_s = min(end_s, timeline.end_s)
-    operations, tops = _impact(timeline, own, start_s, end_s)
+    operations, tops = _impact(
+        timeline, [*own, *rare_routes(timeline, group.loss, main)], start_s, end_s
+    )
     if main.series.signal is Signal.QUEUE:
         queue = {"server": group.server, "signal": Signal.QUEUE}
         tops = rows_of(timeline, main.series, start_s - STEP_S, end_s, **queue)
@@ -218,6 +222,7 @@ def _episode(
         if main.effect in FAILURES
         else "",
         time_s=main.usual_s + main.added_s,
+        failing_s=min((e.start_s for e in timed if e.effect in FAILURES), default=0),
         causes=_causes(timeline, group, explanation),
         operations=tuple(operations),
         path=_path(timeline, main),

@@ -11,18 +11,23 @@ import numpy as np
 from typing_extensions import override
 
 from zerostate.trace_analysis.changes.wording import TEMPLATES
+from zerostate.trace_analysis.conventions import CONFIDENTIAL_WORDS
 from zerostate.units import NS_PER_S, format_duration
 
 _MIN_WHOLE_S: Final = 100
 """From here on, three significant digits have no decimals, or need an exponent."""
 
 _MAX_QUOTED_CHARS: Final = 80
-_MAX_ERROR_CHARS: Final = 150
+_MAX_ERROR_CHARS: Final = 240
 
 
 _UNITS: Final = (("days", 86_400, 3), ("h", 3_600, 3), ("min", 60, 2))
 """The units of a duration, their lengths, and the number from which each is used."""
 
+
+_SECRET: Final = re.compile(
+    rf"(?i)((?:{CONFIDENTIAL_WORDS}|[?&]key)=)[^\s&;]+|(://)[^\s/@]+(?=@)"
+)
 
 Value: TypeAlias = "Fact | str | float | tuple[Value, ...] | None"
 
@@ -60,7 +65,14 @@ def fact(kind: str, /, **values: "Value | np.number[Any] | np.bool_") -> Fact:
     plain: dict[str, Any] = {
         k: v.item() if isinstance(v, np.generic) else v for k, v in values.items()
     }
+    for name in plain.keys() & {"error", "message"}:
+        plain[name] = without_secrets(plain[name])
     return Fact(str(kind), plain)
+
+
+def without_secrets(message: str) -> str:
+    """Mask the credentials in the URLs and connection strings that errors tend to quote."""
+    return _SECRET.sub(r"\1\2REDACTED", message)
 
 
 def seconds(time_s: float) -> str:
@@ -71,8 +83,14 @@ def seconds(time_s: float) -> str:
 
 def shorten(text: str, max_chars: int = _MAX_QUOTED_CHARS) -> str:
     """Fit a statement or message into a sentence; of a query, omit the columns first."""
-    if len(text) > max_chars:
-        text = re.sub(r"(?i)^(SELECT )(?:(?!\bSELECT ).)*?( FROM )", r"\1…\2", text)
+    if len(text) > max_chars and text[:7].upper() == "SELECT ":
+        # A FROM in parentheses belongs to a subquery or to a function such as EXTRACT.
+        starts = (each.start() for each in re.finditer("(?i) FROM ", text))
+        outer = (
+            at for at in starts if text.count("(", 0, at) == text.count(")", 0, at)
+        )
+        if at := next(outer, 0):
+            text = f"{text[:7]}…{text[at:]}"
     return text if len(text) <= max_chars else f"{text[:max_chars]}…"
 
 
@@ -80,7 +98,7 @@ def shorten_error(text: str, max_chars: int = _MAX_ERROR_CHARS) -> str:
     """Omit the middle of an error, which starts with its type and ends with its cause."""
     if len(text) <= max_chars:
         return text
-    head_chars = 2 * max_chars // 5
+    head_chars = max_chars // 2
     return f"{text[:head_chars]}…{text[head_chars + 1 - max_chars :]}"
 
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
 from zerostate.trace_analysis.changes.harmless import is_harmless
-from zerostate.trace_analysis.changes.impact import Loss, losses_of
+from zerostate.trace_analysis.changes.impact import Loss, losses_of, stages_of
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network.faults import is_of_network, is_ordinary
@@ -130,15 +130,31 @@ def _blames(
     timeline: Timeline, found: Sequence[Symptom], meters: Meters
 ) -> list[Blame]:
     """Attribute each loss as a whole, and return the blames of its symptoms by start."""
-    losses, blamed = losses_of(timeline, found), {}
-    for loss in losses:
-        concurrent = [e.core for e in losses if e.core.begins_with(timeline, loss.core)]
-        blamed[loss] = blame(timeline, loss.core, concurrent, meters)
+    losses = losses_of(timeline, found)
+    stages = {each: stages_of(timeline, each, losses) for each in losses}
+
+    def blame_of(loss: Loss) -> Blame:
+        others = (each for own in stages.values() for each in own)
+        concurrent = [e.core for e in others if e.core.begins_with(timeline, loss.core)]
+        return blame(timeline, loss.core, concurrent, meters)
+
+    blamed: dict[Loss, Blame] = {}
+    for loss, parts in stages.items():
+        own = {each: blame_of(each) for each in parts if each is not loss}
+        blamed |= (
+            own if own and _are_two_faults(*own.values()) else {loss: blame_of(loss)}
+        )
     blamed |= dict(blame_places(timeline, blamed, meters))
     blames = [
-        blamed[loss]._replace(symptom=e) for loss in losses for e in loss.symptoms
+        blamed[loss]._replace(symptom=e) for loss in blamed for e in loss.symptoms
     ]
     return sorted(blames, key=lambda e: (e.symptom.start_s, e.symptom.code))
+
+
+def _are_two_faults(first: Blame, second: Blame) -> bool:
+    if first.mechanism is Mechanism.DEPLOYMENT:
+        return False
+    return first.server != second.server or second.mechanism is Mechanism.DEPLOYMENT
 
 
 def _merge(timeline: Timeline, blames: Sequence[Blame]) -> list[Group]:
@@ -163,6 +179,8 @@ def _is_same_fault(group: Group, symptom: Symptom) -> bool:
 
 def _continues(group: Group, new: Blame) -> bool:
     symptom = new.symptom
+    if new.mechanism is Mechanism.DEPLOYMENT and not group.has(Mechanism.DEPLOYMENT):
+        return symptom.start_s <= group.start_s + ONSET_S
     is_open = any(each.is_open and each.code == symptom.code for each in group.symptoms)
     if symptom.start_s > group.end_s + QUIET_S and not is_open:
         return False
@@ -224,31 +242,17 @@ def _uncertainty_s(group: Group) -> float:
     return MIN_GAP_RATIO * min(gaps_s) if _is_silence(group) else 0
 
 
-def _explains(  # noqa: PLR0911  # a list of rules
+def _explains(  # a list of rules
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
     """Return whether `group` is the consequence of a concurrent `cause`."""
     first = group.symptoms[0]
-    if _is_silence(cause) and _is_silence(group):
-        return _stopped_together(cause, group)
-    if _is_silence(cause) and _is_slow_itself(group):
+    if _is_silence(group):
+        return _explains_silence(timeline, cause, group, waiting)
+    if _is_silence(cause):
         # Its callers wait for the remaining capacity.
-        return group.server in waiting and abs(group.start_s - cause.start_s) <= ONSET_S
-    if (
-        _is_silence(group)
-        and group.server in waiting
-        and not _is_silence(cause)
-        and cause.loss.delay_s >= MIN_SILENCE_S
-    ):
-        return True  # All its workers wait.
-    if _is_silence(group) and _is_slow_itself(cause):
-        return (
-            False  # Its requests still succeed, so they would still make their calls.
-        )
-    if _is_silence(cause) or _is_silence(group):
-        # Whatever stopped the requests of a service says more than their absence.
-        is_with_onset = group.start_s - cause.start_s <= ONSET_S
-        return not _is_silence(cause) and is_with_onset
+        is_with_onset = abs(group.start_s - cause.start_s) <= ONSET_S
+        return _is_slow_itself(group) and group.server in waiting and is_with_onset
     if first.series.signal is Signal.QUEUE:
         is_queue = cause.symptoms[0].series.signal is Signal.QUEUE
         # A producer that was held up sends its messages at once when it is released.
@@ -265,6 +269,35 @@ def _explains(  # noqa: PLR0911  # a list of rules
     return _is_consequence(timeline, cause, group, waiting)
 
 
+def _explains_silence(
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    """Whatever stopped the requests of a service says more than their absence."""
+    if _is_silence(cause):
+        return _stopped_together(cause, group)
+    has_ended = not any(each.is_open for each in cause.symptoms)
+    if has_ended and group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group):
+        return False
+    if group.server in waiting and cause.loss.delay_s >= MIN_SILENCE_S:
+        return True  # All its workers wait.
+    # Requests that are only slow would still make their calls.
+    is_with_onset = group.start_s - cause.start_s <= ONSET_S
+    return (
+        is_with_onset
+        and not _is_slow_itself(cause)
+        and group.server in _connected(timeline, waiting)
+    )
+
+
+def _connected(timeline: Timeline, names: set[str]) -> set[str]:
+    """Return the resources that calls or messages link to the given ones, in any direction."""
+    found, edges = set(names), {(each.service, each.server) for each in timeline.series}
+    while linked := {edge for edge in edges if not found.isdisjoint(edge)}:
+        found.update(*linked)
+        edges -= linked
+    return found
+
+
 def _is_consequence(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
@@ -279,9 +312,12 @@ def _is_consequence(
         is_shared and group.loss.is_delay and group.loss.lost_s < cause.loss.lost_s
     )
     if is_shared or group.loss.is_minor(cause.loss):
-        return (
-            is_shared or group.server in waiting or group.loss.series.service in waiting
+        # Other callees seem slow while a service is overloaded, or catches up afterwards.
+        is_timely = (
+            min(delay_s, abs(cause.loss.core.end_s - group.start_s)) <= AFTERMATH_S
         )
+        is_of_waiter = is_timely and group.loss.series.service in waiting
+        return is_shared or group.server in waiting or is_of_waiter
     if _spills_into(timeline, cause, group):
         # It may spill only once it has become worse, which starts further symptoms.
         return any(abs(group.start_s - s.start_s) <= ONSET_S for s in cause.symptoms)

@@ -13,8 +13,13 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes.measure.charges import Series
+from zerostate.trace_analysis.changes.measure.scales import TIME
 from zerostate.trace_analysis.changes.measure.spans import Array, by_start
-from zerostate.trace_analysis.changes.measure.statistics import quantile, rate_evidence
+from zerostate.trace_analysis.changes.measure.statistics import (
+    median,
+    quantile,
+    rate_evidence,
+)
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.symptoms import Symptom, label_of
 from zerostate.trace_analysis.changes.thresholds import (
@@ -27,6 +32,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     MINOR_RATIO,
     ONSET_S,
     QUIET_S,
+    STEP_S,
 )
 from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
 from zerostate.trace_analysis.error_fingerprint import message_key
@@ -219,10 +225,61 @@ def _belonging(timeline: Timeline, loss: Loss, parts: Sequence[Loss]) -> list[in
     return [at for at, part in enumerate(parts) if belongs(part)]
 
 
+def stages_of(timeline: Timeline, loss: Loss, losses: Sequence[Loss]) -> list[Loss]:
+    """Split a slowdown where one fault may have followed another.
+
+    That is where the service's other losses end, or else at a pause that all routes together
+    prove. A rare route has too few requests for that, so its change spans both faults.
+    """
+    starts_s = loss.core.rows["start_s"][MIN_BASELINE - 1 : 1 - MIN_BASELINE]
+    if not loss.is_delay or len(starts_s) <= 1:
+        return [loss]
+
+    def split(at_s: float) -> list[Loss]:
+        masks = [each.rows["start_s"] <= at_s for each in loss.symptoms]
+        return [loss.where(masks), loss.where([~each for each in masks])]
+
+    ends_s = [
+        each.core.end_s
+        for each in losses
+        if each is not loss
+        and each.series.service == loss.series.service
+        and abs(each.start_s - loss.start_s) <= ONSET_S
+    ]
+    if (
+        len(ends_s) > 1
+        and starts_s[0]
+        < (end_s := median(np.array(ends_s)))
+        < starts_s[-1] - AFTERMATH_S
+    ):
+        return split(end_s)
+    paused_s = float(starts_s[np.diff(starts_s).argmax()])
+    if np.diff(starts_s).max() >= STEP_S and split(paused_s)[1].begins_after(
+        timeline, paused_s
+    ):
+        return split(paused_s)
+    return [loss]
+
+
 def from_onset(loss: Loss) -> Loss:
     """Drop the minor delays that precede both the alarm and the bulk of the impact."""
     onset_s = min(loss.core.start_s, loss.alarm_s)
     return loss.where([each.rows["start_s"] >= onset_s for each in loss.symptoms])
+
+
+def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Symptom]:
+    """Yield the routes that suffer like the main one, but are too rare for an alarm."""
+    known = {each.code for each in loss.symptoms}
+    for code, series in enumerate(timeline.series):
+        is_alike = series._replace(operation=main.series.operation) == main.series
+        if code in known or not (is_alike and main.effect in DELAYS):
+            continue
+        baseline = timeline.during(code, -np.inf, loss.start_s - ONSET_S)
+        rows = timeline.during(code, loss.start_s, loss.end_s)
+        usual_s = median(baseline["time_s"])
+        is_slow = rows["time_s"] >= max(TIME.limit(usual_s), usual_s + main.added_s / 2)
+        if len(baseline) and len(rows) and is_slow.mean() >= CERTAIN_SHARE:
+            yield Symptom(code, series, main.effect, rows[is_slow], baseline)
 
 
 class Demand(NamedTuple):
@@ -264,6 +321,10 @@ def new_demand(
         and rate_evidence(counts, totals) >= MIN_PERIOD_EVIDENCE
     )
     share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
+    # Requests that fail before they are routed only seem to be those of another route.
+    is_more_frequent &= "/" in timeline.series[code].operation or bool(
+        own["request_failed"].mean() < CERTAIN_SHARE
+    )
     is_occupying = (
         share >= CERTAIN_SHARE
         and busy_s[code] >= _MIN_BUSY_RATIO * (end_s - start_s)

@@ -15,6 +15,7 @@ from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector.records import Change, Reason, Status
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
 from zerostate.trace_analysis.changes.facts import (
+    Fact,
     Statement,
     fact,
 )
@@ -112,9 +113,14 @@ class Incident:
 
     @cached_property
     def main(self) -> Episode:
-        """The episode that stands for the incident."""
+        """The episode with the most impact, which stands for the incident."""
         return max(
-            self.episodes, key=lambda each: (each.failed_requests, each.requests)
+            self.episodes,
+            key=lambda each: (
+                each.failed_requests,
+                each.requests * each.time_s,
+                each.requests,
+            ),
         )
 
     @property
@@ -272,19 +278,35 @@ class Incident:
 
     def summary(self, status: Status) -> str:
         main = self.main
+        failing_s = min(filter(None, (e.failing_s for e in self.episodes)), default=0)
+        slow_s = failing_s - self.start_s
+        if main.effect not in FAILURES or slow_s <= QUIET_S:
+            slow_s = 0
         lead = fact(
             "lead",
             subject=main.subject,
             count=main.subject.values.get("count", 1),
             state=main.state,
-            length_s=self.end_s - self.start_s,
+            length_s=self.end_s - self.start_s - slow_s,
+            slow_s=slow_s,
             is_ongoing=status is Status.ONGOING,
             is_intermittent=len(self.periods_s) > 1,
             is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
         )
+        circumstance = main.circumstance
+        # Only the reason stores an exception, so that a deletion of logs can remove it.
+        for each in main.reasons:
+            if (
+                each.kind == "exception"
+                and each.is_stated
+                and isinstance(circumstance, Fact)
+            ):
+                circumstance = circumstance.revised(
+                    "failure", error=each.value("error")
+                )
         return summary_of(
             str(lead),
-            f"{main.circumstance}{self._lately()}",
+            f"{circumstance}{self._lately()}",
             str(self._consequence()),
             self.reasons,
             has_error=bool(message_key(main.error)),

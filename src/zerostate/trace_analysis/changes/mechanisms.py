@@ -6,11 +6,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.blame import (
-    PLACES,
-    Mechanism,
-    field_of,
-)
+from zerostate.trace_analysis.changes.blame import PLACES, Mechanism
 from zerostate.trace_analysis.changes.facts import (
     Fact,
     Statement,
@@ -22,7 +18,7 @@ from zerostate.trace_analysis.changes.grouping import Group, consumers
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.spans import Array, by_start
 from zerostate.trace_analysis.changes.measure.statistics import median
-from zerostate.trace_analysis.changes.measure.timeline import Timeline
+from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.changes.network.descriptions import describe_fault
 from zerostate.trace_analysis.changes.network.faults import is_of_network
 from zerostate.trace_analysis.changes.sentences import describe
@@ -148,7 +144,7 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
     count = int(np.count_nonzero(served["start_s"] > first_s + _LEAD_S))
     state, mechanism = "unreachable", Mechanism.STOPPED
     symptom = describe(timeline.labels, main)
-    waited_s = median(main.rows["step_s"] / np.maximum(main.rows["calls"], 1))
+    waited_s = median(main.rows["step_s"])
     if waited_s >= _MIN_TIMEOUT_S:
         # A deadlock and a host that drops packets look the same to a caller.
         state, symptom = (
@@ -290,12 +286,18 @@ def _waits(
     if series.signal is Signal.TRANSIT and is_complete:
         limit = list(_limit(timeline, series, series.server, start_s, group.end_s))
     starts_s = main.rows["start_s"]
+    requests = timeline.find_requests(main.rows["request"])
+    is_running = (requests["is_orphan"] & requests["is_open_ended"]).any()
     ends_s = np.sort(starts_s + main.rows["time_s"])
     gap_s = median(np.diff(starts_s))
     # Short requests that queue behind a long one also end together.
     if limit:
         yield from limit
-    elif len(starts_s) >= MIN_BASELINE and median(np.diff(ends_s)) < gap_s / 5:
+    elif (
+        not is_running
+        and len(starts_s) >= MIN_BASELINE
+        and median(np.diff(ends_s)) < gap_s / 5
+    ):
         yield Mechanism.BLOCKED, fact("by_blocked")
     yield from _load(
         rows[rows["series"] == main.code],

@@ -9,7 +9,6 @@ from zerostate.trace_analysis.changes.blame import (
     Blame,
     Mechanism,
     confined,
-    field_of,
     periods_of,
     saturations,
 )
@@ -20,7 +19,7 @@ from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.scales import TIME
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import median
-from zerostate.trace_analysis.changes.measure.timeline import Timeline
+from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_BASELINE

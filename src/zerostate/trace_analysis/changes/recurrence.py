@@ -83,6 +83,8 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     if not is_deployment and pause_s <= QUIET_S:
         return True
     is_same = _has_subject_of(episode, last) or episode.track == last.track
+    # A release cannot have caused what preceded it.
+    is_same &= last.mechanism is Mechanism.DEPLOYMENT
     if is_deployment and not (is_same or episode.error):
         return False
     if pause_s > QUIET_S and (

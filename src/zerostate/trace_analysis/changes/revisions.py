@@ -11,6 +11,7 @@ from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
 from zerostate.trace_analysis.changes.facts import (
     Fact,
+    without_secrets,
 )
 from zerostate.trace_analysis.changes.reasons.exceptions import is_response
 from zerostate.trace_analysis.changes.thresholds import (
@@ -31,22 +32,22 @@ def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
     ]
     others = [e for e in episode.causes if all(e.name != new.name for new in named)]
     episode = replace(episode, causes=[*named, *others][:MAX_CAUSES])
-    marked, circumstance = list(reasons), episode.circumstance
+    marked = list(reasons)
+    has_failure = isinstance(episode.circumstance, Fact) and episode.circumstance.has(
+        "failure"
+    )
+    # The status message of a failure is often that of its exception, without the type.
+    ending = without_secrets(episode.error)[-_COMPARED_CHARS:]
     for at, each in enumerate(reasons):
-        if each.kind == "exception" and isinstance(circumstance, Fact):
-            error = each.value("error")
-            # The status message of a failure is often that of its exception, without the type.
-            is_same = bool(episode.error) and episode.error[-_COMPARED_CHARS:] in error
+        if each.kind == "exception" and has_failure:
+            is_same = bool(ending) and ending in each.value("error")
             # After other reasons, a sentence of its own might not fit into the summary.
-            is_displaced = not message_key(episode.error) and any(
-                not e.is_stated for e in reasons[:at]
+            is_late = not all(e.is_stated for e in reasons[:at])
+            is_better = is_response(episode.error) or (
+                is_late and not message_key(episode.error)
             )
-            if (
-                is_same or is_displaced or is_response(episode.error)
-            ) and circumstance.has("failure"):
-                marked[at] = each._replace(is_stated=True)
-                circumstance = circumstance.revised("failure", error=error)
-    return replace(episode, reasons=tuple(marked), circumstance=circumstance)
+            marked[at] = each._replace(is_stated=is_same or is_better)
+    return replace(episode, reasons=tuple(marked))
 
 
 def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:

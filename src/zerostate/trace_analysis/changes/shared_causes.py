@@ -6,11 +6,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.changes.blame import (
-    Blame,
-    Mechanism,
-    fails_with,
-)
+from zerostate.trace_analysis.changes.blame import Blame, Mechanism
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.measure.charges import Signal
@@ -23,7 +19,7 @@ from zerostate.trace_analysis.changes.measure.statistics import (
 )
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.saturation import host_of
-from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.symptoms import Symptom, fails_with
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     BASELINE_S,

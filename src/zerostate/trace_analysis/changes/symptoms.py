@@ -1,5 +1,6 @@
 """The requests behind a change, read from the spans around its start."""
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -374,3 +375,14 @@ def measured(rows: Array, signal: Signal, effect: Effect) -> tuple[Array, Array]
     is_valid = ~rows["request_failed" if is_own else "failed"]
     values = rows["time_s" if effect is Effect.SLOW else "calls"].astype(float)
     return is_valid & ~np.isnan(values), values
+
+
+def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
+    """Return whether a pattern matches the errors of most of a symptom's failures."""
+    codes, counts = np.unique(symptom.rows["label"], return_counts=True)
+    matches = sum(
+        count
+        for code, count in zip(codes.tolist(), counts.tolist(), strict=True)
+        if re.search(pattern, timeline.labels[code].error)
+    )
+    return symptom.effect is Effect.FAILING and 2 * matches > len(symptom.rows)

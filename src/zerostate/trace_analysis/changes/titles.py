@@ -50,11 +50,17 @@ def _subject(episode: Episode) -> Fact:
     elif kind == "queue":
         subject = subject.revised(subject.kind, name=re.split("[:/]", name)[-1])
     else:
+        count = subject.values.get("count", 1)
         system, is_database, _ = name.partition("://")
         system = _SYSTEMS.get(system, system.capitalize()) if is_database else ""
         # Without spans, the caller is unknown, and the chart repeats the address.
         subject = fact(
-            "unnamed", kind=kind, system=system, caller="" if caller == name else caller
+            "unnamed",
+            kind=kind,
+            count=count,
+            is_plural=count != 1,
+            system=system,
+            caller="" if caller == name else caller,
         )
     return (
         fact("part", subject=subject) if episode.subject.values.get("part") else subject

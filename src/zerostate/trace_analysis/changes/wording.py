@@ -27,7 +27,7 @@ _SUBJECTS: Final = {
     "relay": "The relay{name:? {name}}",
     "connection": "The connection to {name}",
     "part": "Part of {subject}",
-    "unnamed": "{system:^A {kind}}{system}{caller:? of {caller}}",
+    "unnamed": "{system:^{is_plural:?Several}{is_plural:^A} {kind}{count:s}}{system}{caller:? of {caller}}",
 }
 
 _SYMPTOMS: Final = {
@@ -68,7 +68,8 @@ _SYMPTOMS: Final = {
 
 _SUMMARIES: Final = {
     "lead": "{subject} {is_ongoing:?{count:has} been}{is_ongoing:^{count:was}} {state}"
-    "{is_intermittent:? intermittently} for {is_minimum:?at least }{length_s:length}",
+    "{is_intermittent:? intermittently} for {is_minimum:?at least }{length_s:length}"
+    "{slow_s:?, following {slow_s:length} of delays}",
     "predicate": "{is_ongoing:?{count:is}}{is_ongoing:^{count:was}} {state}"
     "{is_release:? after its deployment}{has_failures:?, with failures}",
     "state": "{is_partial:?partly }{state}{pressures:? under {pressures:and}}",

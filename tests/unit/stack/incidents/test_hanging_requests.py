@@ -5,8 +5,9 @@ from math import inf
 
 import pytest
 
-from kit.stack.incidents import briefs, watched
-from kit.stack.recording import MYSQL, Recording
+from kit.stack.incidents import briefs, causes, seconds, watched
+from kit.stack.reasons import call
+from kit.stack.recording import MYSQL, Recording, http
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.hanging_requests import HangingRequests
@@ -26,11 +27,11 @@ def _report(running, start_s, elapsed_s, kind=SpanKind.SERVER, resource=()):
     return _heartbeat(running, reported, elapsed_s, resource)
 
 
-def _heartbeat(running, reported, elapsed_s, resource=()):
+def _heartbeat(running, reported, elapsed_s, resource=(), service="web"):
     key = reported.trace_id, reported.span_id
-    payload = batch(of_service("web", reported, resource=resource)).payload
+    payload = batch(of_service(service, reported, resource=resource)).payload
     times_ns = elapsed_s * NS_PER_S, 10 * NS_PER_S, running.clock.wall_ns()
-    running.report(Entry(key, payload, "web", *times_ns))
+    running.report(Entry(key, payload, service, *times_ns))
     return key
 
 
@@ -189,3 +190,76 @@ def test_requests_that_still_wait_for_a_query_are_one_ongoing_incident(
                 assert "for UPDATE stock" in incident["summary"]
 
     asyncio.run(run())
+
+
+def _with_heartbeats(spans, beats, now_s):
+    """Return the incidents, given the service, the span and the time of each heartbeat."""
+
+    async def run():
+        async with watched(spans.batch(end_s=now_s)) as stack:
+            stack.clock.now_s = now_s
+            running = RunningSpans(stack.clock)
+            for service, each, at in beats:
+                _heartbeat(running, each, at - seconds(each.start_ns), service=service)
+            return await _listed(_listing(stack, running))
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize("route", ["GET", "GET /events"])
+@pytest.mark.parametrize("every_s", [5, 40])
+def test_open_streams_through_a_proxy_are_no_incident(route, every_s):
+    spans, beats = Recording(), []
+    for at in range(900):
+        spans.query("proxy GET", at, facts=http(200))
+    for at in range(600, 860, every_s):
+        top = spans.add(f"proxy {route}", at, is_exported=False)
+        sent = call(
+            spans,
+            top,
+            "proxy call",
+            facts={"http.request.method": "GET", "url.full": "http://backend/events"},
+            is_exported=False,
+        )
+        beats += ("proxy", top, 905), ("proxy", sent, 905)
+    assert _with_heartbeats(spans, beats, 905) == []
+
+
+def test_one_open_socket_does_not_turn_idleness_into_an_outage():
+    spans = Recording().serve("web GET", range(600))
+    assert (
+        _with_heartbeats(
+            spans,
+            [("web", spans.add("web GET /ws", 590, is_exported=False), 1500)],
+            1500,
+        )
+        == []
+    )
+
+
+def test_running_calls_have_not_ended_together():
+    spans, beats = Recording(), []
+    for at in range(700):
+        is_hanging = at >= 600 and at % 3 == 0
+        top = spans.add("web GET", at, 0.02, is_exported=not is_hanging)
+        query = call(spans, top, "web q", facts=MYSQL, is_exported=not is_hanging)
+        if is_hanging:
+            beats += ("web", top, 700), ("web", query, 700)
+    found = [e["mechanism"] for e in _with_heartbeats(spans, beats, 700)]
+    assert len(found) == 1
+    assert "ended together" not in str(found)
+
+
+def test_hang_inside_a_traced_callee_is_one_incident_of_the_callee():
+    spans, beats = Recording(), []
+    for at in range(800):
+        is_hanging = at >= 600 and at % 2 == 0
+        top = spans.add("web GET", at, 0.02, is_exported=not is_hanging)
+        query = call(spans, top, "web q", facts=http(200), is_exported=not is_hanging)
+        served = spans.add(
+            "api GET", at + 0.002, 0.005, parent=query, is_exported=not is_hanging
+        )
+        if is_hanging:
+            beats += ("web", top, 800), ("web", query, 800), ("api", served, 800)
+    found = _with_heartbeats(spans, beats, 800)
+    assert "api" in [causes(e)[0] for e in found]

@@ -122,3 +122,28 @@ def test_route_that_occupies_its_service_is_blamed_instead_of_the_database():
 )
 def test_tables_of_statement(statement, tables):
     assert tables_of(fold_columns(statement)[:300]) == tables
+
+
+@pytest.mark.parametrize(
+    ("is_linked", "resumed_s", "count"),
+    [(True, 700, 1), (False, 700, 2), (True, 1_100, 2)],
+)
+def test_fault_explains_a_silence_only_if_it_is_linked_and_lasts_as_long(
+    is_linked, resumed_s, count
+):
+    spans = Recording().serve("admin GET", range(1_200))
+    for at in range(1_200):
+        spans.query("blog GET", at, error="boom" if 600 <= at < 700 else None)
+        if not 600 <= at < resumed_s:
+            (spans.query if is_linked else spans.add)("checkout POST", at)
+
+    assert len(spans.incidents(1_200)) == count
+
+
+def test_later_fault_with_more_impact_stands_for_the_incident():
+    spans = Recording()
+    for at in range(0, 2_000, 2):
+        spans.add("web GET /search", at, 0.3 if at >= 400 else 0.05)
+        spans.add("web POST /pay", at, 20 if at >= 1_900 else 0.05)
+
+    assert "POST /pay spent 20 s" in spans.incidents(2_030)[-1]["summary"]

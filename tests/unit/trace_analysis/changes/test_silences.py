@@ -341,11 +341,11 @@ def test_job_is_not_missed_while_all_requests_become_rare():
 @pytest.mark.parametrize(
     ("fault", "expected"),
     [
-        ({"error": "KeyError"}, [["shop", "web"]]),
+        ({"error": "KeyError"}, [["web"], ["shop"]]),
         ({"time_s": 0.4}, [["web"], ["shop"]]),
     ],
 )
-def test_concurrent_failures_explain_a_silence_but_a_slowdown_does_not(fault, expected):
+def test_fault_of_an_unrelated_service_explains_no_silence(fault, expected):
     spans = _with_shop(
         _with_shop(_web(), range(0, 600, 5)), range(600, 900, 5), **fault
     )

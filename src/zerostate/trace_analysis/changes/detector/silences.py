@@ -300,8 +300,15 @@ class Silences:
         is_last = (cells["start_s"] > gap.last_s - RECENT_S) & (
             cells["start_s"] <= gap.last_s
         )
-        if track.series.operation or not has_flag(cells[is_last], Flag.IS_JOB).all():
+        if (
+            track.series.operation
+            or not has_flag(cells[is_last], Flag.IS_JOB | Flag.IS_ORPHAN).all()
+        ):
             return False
+        pause_s = gap.wait_s
+        if has_flag(cells[is_last], Flag.IS_ORPHAN).any():
+            # A worker that polls also pauses for a restart, but not as long as a script.
+            pause_s, earlier = max(pause_s, thresholds.MIN_SERVICE_PRESENCE_S), ()
         first_s = gap.last_s - thresholds.MAX_BATCH_S
         summary = self._history.summary(60, first_s, gap.last_s)
         past = Silences(summary, 60, self._history, ())
@@ -317,7 +324,7 @@ class Silences:
         lasts_s = np.maximum.accumulate(np.append(since_s, last_starts_s(own)))[:-1]
         return any(
             not any(e.start_s - 60 <= at_s < e.progress.end_s for e in earlier)
-            for at_s in lasts_s[own["start_s"] - lasts_s >= gap.wait_s].tolist()
+            for at_s in lasts_s[own["start_s"] - lasts_s >= pause_s].tolist()
         )
 
     def _continues(self, codes: Iterable[int], gap: Gap) -> bool:

@@ -163,6 +163,8 @@ class Shape(NamedTuple):
         """Read a span. `error` is its status message, or None if it did not fail."""
         name = re.sub(ID_IN_NAME, r"\1?", name[:MAX_TEXT_CHARS])
         rejection = rejection_of(attributes) if kind == Kind.SERVER else ""
+        if error is not None and rejection in keys.OVERLOAD_STATUSES:
+            rejection = ""
         error = None if rejection else error
         status = status_of({} if error is None else attributes)
         if error is not None:

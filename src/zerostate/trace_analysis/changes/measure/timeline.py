@@ -174,3 +174,8 @@ class Timeline:
                     unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
                     waits_s = self.end_s - waiting["start_s"]
                     waiting["time_s"] = np.where(waits_s > unseen_s, waits_s, np.nan)
+
+
+def field_of(timeline: Timeline, field: str, origins: Array) -> Array:
+    """Return a field of each of the origins, or an empty string for -1."""
+    return np.array([*(getattr(each, field) for each in timeline.origins), ""])[origins]

@@ -64,13 +64,9 @@ _CALLEE_KEYS: Final = frozenset(
 )
 """On a call, they restate its resource. On a request, a host name may be a tenant's."""
 
-_CONFIDENTIAL_WORDS: Final = (
-    r"passw(?:or)?d|pwd|secret|token(?![a-z])|authorization|cookie|credential|signature"
-    r"|(?:api|access|private|signing|session)[._-]?key|connection[._-]?string"
-)
-_SECRET: Final = re.compile(_CONFIDENTIAL_WORDS, re.IGNORECASE)
+_SECRET: Final = re.compile(conventions.CONFIDENTIAL_WORDS, re.IGNORECASE)
 _SECRET_VALUE: Final = re.compile(
-    rf"(?:{_CONFIDENTIAL_WORDS})=|://[^/]*@", re.IGNORECASE
+    rf"(?:{conventions.CONFIDENTIAL_WORDS})=|://[^/]*@", re.IGNORECASE
 )
 """They match the attributes whose values must not reach summaries and notifications."""
 

@@ -12,9 +12,16 @@ from zerostate.trace_analysis.changes.facts import (
     shorten_error,
 )
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
+from zerostate.trace_analysis.changes.symptoms import label_of
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED
-from zerostate.trace_analysis.error_fingerprint import normalise_message, root_cause
+from zerostate.trace_analysis.error_fingerprint import (
+    message_key,
+    normalise_message,
+    root_cause,
+)
 
+_HEADING: Final = re.compile(r":$|^\d+ (?:\w+ )?errors?\b")
+_MAX_LINES: Final = 3
 _MAX_DEPTH: Final = 64
 MAX_MESSAGE_CHARS: Final = 500
 
@@ -24,7 +31,10 @@ def exception_text(fields: Sequence[str]) -> str:
     root = root_cause(*fields)
     # The package takes the room that the message needs, and a numeric type says nothing.
     kind = "" if root.type.isdigit() else root.type.rpartition(".")[2]
-    message = root.message.strip().partition("\n")[0]
+    message, *details = root.message.strip().split("\n")[:_MAX_LINES]
+    # Further lines, and their brackets above all, tend to quote the data of the request.
+    if _HEADING.search(message):
+        message = " ".join([message, *(e.partition(" [")[0].strip() for e in details)])
     return shorten_error(": ".join(filter(None, (kind, message))), MAX_MESSAGE_CHARS)
 
 
@@ -67,10 +77,15 @@ def _of_spans(case: Case) -> Reason | None:
 def _of_logs(case: Case) -> Reason | None:
     """Frameworks that turn an exception into a response often only log it."""
     failed = {low for each in case.alike for low in each.rows["trace_low"].tolist()}
+    status = label_of(case.timeline.labels, case.main.rows).error
+    # Without a trace id, a record is weaker evidence than any message of the spans.
+    is_explained = case.main.is_unanswered or (
+        message_key(status) and not is_response(status)
+    )
     by_error = defaultdict(list)
     for each in case.logs:
         is_own = any(each.traces) and not failed.isdisjoint(each.traces)
-        is_new = not (any(each.traces) or each.usual or case.main.is_unanswered)
+        is_new = not (any(each.traces) or each.usual or is_explained)
         if any(each.exception) and each.traces and (is_own or is_new):
             by_error[normalise_message(exception_text(each.exception))].append(each)
     own = max(
@@ -78,9 +93,8 @@ def _of_logs(case: Case) -> Reason | None:
     )
     traces = [low for each in own for low in each.traces]
     hits = sum(low in failed for low in traces)
-    if (hits or len(traces)) < max(
-        MIN_AFFECTED, CERTAIN_SHARE * max(len(failed), len(traces))
-    ):
+    covered = len(failed.intersection(traces)) if hits else len(traces)
+    if covered < max(MIN_AFFECTED, CERTAIN_SHARE * max(len(failed), len(set(traces)))):
         return None
     claim = fact("exception", error=exception_text(own[0].exception))
     proof = fact(

@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Iterator
+from typing import Final
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.contrast import MIN_CONFINEMENT_EVIDENCE
@@ -12,7 +13,6 @@ from zerostate.trace_analysis.changes.facts import (
 )
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import (
-    ID_IN_NAME,
     MAX_TEXT_CHARS,
     Array,
 )
@@ -23,6 +23,11 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_AFFECTED,
     MIN_RISK_RATIO,
 )
+
+_WORDS: Final = re.compile(
+    r"[a-z_.-]{0,30}(?:[A-Z][a-z]{2,12}){0,3}(?:(?<=[a-z])[0-9]{1,2})?"
+)
+"""Any other segment of a path may be an id or a token."""
 
 
 def unfinished_path(case: Case) -> Iterator[Reason]:
@@ -64,9 +69,8 @@ def _paths(case: Case, rows: Array, *, is_lost: bool = False) -> Counter[str]:
         for span in requests[-1:] if is_lost else requests:
             if span.key == key:
                 target = conventions.first_text(span.attributes, *conventions.URL_PATH)
-                path = re.sub(
-                    ID_IN_NAME, r"\1?", target[:MAX_TEXT_CHARS].partition("?")[0]
-                )
+                parts = target[:MAX_TEXT_CHARS].partition("?")[0].split("/")
+                path = "/".join(e if _WORDS.fullmatch(e) else "?" for e in parts)
                 has_route = "/" in span.name.rstrip("/*")
                 paths["" if has_route else path] += 1
     return paths

@@ -111,7 +111,10 @@ def expensive_client(case: Case) -> Iterator[Reason]:
             )
             share = requests.weights[each.has_value].sum()
             # A rare value of a victim is also missing from a small sample.
-            if share >= CERTAIN_SHARE and others * count >= MAX_SPARED * total:
+            if (
+                count / total <= CERTAIN_SHARE <= share
+                and others * count >= MAX_SPARED * total
+            ):
                 proof = fact("client_time", count=count, share=share, others=others)
                 found.append((share, each, proof))
     if found:
