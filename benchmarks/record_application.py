@@ -19,7 +19,7 @@ from real_applications.installation import install
 from real_applications.recording import record
 from real_applications.schedule import plan
 
-APPLICATIONS = ("wagtail", "directus", "kinto")
+APPLICATIONS = ("wagtail", "directus", "kinto", "ihatemoney")
 BUILD_DIR = Path(__file__).parents[1] / "build/real-applications"
 
 

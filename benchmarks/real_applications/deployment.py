@@ -53,7 +53,7 @@ class Deployment:
         self._proxy = Proxy(run_dir / "proxy", tools_dir, log_dir)
         self._cleanup = cleanup
         self._installation_dir = build_dir / application.name
-        self._site_dir = run_dir / "site"
+        self.site_dir = run_dir / "site"
         self._log_dir = log_dir
         self._releases = 0
 
@@ -70,7 +70,7 @@ class Deployment:
         for command in self.application.setup_commands:
             subprocess.run(
                 shlex.split(self._expand(command)),
-                cwd=self._site_dir,
+                cwd=self.site_dir,
                 env=self._variables(),
                 check=True,
             )
@@ -115,9 +115,9 @@ class Deployment:
 
     def _write_site(self, edit: Edit | None) -> None:
         source_dir = self.application.source_dir / "site"
-        shutil.copytree(source_dir, self._site_dir, dirs_exist_ok=True)
+        shutil.copytree(source_dir, self.site_dir, dirs_exist_ok=True)
         if edit:
-            path = self._site_dir / edit.file
+            path = self.site_dir / edit.file
             path.write_text(path.read_text().replace(edit.old, edit.new))
 
     def _start(self, service: str, command: str, port: int = 0) -> Process:
@@ -134,7 +134,7 @@ class Deployment:
             arguments,
             self._log_dir / f"{service}.log",
             is_ready=lambda: not port or send(health, {}, port) == health.status,
-            cwd=self._site_dir,
+            cwd=self.site_dir,
             env=self._variables(port) | TELEMETRY_VARIABLES | resource,
         )
         self._cleanup.callback(process.stop)
@@ -145,7 +145,7 @@ class Deployment:
         variables = {
             "PATH": f"{self._installation_dir}/bin:{os.environ['PATH']}",
             "VIRTUAL_ENV": str(self._installation_dir),
-            "HOME": str(self._site_dir),
+            "HOME": str(self.site_dir),
         }
         for name, value in self.application.variables.items():
             variables[name] = self._expand(value, port)
