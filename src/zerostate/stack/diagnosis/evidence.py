@@ -210,13 +210,11 @@ async def _recounted(
 ) -> list[LogChange]:
     """Compare the records, and search for the actions that other records may have hidden."""
     changes, _ = await log_changes(logs, scope, periods)
-    found = {each.template: each for each in changes}
+    found = {each.key: each for each in changes}
     doubtful = [each for each in changes if each.is_partial[1] and is_new_action(each)]
     for action in doubtful[:_MAX_RECOUNTS]:
         exact, _ = await log_changes(logs, scope.with_words(action.words), periods)
-        found |= {
-            each.template: each for each in exact if each.template == action.template
-        }
+        found |= {each.key: each for each in exact if each.template == action.template}
     return list(found.values())
 
 

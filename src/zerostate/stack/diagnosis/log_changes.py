@@ -95,7 +95,7 @@ async def log_changes(
     logs: LogReader, scope: Scope, periods: Periods
 ) -> tuple[list[LogChange], bool]:
     """Compare the records by template, and return whether the comparison is complete."""
-    found: dict[str, LogChange] = {}
+    found: dict[object, LogChange] = {}
     is_complete = True
     # Warnings are read separately, so that a flood of other records cannot hide them.
     for severity in (SEVERITY_NUMBERS["WARN"], 0):
@@ -110,7 +110,7 @@ async def log_changes(
             continue
         for each in await asyncio.to_thread(_compare, scope, periods, pages, severity):
             found.setdefault(
-                each.template, each._replace(is_warning=each.is_warning or severity > 0)
+                each.key, each._replace(is_warning=each.is_warning or severity > 0)
             )
     return list(found.values()), is_complete
 
@@ -127,13 +127,14 @@ def _compare(
     )
     before, during = _by_template(earlier, scope), _by_template(later, scope)
     changes = []
-    for template in sorted(before.keys() | during.keys()):
-        times_ns = (log.record.time_ns for log, _ in before[template])
+    for key in sorted(before.keys() | during.keys()):
+        template, _ = key
+        times_ns = (log.record.time_ns for log, _ in before[key])
         usual = sum(periods.is_baseline(at, at) for at in times_ns)
-        records = [log.record for log, _ in during[template]]
-        log, message = (during[template] or before[template])[0]
+        records = [log.record for log, _ in during[key]]
+        log, message = (during[key] or before[key])[0]
         attributes = dict(log.record.attributes)
-        resources = {id(e.origin): e.origin.resource for e, _ in during[template]}
+        resources = {id(e.origin): e.origin.resource for e, _ in during[key]}
         shared = selectors.shared_attributes(
             selectors.identity_of(dict(each.attributes)) for each in resources.values()
         )
@@ -184,9 +185,12 @@ def _body_of(log: StoredLog) -> str:
 
 def _by_template(
     page: LogPage, scope: Scope
-) -> defaultdict[str, list[tuple[StoredLog, Message]]]:
+) -> defaultdict[tuple[str, str], list[tuple[StoredLog, Message]]]:
     records = defaultdict(list)
     for log in filter(scope.accepts, page.logs):
         message = message_in(log)
-        records[normalise_message(message.text)].append((log, message))
+        # Frameworks log every exception with the same message.
+        records[normalise_message(message.text), exception_of(log)[0]].append(
+            (log, message)
+        )
     return records

@@ -15,6 +15,7 @@ from zerostate.stack.running.table import Entry
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
 from zerostate.trace_analysis.changes.measure.forest import charges_of
+from zerostate.trace_analysis.changes.measure.spans import find
 from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.changes.thresholds import STEP_S
 from zerostate.units import NS_PER_S
@@ -64,7 +65,8 @@ class HangingRequests:
 
 
 def _measure(entries: Sequence[Entry]) -> tuple[Charges, dict[int, Summary]]:
-    charges = charges_of(columns_of(each.row(each.seen_ns) for each in entries))
+    spans = columns_of(each.row(each.seen_ns) for each in entries)
+    charges = charges_of(spans)
     rows, is_own = charges.rows, charges.has_signal(Signal.OWN)
     is_request = is_own & ~(
         rows["is_job"] | rows["is_orphan"] | np.isnan(rows["time_s"])
@@ -77,6 +79,7 @@ def _measure(entries: Sequence[Entry]) -> tuple[Charges, dict[int, Summary]]:
     is_query = np.array([bool(each.tables) for each in charges.labels], bool)
     is_call &= np.array(is_comparable, bool)[rows["series"]] | is_query[rows["label"]]
     is_call &= np.isin(rows["request"], rows["request"][is_request])
+    rows["caller"] = spans.rows["parent"][find(spans.rows["key"], rows["request"])]
     rows["time_s"][is_own] = np.nan
     rows["is_orphan"] = rows["is_open_ended"] = is_request
     charges = charges.where(is_request | is_call)

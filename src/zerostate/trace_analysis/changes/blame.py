@@ -132,7 +132,10 @@ def blame(  # noqa: C901, PLR0911  # a list of rules
         and each.series.service != series.service
     ]
     is_shared = bool(sharers)
-    if release := _release(timeline, loss, sharers):
+    is_side_effect = any(
+        e.series.service == series.service and loss.is_minor(e) for e in concurrent
+    )
+    if not is_side_effect and (release := _release(timeline, loss, sharers)):
         return release
     if _is_starved(timeline, loss, concurrent):
         return Blame(symptom, series.service, Mechanism.MORE_LOAD)
@@ -254,7 +257,12 @@ def confined(
     chosen = typical_values(requests, at, codes[at])
     min_evidence = _MIN_VERSION_EVIDENCE if is_version else MIN_CONFINEMENT_EVIDENCE
     min_evidence += chance_of(len(chosen), len(np.unique(codes[at])))
-    proof = confinement(requests, np.isin(codes, chosen), rows[side] >= 0, min_evidence)
+    has_value = np.isin(codes, chosen)
+    # The successor of an instance may be healthy only because the fault has ended.
+    is_compared = (rows[side] >= 0) & (
+        rows["start_s"] <= rows["start_s"][has_value][-1]
+    )
+    proof = confinement(requests, has_value, is_compared, min_evidence)
     return proof and proof._replace(values=tuple(sorted(names[chosen].tolist())))
 
 

@@ -103,8 +103,6 @@ def confinement(
     """
     affected = has_value[requests.is_affected]
     is_other = has_key & ~requests.is_affected
-    # The successor of a value may be healthy only because the fault has ended.
-    is_other &= requests.is_earlier | np.logical_or.accumulate(has_value[::-1])[::-1]
     concurrent = has_value[is_other & ~requests.is_earlier]
     is_exclusive = len(concurrent) >= MIN_BASELINE and not concurrent.any()
     coverage = _MIN_EXCLUSIVE_COVERAGE if is_exclusive else _MIN_COVERAGE

@@ -15,7 +15,7 @@ from zerostate.trace_analysis.changes.network.faults import is_of_network, is_or
 from zerostate.trace_analysis.changes.places import blame_places
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.shared_causes import with_shared_causes
-from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.symptoms import Symptom, makes_more_calls
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     MIN_GAP_RATIO,
@@ -27,6 +27,8 @@ from zerostate.trace_analysis.changes.thresholds import (
 from zerostate.trace_analysis.changes.tracks import Effect
 
 _TRIGGERS: Final = (Mechanism.DEPLOYMENT, Mechanism.CACHE_MISSES)
+_CALL_OVERHEAD_RATIO: Final = 5
+
 _LEAD_S: Final = 3
 _MIN_STALL_S: Final = 0.5
 """A shorter delay neither reaches a timeout nor fills a backlog of connections."""
@@ -95,7 +97,7 @@ class Group:
                 for k, e in losses.items()
                 if e.series.signal is not Signal.CONNECTION
             }
-        key = max(losses, key=lambda each: (each[0], losses[each].impact))
+        key = max(losses, key=lambda each: (each[0], _weight(losses[each])))
         main = losses[key].core.main
         blamed = next(e for e in pools[key] if e.symptom.baseline is main.baseline)
         return blamed._replace(symptom=main)
@@ -105,6 +107,12 @@ class Group:
 
     def with_explained(self) -> list["Group"]:
         return [self, *(g for each in self.explained for g in each.with_explained())]
+
+
+def _weight(loss: Loss) -> float:
+    """Further calls also take the caller's own time, such as that of its ORM."""
+    is_loop = loss.is_delay and makes_more_calls(loss.main.rows, loss.main.baseline)
+    return loss.impact * (_CALL_OVERHEAD_RATIO if is_loop else 1)
 
 
 def groups_of(

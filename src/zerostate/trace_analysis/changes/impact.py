@@ -190,7 +190,10 @@ def losses_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> list[Loss]:
         series = each.series._replace(operation="", resource="")
         pools[series, each.effect].append(Loss([each]))
     found = [loss for pool in pools.values() for loss in _faults(timeline, pool)]
-    return sorted(map(from_onset, found), key=lambda each: each.start_s)
+    return sorted(
+        (_without_stragglers(from_onset(e)) for e in found),
+        key=lambda each: each.start_s,
+    )
 
 
 def _faults(timeline: Timeline, parts: Sequence[Loss]) -> Iterator[Loss]:
@@ -265,6 +268,21 @@ def from_onset(loss: Loss) -> Loss:
     """Drop the minor delays that precede both the alarm and the bulk of the impact."""
     onset_s = min(loss.core.start_s, loss.alarm_s)
     return loss.where([each.rows["start_s"] >= onset_s for each in loss.symptoms])
+
+
+def _without_stragglers(loss: Loss) -> Loss:
+    """Drop a delay or two long after all others, for which a rare route's change was still open."""
+    starts_s = loss.rows["start_s"]
+    for last in range(
+        max(MIN_BASELINE, len(starts_s) - MIN_AFFECTED), len(starts_s) - 1
+    ):
+        usual_gap_s = (starts_s[last] - starts_s[0]) / last
+        gap_s = starts_s[last + 1] - starts_s[last]
+        if loss.is_delay and gap_s > max(AFTERMATH_S, MINOR_RATIO * usual_gap_s):
+            return loss.where(
+                [e.rows["start_s"] <= starts_s[last] for e in loss.symptoms]
+            )
+    return loss
 
 
 def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Symptom]:

@@ -15,7 +15,7 @@ from zerostate.trace_analysis.changes.facts import (
     shorten,
 )
 from zerostate.trace_analysis.changes.grouping import Group, consumers
-from zerostate.trace_analysis.changes.measure.charges import Series, Signal
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal, is_running
 from zerostate.trace_analysis.changes.measure.spans import Array, by_start
 from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
@@ -286,15 +286,14 @@ def _waits(
     if series.signal is Signal.TRANSIT and is_complete:
         limit = list(_limit(timeline, series, series.server, start_s, group.end_s))
     starts_s = main.rows["start_s"]
-    requests = timeline.find_requests(main.rows["request"])
-    is_running = (requests["is_orphan"] & requests["is_open_ended"]).any()
+    have_ended = not is_running(timeline.find_requests(main.rows["request"])).any()
     ends_s = np.sort(starts_s + main.rows["time_s"])
     gap_s = median(np.diff(starts_s))
     # Short requests that queue behind a long one also end together.
     if limit:
         yield from limit
     elif (
-        not is_running
+        have_ended
         and len(starts_s) >= MIN_BASELINE
         and median(np.diff(ends_s)) < gap_s / 5
     ):

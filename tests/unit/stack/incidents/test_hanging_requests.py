@@ -263,3 +263,21 @@ def test_hang_inside_a_traced_callee_is_one_incident_of_the_callee():
             beats += ("web", top, 800), ("web", query, 800), ("api", served, 800)
     found = _with_heartbeats(spans, beats, 800)
     assert "api" in [causes(e)[0] for e in found]
+
+
+def test_request_that_runs_on_after_the_timeout_of_its_proxy_counts_once():
+    spans, beats = Recording(), []
+    for at in range(700):
+        is_hanging = at in range(600, 630, 5)
+        fields = {"time_s": 30, "error": ""} if is_hanging else {}
+        sent = spans.query(
+            "proxy GET", at, facts=http(504 if is_hanging else 200), **fields
+        )
+        top = spans.add("web GET /", at, parent=sent, is_exported=not is_hanging)
+        query = call(spans, top, "web query", facts=MYSQL, is_exported=not is_hanging)
+        if is_hanging:
+            beats += ("web", top, 700), ("web", query, 700)
+
+    assert briefs(_with_heartbeats(spans, beats, 700)) == [
+        ("mysql", "ongoing", 600, None, 6, 6)
+    ]

@@ -147,3 +147,33 @@ def test_later_fault_with_more_impact_stands_for_the_incident():
         spans.add("web POST /pay", at, 20 if at >= 1_900 else 0.05)
 
     assert "POST /pay spent 20 s" in spans.incidents(2_030)[-1]["summary"]
+
+
+def test_loop_of_queries_is_named_although_its_own_code_takes_longer():
+    spans = Recording()
+    for at in range(260):
+        count = 30 if at >= 200 else 1
+        queries = {f"table{n}": 0.005 for n in range(count)}
+        _serve(spans, at, queries, own_s=0.01 * count, route="a")
+
+    assert "made 30 calls instead of 1" in examine(spans).incident["summary"]
+
+
+def test_side_effect_of_a_lock_is_not_blamed_on_a_recent_release():
+    spans = Recording()
+    for at in range(420):
+        fields = {"resource": {"service.version": "2" if at >= 260 else "1"}}
+        _serve(spans, at, {}, route="a", **fields)
+        if 300 <= at < 330:
+            _serve(spans, at, {"ledger": 360 - at}, own_s=0.3, route="b", **fields)
+        elif not 260 <= at < 360:
+            _serve(spans, at, {"ledger": 0.004}, route="b", **fields)
+
+    assert examine(spans).cause == "postgresql"
+
+
+def test_one_slow_request_minutes_later_does_not_prolong_an_incident():
+    spans = Recording().serve("web GET", [*range(200), *range(451, 500)])
+    spans.serve("web GET", [*range(200, 240), 450], 1)
+
+    assert seconds(examine(spans).incident["endTimeUnixNano"]) == 240

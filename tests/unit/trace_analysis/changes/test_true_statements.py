@@ -341,3 +341,14 @@ def test_deletion_removes_a_logged_exception_after_its_spans_have_expired():
             assert b"secret" not in stored(stack)
 
     asyncio.run(run())
+
+
+def test_earlier_records_of_another_exception_are_not_counted():
+    logs = [
+        logged("request failed", times_s, facts=thrown(kind, "x").attributes)
+        for kind, times_s in (("KeyError", range(9)), ("OSError", FAULT))
+    ]
+
+    found = examine(requests(lambda at: failing(at in FAULT, "")), logs=logs)
+
+    assert found.reasons["exception"].endswith("OSError: x (40 records, and 0 before)")

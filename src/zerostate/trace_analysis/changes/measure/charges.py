@@ -85,6 +85,14 @@ that serves no request or message, and ``is_open_ended`` if it waits for a strea
 """
 
 
+def is_running(rows: Array) -> Array:
+    """Return a mask of the requests that only their heartbeats show.
+
+    Their ``caller`` is the span that called them, until a timeline finds its request.
+    """
+    return np.asarray(rows["is_orphan"] & rows["is_open_ended"])
+
+
 @dataclass(frozen=True, slots=True)
 class Charges:
     """Rows of `CHARGE`, and the lists that they index."""

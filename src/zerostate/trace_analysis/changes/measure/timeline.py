@@ -8,7 +8,12 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.trace_analysis.changes.measure.arrays import encode
-from zerostate.trace_analysis.changes.measure.charges import Charges, Series, Signal
+from zerostate.trace_analysis.changes.measure.charges import (
+    Charges,
+    Series,
+    Signal,
+    is_running,
+)
 from zerostate.trace_analysis.changes.measure.spans import Array, by_start, find
 from zerostate.trace_analysis.changes.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.service_names import service_names
@@ -99,6 +104,11 @@ class Timeline:
         transits = self.of_signal(Signal.TRANSIT)
         unanswered = transits[rows["callee"][transits] < 0]
         rows["time_s"][unanswered] = np.nan
+        if len(running := np.flatnonzero(is_running(rows))):
+            at = find(rows["span"][unanswered], rows["caller"][running])
+            rows["caller"][running] = np.append(
+                rows["request"][unanswered], np.uint64(0)
+            )[at]
         self._join_messages(is_continuous=is_continuous)
 
     def indexes(self, code: int) -> Array:

@@ -54,7 +54,7 @@ class SpanDetail(NamedTuple):
 
 
 class LogChange(NamedTuple):
-    """The records of a service that have one template.
+    """The records of a service that have one template and type of exception.
 
     Attributes:
         example: The message of the first record of the fault, or else of an earlier one.
@@ -86,6 +86,10 @@ class LogChange(NamedTuple):
     scope: str = ""
     is_partial: tuple[bool, bool] = (False, False)
     parameters: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        return self.template, *self.exception[:1]
 
 
 @dataclass(frozen=True, kw_only=True)
