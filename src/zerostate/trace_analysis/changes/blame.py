@@ -164,8 +164,7 @@ def _release(timeline: Timeline, loss: Loss, sharers: Sequence[Loss]) -> Blame |
     found = []
     for each in (loss, *sharers):
         proof = confined(timeline, each, "origin", "version")
-        is_callee = each is not loss and each.series.service == loss.series.server
-        if is_callee or not (proof and proof.is_new):
+        if not (proof and proof.is_new):
             return None
         if proof.is_against_past and not starts_with_release(
             timeline, each, proof.values

@@ -192,15 +192,9 @@ def _continues(group: Group, new: Blame) -> bool:
     is_open = any(each.is_open and each.code == symptom.code for each in group.symptoms)
     if symptom.start_s > group.end_s + QUIET_S and not is_open:
         return False
-    is_repeated = any(
-        (each.code, each.effect) == (symptom.code, symptom.effect)
-        and symptom.start_s <= each.last_s
-        for each in group.symptoms
-    )
     # A lasting regression must not absorb the later incidents of its service.
     return (
-        is_repeated
-        or not group.has(Mechanism.DEPLOYMENT)
+        not group.has(Mechanism.DEPLOYMENT)
         or new.mechanism is Mechanism.DEPLOYMENT
         or symptom.start_s <= group.start_s + AFTERMATH_S
         or (
@@ -258,9 +252,7 @@ def _explains(  # a list of rules
     if _is_silence(group):
         return _explains_silence(timeline, cause, group, waiting)
     if _is_silence(cause):
-        # Its callers wait for the remaining capacity.
-        is_with_onset = abs(group.start_s - cause.start_s) <= ONSET_S
-        return _is_slow_itself(group) and group.server in waiting and is_with_onset
+        return False
     if first.series.signal is Signal.QUEUE:
         is_queue = cause.symptoms[0].series.signal is Signal.QUEUE
         # A producer that was held up sends its messages at once when it is released.
@@ -311,21 +303,17 @@ def _is_consequence(
 ) -> bool:
     """Return whether the impact of `cause` reaches `group` by a call path or a shared process."""
     delay_s = group.start_s - cause.start_s
-    if all(each.series.signal is Signal.QUEUE for each in cause.symptoms):
-        is_failing = all(each.effect is Effect.FAILING for each in group.symptoms)
-        return group.server in waiting and abs(delay_s) <= ONSET_S and is_failing
     # The calls that a busy service makes also slow down the other users of their callee.
     is_shared = any(each.series.server == group.server for each in cause.symptoms)
-    is_shared = (
-        is_shared and group.loss.is_delay and group.loss.lost_s < cause.loss.lost_s
-    )
-    if is_shared or group.loss.is_minor(cause.loss):
+    if is_shared and group.loss.is_delay and group.loss.lost_s < cause.loss.lost_s:
+        return True
+    if group.loss.is_minor(cause.loss):
         # Other callees seem slow while a service is overloaded, or catches up afterwards.
         is_timely = (
             min(delay_s, abs(cause.loss.core.end_s - group.start_s)) <= AFTERMATH_S
         )
         is_of_waiter = is_timely and group.loss.series.service in waiting
-        return is_shared or group.server in waiting or is_of_waiter
+        return group.server in waiting or is_of_waiter
     if _spills_into(timeline, cause, group):
         # It may spill only once it has become worse, which starts further symptoms.
         return any(abs(group.start_s - s.start_s) <= ONSET_S for s in cause.symptoms)
@@ -343,10 +331,7 @@ def _is_consequence(
         and abs(group.start_s - each.start_s) <= _LEAD_S
         for each in cause.symptoms
     )
-    if delay_s <= (AFTERMATH_S if is_queueing or is_with_its_calls else ONSET_S):
-        return True
-    # Later failures must not disappear in an open incident because their route is rare.
-    return group.loss.is_delay and group.loss.begins_with(timeline, cause.loss)
+    return delay_s <= (AFTERMATH_S if is_queueing or is_with_its_calls else ONSET_S)
 
 
 def _is_too_small(cause: Group, group: Group) -> bool:

@@ -11,6 +11,7 @@ from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
     MAX_WARM_UP_DELAY_S,
     MIN_AFFECTED,
     MIN_BASELINE,
@@ -48,7 +49,8 @@ def _are_bystanders(own: Sequence[Symptom]) -> bool:
         all(each.change and each.change.track.is_pooled for each in own)
         and loss.is_delay
         and loss.delay_s < NOTICEABLE_S
-        and loss.lost_s < MIN_LOST_RATIO * (loss.end_s - loss.start_s) / 2
+        and loss.lost_s
+        < MIN_LOST_RATIO * max(loss.end_s - loss.start_s, AFTERMATH_S) / 2
     )
 
 

@@ -19,7 +19,6 @@ from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     CERTAIN_SHARE,
-    EXPORT_DELAY_S,
     MIN_AFFECTED,
     MIN_PERIOD_EVIDENCE,
     MIN_REQUEST_SLOWDOWN,
@@ -130,23 +129,12 @@ def symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
             found += _of_requests(timeline, change)
         else:
             found += _of_resource(timeline, change)
-    found = [each for each in found if not _is_premature(timeline, each)]
     slow = [
         s for s in found if (s.series.signal, s.effect) == (Signal.OWN, Effect.SLOW)
     ]
     for failures in (each for s in slow for each in _earlier_failures(timeline, s)):
         found += [] if _repeats(failures, found) else [failures]
     return found
-
-
-def _is_premature(timeline: Timeline, symptom: Symptom) -> bool:
-    """Return whether the server spans of failed calls may yet arrive, and blame another resource."""
-    rows = symptom.rows
-    return bool(
-        (symptom.series.signal, symptom.effect) == (Signal.TRANSIT, Effect.FAILING)
-        and (rows["callee"] < 0).all()
-        and symptom.start_s > timeline.end_s - EXPORT_DELAY_S
-    )
 
 
 def _of_silence(timeline: Timeline, change: Change) -> Iterator[Symptom]:

@@ -1,10 +1,13 @@
 """Tests of faults that show only in the sum of a service's many, rarely called routes."""
 
+from random import Random
+
 import pytest
 
 from kit.stack.incidents import mechanism, seconds
-from kit.stack.reasons import examine
-from kit.stack.recording import Recording
+from kit.stack.reasons import call, examine, examine_all
+from kit.stack.recording import MYSQL, Recording
+from kit.stack.spans import T0_NS
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.statements import fold_columns, tables_of
 
@@ -177,3 +180,47 @@ def test_one_slow_request_minutes_later_does_not_prolong_an_incident():
     spans.serve("web GET", [*range(200, 240), 450], 1)
 
     assert seconds(examine(spans).incident["endTimeUnixNano"]) == 240
+
+
+def _call(spans, parent, names, time_s, delay_s=0.002, error=None):
+    """Record a call of one service to another, and return its server span."""
+    caller, callee = names.split()
+    facts = {"http.request.method": "GET", "url.full": f"http://{callee}/"}
+    sent = call(
+        spans, parent, f"{caller} GET", time_s + delay_s, facts=facts, error=error
+    )
+    return spans.add(
+        f"{callee} GET",
+        (sent.start_ns - T0_NS) / 1e9,
+        time_s,
+        parent=sent,
+        is_exported=not error,
+    )
+
+
+def test_service_whose_packets_are_delayed_with_jitter_is_blamed_for_its_calls():
+    spans, random = Recording(), Random(1)
+    for at in range(400):
+        inbound_s, outbound_s = (
+            random.uniform(0.03, 0.27) if at >= 250 else 0.002 for _ in "ab"
+        )
+        top = spans.add("web GET", at, 0.02 + inbound_s + outbound_s)
+        _call(spans, top, "web catalog", 0.004)
+        served = _call(spans, top, "web advice", 0.01 + outbound_s, inbound_s)
+        _call(spans, served, "advice catalog", 0.004, outbound_s)
+
+    assert examine(spans).cause == "advice"
+
+
+def test_slightly_slow_database_does_not_explain_a_crash():
+    spans = Recording()
+    for at in range(400):
+        time_s, error = (
+            0.2 if 300 <= at < 330 else 0.004,
+            "refused" if 330 <= at < 370 else None,
+        )
+        top = spans.add("web GET", at, time_s + 0.02, error=error)
+        served = _call(spans, top, "web api", time_s + 0.01, error=error)
+        call(spans, served, "api query", time_s, facts=MYSQL, is_exported=not error)
+
+    assert [each.cause for each in examine_all(spans)] == ["mysql", "api"]
