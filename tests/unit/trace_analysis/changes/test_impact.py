@@ -182,7 +182,7 @@ def test_one_slow_request_minutes_later_does_not_prolong_an_incident():
     assert seconds(examine(spans).incident["endTimeUnixNano"]) == 240
 
 
-def _call(spans, parent, names, time_s, delay_s=0.002, error=None):
+def _call(spans, parent, names, time_s, delay_s=0.002, *, error=None):
     """Record a call of one service to another, and return its server span."""
     caller, callee = names.split()
     facts = {"http.request.method": "GET", "url.full": f"http://{callee}/"}

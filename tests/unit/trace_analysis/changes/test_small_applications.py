@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from kit.stack.incidents import briefs, mechanism
@@ -19,6 +20,8 @@ from kit.stack.reasons import (
 )
 from kit.stack.recording import Recording, http
 from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.changes.measure.forest import charges_of
+from zerostate.trace_analysis.changes.measure.spans import Spans
 
 _DATABASE = "postgresql://db:5432"
 
@@ -358,3 +361,9 @@ def test_requests_that_suffer_slightly_do_not_hide_the_value_of_the_others():
         "plan = a (13 of 13 sampled slow"
         in examine(requests(fields)).reasons["attribute"]
     )
+
+
+def test_links_of_omitted_spans_are_ignored():
+    spans = Spans.of(())._replace(links=np.array([[1, 2]], np.uint64))
+
+    assert len(charges_of(spans).rows) == 0

@@ -314,7 +314,7 @@ class _Forest:
         links = self.spans.links
         linking = find(self.rows["key"], links[:, 0])
         is_consumer = self.kind == Kind.CONSUMER
-        is_known = (linking >= 0) & is_consumer[linking]
+        is_known = np.append(is_consumer, False)[linking]
         consumers = np.flatnonzero(is_consumer)
         received = self._rows(np.append(consumers, linking[is_known]), Signal.RECEIPT)
         received["span"] = np.append(self.rows["parent"][consumers], links[is_known, 1])
