@@ -14,6 +14,7 @@ import asyncio
 import gzip
 import json
 import re
+import shlex
 import subprocess
 import sys
 from collections import Counter
@@ -126,6 +127,13 @@ def describe(totals: Counter) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("labels", nargs="+", type=Path)
+    parser.add_argument(
+        "--also",
+        action="append",
+        default=[],
+        metavar="COMMAND",
+        help="afterwards, run the scorer of a simulation or a public data set",
+    )
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--live", action="store_true", help="score notifications")
     mode.add_argument("--checkout", type=Path, help="score another checkout's stack")
@@ -140,7 +148,9 @@ def main() -> None:
         totals = score(labels, found)
         print(f"  {describe(totals)}", flush=True)
         overall += totals
-    print(describe(overall))
+    print(describe(overall), flush=True)
+    for command in arguments.also:
+        subprocess.run(shlex.split(command), check=True)
 
 
 if __name__ == "__main__":
