@@ -79,6 +79,33 @@ class Acknowledgement(TypedDict):
     timeUnixNano: str
 
 
+class Hold(TypedDict):
+    rule: str
+    reason: str
+    environment: str
+    service: str
+    operation: str
+    symptom: str
+    startTimeUnixNano: str
+    endTimeUnixNano: str | None
+    untilUnixNano: str
+    active: bool
+    incident: str | None
+
+
+class Transition(TypedDict):
+    sequence: int
+    kind: str
+    timeUnixNano: str
+    detail: str
+
+
+class Transitions(TypedDict):
+    id: str
+    aliases: list[str]
+    transitions: list[Transition]
+
+
 class Incident(TypedDict):
     id: str
     title: NotRequired[str]
@@ -88,6 +115,7 @@ class Incident(TypedDict):
     endTimeUnixNano: str | None
     status: str
     acknowledgement: NotRequired[Acknowledgement]
+    hold: NotRequired[Hold]
     effect: str
     symptom: NotRequired[str]
     episodes: NotRequired[list[Episode]]
@@ -117,6 +145,7 @@ class Deployment(TypedDict):
 
 class Incidents(TypedDict):
     incidents: list[Incident]
+    holds: NotRequired[list[Hold]]
     deployments: list[Deployment]
     enoughData: bool
     sparseServices: list[str]
