@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kit.stack.incidents import watched
+from kit.stack.incidents import watched, without_ids
 from kit.stack.spans import T0_NS, batch
 from kit.stack.traffic import during, traffic
 
@@ -57,14 +57,18 @@ def _exports(spans, interval_s):
     return [(at_s, batch(*own)) for at_s, own in sorted(groups.items())]
 
 
-async def _run(exports, end_s, *, is_live=False, restarts=()):
+async def _run(exports, end_s, *, is_live=False, restarts=(), ids=()):
+    """Return the incidents, and check that the ids of another run lead to them."""
     async with watched() as stack:
         for at, (at_s, spans) in enumerate(exports):
             await stack.store.write(spans)
             if at in restarts:
                 stack.restart()
             await stack.body(at_s if is_live else end_s)
-        return await stack.incidents(end_s)
+        found = await stack.incidents(end_s)
+        if ids:
+            assert [await stack.listing.incident(each) for each in ids] == found
+        return found
 
 
 # An example evaluates half an hour of traffic four times.
@@ -89,6 +93,11 @@ def test_live_imported_shuffled_and_restarted_runs_agree(faults, seed, is_linked
 
     imported = asyncio.run(_run([(end_s, spans)], end_s))
 
-    assert asyncio.run(_run(live, end_s, is_live=True)) == imported
-    assert asyncio.run(_run(shuffled, end_s, restarts={3, 7})) == imported
-    assert asyncio.run(_run(live, end_s, is_live=True, restarts=restarts)) == imported
+    ids = [each["id"] for each in imported]
+    for exports, options in (
+        (live, {"is_live": True}),
+        (shuffled, {"restarts": {3, 7}}),
+        (live, {"is_live": True, "restarts": restarts}),
+    ):
+        found = asyncio.run(_run(exports, end_s, ids=ids, **options))
+        assert without_ids(found) == without_ids(imported)

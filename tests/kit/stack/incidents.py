@@ -130,6 +130,14 @@ def by_start(body):
     return sorted(body["incidents"], key=lambda each: int(each["startTimeUnixNano"]))
 
 
+def without_ids(incidents):
+    """Drop the ids, which depend on what an incident looked like when it was first found."""
+    return [
+        each | {"id": "", "hold": each.get("hold", {}) | {"incident": ""}}
+        for each in incidents
+    ]
+
+
 def seconds(time_ns):
     """Convert a time of the API to the nearest second from `T0_NS`, or return None."""
     return time_ns and round((int(time_ns) - T0_NS) / 10**9)

@@ -1,6 +1,7 @@
-"""Notifications when an incident opens, changes materially, and ends."""
+"""Notifications of the stored transitions of incidents."""
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, final
@@ -11,64 +12,45 @@ from zerostate.stack.alerts.annotations import (
     error_annotations,
     reason_annotations,
 )
-from zerostate.stack.alerts.evaluation import Alerts, resolved_notification
+from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.explained_errors import explained_errors, names_of
-from zerostate.stack.alerts.incident_updates import STABLE_NS, change_of, reported_facts
 from zerostate.stack.alerts.news import (
-    RECENT_NS,
     Announcer,
     Check,
+    close,
     identity,
-    in_environment,
     pending,
 )
+from zerostate.stack.alerts.no_data import NO_DATA, no_data_alerts
 from zerostate.stack.alerts.notifications import (
     INCIDENT,
     NAME_LABEL,
-    UPDATES,
     Notification,
-    page_path,
 )
 from zerostate.stack.alerts.states import Alert, State, on_condition_false
 from zerostate.stack.diagnosis.incident_schemas import Incident
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.store import Reader
-from zerostate.trace_analysis.changes.incidents import digest
-from zerostate.trace_analysis.changes.thresholds import DAY_S, RECURRENCE_S
+from zerostate.trace_analysis.changes.lifecycle.rounds import (
+    SETTLE_S,
+    UPDATES,
+    Kind,
+    Record,
+)
+from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.units import NS_PER_S
-
-SETTLE_NS: Final = 60 * NS_PER_S
-"""How long an incident must be over or undetected, because late spans may extend it."""
-
-_MIN_FURTHER_REQUESTS: Final = 10
-
-_OUTCOMES: Final = {
-    "recovered": "Recovered",
-    "became_baseline": "Not recovered, but now treated as normal",
-    "no_data": "No more data, so recovery is unconfirmed",
-    "withdrawn": "No longer detected as a separate incident",
-}
 
 _UPDATE_LEADS: Final = {"worsened": "Much worse", "revised": "Revised cause"}
 
-_NO_DATA: Final = "no-data"
-_NO_DATA_SUMMARY: Final = (
-    "No requests are being recorded{}, after hours of steady traffic. Either the system or"
-    " the export of its telemetry is down."
-)
-
-_UNCONFIRMED_NS: Final = DAY_S * NS_PER_S
-"""An outage whose data has stopped is reported as ended only after this time."""
-
 _ERRORS_TIMEOUT_S: Final = 5
 
-_OLD_SILENCE_NS: Final = 3_600 * NS_PER_S
+_OLD_SILENCE_S: Final = 3_600
 
 
 @final
 class IncidentNews:
-    """Tracks incidents by the id under which they were first found."""
+    """The alerts of incidents. Each remembers the last transition that it has reported."""
 
     def __init__(
         self,
@@ -82,35 +64,29 @@ class IncidentNews:
         self._is_lagging = False
 
     async def check(self, before: Alerts, check: Check) -> Alerts:
-        current, now_ns = await self._current(before, check), check.now_ns
-        after = await self._no_data(before, check)
-        for key, alert in before.items():
-            if (
-                key.startswith(_NO_DATA)
-                or key in current
-                or alert.state is State.PENDING
-            ):
+        current = await self._current(before, check)
+        after = await no_data_alerts(before, check, self._finder, self._announcer)
+        for key in dict.fromkeys([*before, *current]):
+            record, incident = current.get(key, (None, None))
+            alert = before.get(key)
+            if record and incident:
+                if not alert or alert.state is not State.FIRING:
+                    alert = await self._open(key, alert, (record, incident), check)
+                if alert and alert.state is State.FIRING:
+                    alert = await self._follow(key, alert, (record, incident), check)
+            elif key.startswith(NO_DATA):
                 continue
-            if (
-                alert.state is State.FIRING
-                and now_ns - alert.seen_ns > SETTLE_NS
-                and not self._is_lagging
+            elif alert and alert.state is State.FIRING:
+                # Without a record, as after the loss of incidents.db, it may yet be found.
+                is_lost = not (record or self._is_lagging) and (
+                    check.now_ns - alert.seen_ns > SETTLE_S * NS_PER_S
+                )
+                if is_lost or (record and not record.is_open):
+                    alert = close(alert, "withdrawn", check)
+            if alert and (
+                alert.state is State.FIRING or on_condition_false(alert, check.now_ns)
             ):
-                after[key] = _close(alert, "withdrawn", check)
-            elif alert.state is State.FIRING or on_condition_false(alert, now_ns):
                 after[key] = alert
-        causes = {
-            (alert.labels.get("environment", ""), alert.labels.get("cause"))
-            for alert in before.values()
-            if alert.state is State.FIRING
-        }
-        for key, incident in current.items():
-            # The first signs of a further symptom usually merge into the open incident.
-            is_minor = incident["affectedRequests"] < _MIN_FURTHER_REQUESTS
-            cause = incident["environment"], incident["causes"][0]["name"]
-            is_covered = is_minor and cause in causes
-            if key in before or not (is_covered or self._is_old_silence(incident)):
-                after[key] = await self._advance(key, before.get(key), incident, check)
         return after
 
     async def erase(self, before: Alerts, check: Check) -> Alerts:
@@ -119,143 +95,120 @@ class IncidentNews:
         current = await self._current(before, check) if is_firing else {}
         after: dict[str, Alert] = {}
         for key, tracked in before.items():
-            if key.startswith(_NO_DATA):
+            if key.startswith(NO_DATA):
                 after[key] = tracked
                 continue
             alert = replace(tracked, annotations=erased(tracked.annotations))
             if alert.state is State.FIRING:
-                if key in current and _has_labels(current[key], alert):
-                    text = self._alert(key, current[key], check.now_ns).annotations
+                _, incident = current.get(key, (None, None))
+                if incident and _has_labels(incident, alert):
+                    text = self._alert(key, incident, check.now_ns).annotations
                     after[key] = replace(alert, annotations=text)
                     continue
-                alert = _close(alert, "withdrawn", check)
+                alert = close(alert, "withdrawn", check)
             # The id remains, so that nothing is reported again.
             after[key] = replace(alert, labels=identity(alert.labels))
         return after
 
-    def _is_old_silence(self, incident: Incident) -> bool:
-        """Return whether a service stopped long before the stack started, perhaps for good."""
-        started_ns = self._finder.evaluator.started_s * NS_PER_S
-        age_ns = started_ns - int(incident["startTimeUnixNano"])
-        return incident["effect"] == "silent" and age_ns > _OLD_SILENCE_NS
+    async def _current(
+        self, before: Alerts, check: Check
+    ) -> dict[str, tuple[Record, Incident | None]]:
+        """Return the incidents that are tracked or recent, by the id under which they are."""
+        evaluator = self._finder.evaluator
+        self._is_lagging = not await evaluator.catch_up()
+        if problem := evaluator.health.problem:
+            raise StoreUnavailableError(f"Incidents cannot be evaluated: {problem}.")
+        results, keys = evaluator.results, dict[str, str]()
+        # An earlier release may have reported an incident under another id.
+        for key in sorted(before, key=lambda e: before[e].state is not State.FIRING):
+            record = results.records.get(key) or self._finder.record(key)
+            if record and (
+                record.id not in keys
+                or before[keys[record.id]].state is not State.FIRING
+            ):
+                keys[record.id] = key
+        records = [
+            each
+            for each in results.records.values()
+            if each.id in keys
+            or each.is_open
+            or each.end_s * NS_PER_S >= check.since_ns
+        ]
+        wanted = {each.id for each in records}
+        found = [each for each in results.incidents if each[0].id in wanted]
+        bodies = {
+            e["id"]: e for e in self._finder.encode(found, check.now_ns / NS_PER_S)
+        }
+        # A service that stopped long before the stack started may be gone for good.
+        oldest_s = evaluator.started_s - _OLD_SILENCE_S
+        retired = {
+            each.id
+            for each, _ in found
+            if each.main.effect is Effect.SILENT and each.due_s < oldest_s
+        }
+        return {
+            keys.get(each.id, each.id): (each, bodies.get(each.id))
+            for each in sorted(records, key=lambda each: (each.start_s, each.id))
+            if each.id in keys or each.id not in retired
+        }
 
-    async def _no_data(self, before: Alerts, check: Check) -> dict[str, Alert]:
-        """Report that all requests of an environment have stopped, which no incident does."""
-        after, now_ns = {}, check.now_ns
-        for key, tracked in before.items():
-            if key.startswith(_NO_DATA) and tracked.state is State.FIRING:
-                stopped_s = tracked.fired_ns / NS_PER_S
-                last_s = await asyncio.to_thread(
-                    self._finder.evaluator.presence.last_request_s,
-                    tracked.labels.get("environment", ""),
-                    *(stopped_s, now_ns / NS_PER_S),
-                )
-                if last_s > stopped_s + 1:
-                    _close(tracked, "recovered", check)
-                elif now_ns - tracked.fired_ns > _UNCONFIRMED_NS:
-                    _close(tracked, "no_data", check)
-                else:
-                    after[key] = tracked
-        for environment, last_s in (await self._finder.unusual_stops()).items():
-            key = f"{_NO_DATA}-{digest(environment, '')}" if environment else _NO_DATA
-            labels = {NAME_LABEL: INCIDENT, "id": key, "environment": environment}
-            last_ns = int(last_s * NS_PER_S)
-            path = page_path(
-                "/", last_ns - 3 * RECENT_NS, now_ns, environment=environment
-            )
-            summary = _NO_DATA_SUMMARY.format(in_environment(environment))
-            text = self._announcer.annotations(summary, path)
-            alert = pending(labels, text, now_ns, now_ns)
-            is_new = key not in after and now_ns - last_ns <= RECENT_NS
-            if is_new and self._announcer.admit(alert.labels, check):
-                check.queue.append(Notification("firing", alert.labels, text, last_ns))
-                after[key] = replace(alert, state=State.FIRING, fired_ns=last_ns)
-        return after
+    async def _open(
+        self,
+        key: str,
+        tracked: Alert | None,
+        current: tuple[Record, Incident],
+        check: Check,
+    ) -> Alert | None:
+        """Report an incident that has opened, unless its end has been reported already."""
+        record, incident = current
+        end_ns = int(incident["endTimeUnixNano"] or check.now_ns)
+        is_resolved = tracked is not None and tracked.state is State.RESOLVED
+        if not record.last(Kind.OPENED) or end_ns < check.since_ns:
+            return tracked if is_resolved else None
+        if tracked and is_resolved:
+            is_ongoing = record.is_open and not incident["endTimeUnixNano"]
+            has_reopened = _unreported(record, tracked, [Kind.OPENED])
+            if not (is_ongoing or (has_reopened and end_ns > tracked.since_ns)):
+                return tracked
+        alert = _up_to(self._alert(key, incident, check.now_ns), record)
+        if self._is_silenced(alert, incident) or not self._announcer.admit(
+            alert.labels, check
+        ):
+            # It is reported later, unless it ends in the meantime.
+            return None if record.is_open else replace(alert, state=State.RESOLVED)
+        alert = replace(
+            await self._with_errors(alert, incident, check.now_ns),
+            state=State.FIRING,
+            fired_ns=min(check.now_ns, int(incident["startTimeUnixNano"])),
+        )
+        _announce(alert, "opened", check)
+        return alert
 
-    async def _current(self, before: Alerts, check: Check) -> dict[str, Incident]:
-        """Return the recent incidents, oldest first, by the id under which they are tracked."""
-        body = await self._finder.incidents((check.since_ns, check.now_ns))
-        if body.get("state") == "failed":
-            raise StoreUnavailableError(body["notice"])
-        # Results that have not caught up cannot show that anything has ended.
-        self._is_lagging = body.get("state") == "lagging"
-        found = {each["id"]: each for each in reversed(body["incidents"])}
-        missing, claimed = sorted(before.keys() - found.keys()), set[str]()
-        # Of the ids that lead to one incident, an open one continues.
-        for key in sorted(missing, key=lambda e: before[e].state is not State.FIRING):
-            alert = before[key]
-            if alert.state is State.FIRING or alert.since_ns > check.since_ns:
-                # An id changes when later spans revise the cause or the start.
-                same = await self._finder.incident(key)
-                if same and same["id"] in claimed:
-                    continue
-                if same and (same["id"] == key or same["id"] not in before):
-                    claimed.add(same["id"])
-                    found.pop(same["id"], None)
-                    found[key] = same
-                elif not same and self._is_lagging and not key.startswith(_NO_DATA):
-                    raise StoreUnavailableError(body["notice"])
-        return found
-
-    async def _advance(
-        self, key: str, tracked: Alert | None, incident: Incident, check: Check
+    async def _follow(
+        self, key: str, tracked: Alert, current: tuple[Record, Incident], check: Check
     ) -> Alert:
-        now_ns, end_ns = check.now_ns, int(incident["endTimeUnixNano"] or 0)
-        alert = self._alert(key, incident, now_ns)
-        is_over = (
-            bool(end_ns)
-            and now_ns - end_ns >= _settling_ns(incident)
-            and not self._is_lagging
-        )
-        if tracked is None:
-            # A second check must confirm it: the newest traces are still incomplete.
-            return alert
-        if tracked.state is State.RESOLVED and end_ns:
-            return tracked
-        if tracked.state is State.PENDING and 0 < end_ns < check.since_ns:
-            return replace(alert, state=State.RESOLVED)
-        # The page adds a silence under the present id, which may have been revised.
-        is_silenced = self._announcer.is_silenced(
-            {**alert.labels, "id": incident["id"]}
-        )
-        if tracked.state is State.FIRING:
-            # The labels identify the alert at the receiver, even if the cause is revised.
-            kept = {k: v for k, v in tracked.annotations.items() if k == "errors"}
-            text = {**alert.annotations, **kept}
-            alert = replace(tracked, seen_ns=now_ns, annotations=text)
-            if not end_ns and not is_silenced and "acknowledgement" not in incident:
-                alert = await self._update(alert, incident, check)
-        elif not is_silenced and self._announcer.admit(alert.labels, check):
-            alert = replace(
-                await self._with_errors(alert, incident, now_ns),
-                state=State.FIRING,
-                fired_ns=min(now_ns, int(incident["startTimeUnixNano"])),
-                reported=reported_facts(incident),
-            )
-            _announce(alert, "opened", check)
-        else:
-            return replace(alert, state=State.RESOLVED) if is_over else alert
-        if not is_over:
+        """Report the transitions of an incident whose alert is firing."""
+        (record, incident), now_ns = current, check.now_ns
+        # The labels identify the alert at the receiver, even if the cause is revised.
+        text = {**self._alert(key, incident, now_ns).annotations}
+        text |= {k: v for k, v in tracked.annotations.items() if k == "errors"}
+        alert = replace(tracked, seen_ns=now_ns, annotations=text)
+        if record.state is Kind.CLOSED:
+            alert = _up_to(await self._with_errors(alert, incident, now_ns), record)
+            end_ns = int(incident["endTimeUnixNano"] or 0)
+            return close(alert, record.transitions[-1].detail, check, end_ns)
+        is_muted = "acknowledgement" in incident or self._is_silenced(alert, incident)
+        if is_muted or not (kind := _unreported(record, alert, UPDATES)):
             return alert
         alert = await self._with_errors(alert, incident, now_ns)
-        return _close(alert, incident["status"], check, end_ns)
+        _announce(alert, "revised" if kind is Kind.REVISED else "worsened", check)
+        return _up_to(alert, record)
 
-    async def _update(self, alert: Alert, incident: Incident, check: Check) -> Alert:
-        """Report a change once it has lasted. `Alert.since_ns` is when there was last none."""
-        facts = reported_facts(incident)
-        reported = facts | dict(alert.reported)
-        if facts["measure"] != reported["measure"] or not float(reported["level"]):
-            reported |= {name: facts[name] for name in ("measure", "level")}
-        alert = replace(alert, reported=reported)
-        if not (event := change_of(incident, reported)):
-            return replace(alert, since_ns=check.now_ns)
-        wait_ns = SETTLE_NS // 2 if event == "worsened" else STABLE_NS
-        if check.now_ns - alert.since_ns < wait_ns:
-            return alert
-        sent = {name: "sent" for name in UPDATES if name == event or name in reported}
-        alert = await self._with_errors(alert, incident, check.now_ns)
-        _announce(alert, event, check)
-        return replace(alert, since_ns=check.now_ns, reported=facts | sent)
+    def _is_silenced(self, alert: Alert, incident: Incident) -> bool:
+        """The page adds a silence under its own id, which may not be that of the alert."""
+        return self._announcer.is_silenced(alert.labels) or self._announcer.is_silenced(
+            {**alert.labels, "id": incident["id"]}
+        )
 
     async def _with_errors(
         self, alert: Alert, incident: Incident, now_ns: int
@@ -286,14 +239,15 @@ class IncidentNews:
         return pending(labels, text, now_ns, now_ns)
 
 
-def _settling_ns(incident: Incident) -> int:
-    """Return how long after its last abnormal request the end of an incident is reported."""
-    if incident["status"] == "no_data" and incident["effect"] in ("failing", "silent"):
-        return _UNCONFIRMED_NS
-    is_intermittent = (
-        incident["status"] == "recovered" and len(incident.get("episodes", ())) > 1
-    )
-    return RECURRENCE_S * NS_PER_S + SETTLE_NS if is_intermittent else SETTLE_NS
+def _unreported(record: Record, alert: Alert, kinds: Sequence[Kind]) -> Kind | None:
+    """Return the first of the kinds that a transition since the last notification has."""
+    sequence = int(alert.reported.get("sequence", 0))
+    new = {each.kind for each in record.transitions if each.sequence > sequence}
+    return next((each for each in kinds if each in new), None)
+
+
+def _up_to(alert: Alert, record: Record) -> Alert:
+    return replace(alert, reported={"sequence": str(record.transitions[-1].sequence)})
 
 
 def _announce(alert: Alert, event: str, check: Check) -> None:
@@ -301,20 +255,6 @@ def _announce(alert: Alert, event: str, check: Check) -> None:
     if lead := _UPDATE_LEADS.get(event):
         text["summary"] = f"{lead}: {text['summary']}"
     check.queue.append(Notification("firing", alert.labels, text, alert.fired_ns))
-
-
-def _close(alert: Alert, outcome: str, check: Check, end_ns: int = 0) -> Alert:
-    summary = f"{_OUTCOMES[outcome]}: {alert.annotations['summary']}"
-    text = {"summary": summary, "outcome": outcome, "event": "closed"}
-    alert = replace(
-        alert,
-        state=State.RESOLVED,
-        since_ns=check.now_ns,
-        annotations={**alert.annotations, **text},
-    )
-    end_ns = max(alert.fired_ns, end_ns or check.now_ns)
-    check.queue.append(resolved_notification(alert, end_ns))
-    return alert
 
 
 def _has_labels(incident: Incident, alert: Alert) -> bool:

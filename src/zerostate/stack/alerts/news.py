@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Protocol, final
 
 from zerostate.stack.alerts.annotations import erased
-from zerostate.stack.alerts.evaluation import Alerts
+from zerostate.stack.alerts.evaluation import Alerts, resolved_notification
 from zerostate.stack.alerts.notifications import (
     INCIDENT,
     LIMIT,
@@ -30,6 +30,13 @@ MAX_PER_PERIOD: Final = 10
 PERIOD_NS: Final = 600 * NS_PER_S
 
 _MAX_SUMMARY_CHARACTERS: Final = 500
+
+_OUTCOMES: Final = {
+    "recovered": "Recovered",
+    "became_baseline": "Not recovered, but now treated as normal",
+    "no_data": "No more data, so recovery is unconfirmed",
+    "withdrawn": "No longer detected as a separate incident",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +119,21 @@ def pending(
         labels=_present(labels),
         annotations=annotations,
     )
+
+
+def close(alert: Alert, outcome: str, check: Check, end_ns: int = 0) -> Alert:
+    """Resolve the alert of an incident, and queue the notification of that."""
+    summary = f"{_OUTCOMES[outcome]}: {alert.annotations['summary']}"
+    text = {"summary": summary, "outcome": outcome, "event": "closed"}
+    alert = replace(
+        alert,
+        state=State.RESOLVED,
+        since_ns=check.now_ns,
+        annotations={**alert.annotations, **text},
+    )
+    end_ns = max(alert.fired_ns, end_ns or check.now_ns)
+    check.queue.append(resolved_notification(alert, end_ns))
+    return alert
 
 
 def without_text(

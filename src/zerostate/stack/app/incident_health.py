@@ -6,6 +6,7 @@ from typing import Final
 from zerostate.stack.api.prometheus.exposition import counter, unsuffixed
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.trace_analysis.changes.detector.records import Status
+from zerostate.trace_analysis.changes.facts import listed
 from zerostate.units import NS_PER_S
 
 MAX_LAG_S: Final = 120
@@ -22,6 +23,11 @@ def health_warnings(evaluator: Evaluator) -> dict[str, str]:
         return {
             "incidents": f"the evaluation of incidents has not caught up for {lag_s:,.0f} s,"
             " so incidents may be missing"
+        }
+    if problems := evaluator.results.problems:
+        return {
+            "incidents": f"an internal error stopped {listed(problems)}, so incidents may be"
+            " missing or incomplete; the log has the details"
         }
     if damaged := evaluator.database.damaged_files():
         return {

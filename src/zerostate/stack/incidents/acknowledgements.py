@@ -8,6 +8,7 @@ from zerostate.stack.diagnosis.incident_schemas import Acknowledgement
 from zerostate.stack.triage.store import Entry, Section, TriageStore
 from zerostate.trace_analysis.changes.detector.records import Status
 from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record
 from zerostate.units import NS_PER_S
 
 OPEN: Final = (Status.ONGOING, Status.NO_DATA)
@@ -24,8 +25,10 @@ class Acknowledgements:
         store: TriageStore,
         clock: Clock,
         resolve: Callable[[str], Incident | None],
+        record: Callable[[str], Record | None],
     ) -> None:
-        """`resolve` returns the incident to which a current or an earlier id leads."""
+        """`resolve` and `record` return the incident to which an id leads, and its lifecycle."""
+        self._record = record
         self._store, self._clock, self._resolve = store, clock, resolve
 
     def active(self) -> dict[str, Acknowledgement]:
@@ -54,9 +57,10 @@ class Acknowledgements:
         await self._store.update(_SECTION, change)
 
     def _current_id(self, key: str, entry: Entry) -> str:
-        """Return the id of an entry's incident, or '' if that has ended or recurred since."""
+        """Return the id of an entry's incident, or '' if that has ended, recurred or escalated since."""
         incident, now_s = self._resolve(key), self._clock.wall_ns() / NS_PER_S
         if incident is None or incident.status(now_s) not in OPEN:
             return ""
-        has_recurred = incident.periods_s[-1][0] > entry.at_ns / NS_PER_S
-        return "" if has_recurred else incident.id
+        escalation = (record := self._record(key)) and record.last(Kind.ESCALATED)
+        since_s = max(incident.periods_s[-1][0], escalation.at_s if escalation else 0)
+        return "" if since_s > entry.at_ns / NS_PER_S else incident.id

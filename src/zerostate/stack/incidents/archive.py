@@ -86,7 +86,11 @@ class SummaryArchive:
         return sum(each.spans + each.logs for each in minutes if not each.is_pruned)
 
     def can_replay(self, change: Change) -> bool:
-        minute = self.minutes.get(int(change.start_s // 60))
+        return not change.is_expired and self.has_spans(change.start_s)
+
+    def has_spans(self, at_s: float) -> bool:
+        """Return whether the finest summary of a time exists."""
+        minute = self.minutes.get(int(at_s // 60))
         return minute is not None and not minute.is_pruned
 
     def batch_end_s(self, step_s: int, first_s: float) -> float:

@@ -65,8 +65,9 @@ create table results(
 )
 """
 
-_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE, "")
-"""Version 4 has facts in place of sentences. `records` reads both."""
+_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE, "", "")
+"""Version 4 has facts in place of sentences, and 5 has changes that holds keep from being
+incidents. `records` reads all three."""
 
 _PRAGMAS: Final = (
     "PRAGMA auto_vacuum = INCREMENTAL",

@@ -1,14 +1,17 @@
-"""The encoding of an incident for the API."""
+"""The encoding of incidents, holds and transitions for the API."""
 
 from typing import Final
 
 from zerostate.stack.diagnosis import incident_schemas as schemas
 from zerostate.stack.diagnosis.evidence import reason_json
-from zerostate.trace_analysis.changes.detector.records import Status
+from zerostate.trace_analysis.changes.detector.records import Change, Status
 from zerostate.trace_analysis.changes.episodes import Chart, Example
+from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.lifecycle.rounds import Record
+from zerostate.trace_analysis.changes.narration import narrate
 from zerostate.trace_analysis.changes.titles import title_of
-from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.trace_analysis.changes.tracks import Effect, Track
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 MAX_OPERATIONS: Final = 20
@@ -32,16 +35,16 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
     effect = Effect.FAILING if main.effect in _KINDS_OF_FAILURE else main.effect
     healthy = main.healthy_example
     requests, failed = (0, 0) if main.effect is Effect.LOGGING else incident.requests
-    return {
+    body: schemas.Incident = {
         "id": incident.id,
         "title": title_of(incident, status),
-        "summary": incident.summary(status),
+        "summary": narrate(incident, status),
         "environment": main.environment,
         "startTimeUnixNano": nanos(incident.start_s),
         "endTimeUnixNano": None if status is Status.ONGOING else nanos(incident.end_s),
         "status": status.value,
         "effect": effect.value,
-        "symptom": main.effect.value,
+        "symptom": main.track.symptom or main.effect.value,
         "episodes": [
             {"startTimeUnixNano": nanos(start_s), "endTimeUnixNano": nanos(end_s)}
             for start_s, end_s in incident.periods_s
@@ -81,6 +84,58 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
             "stepNano": str(chart.step_s * NS_PER_S),
             "values": chart.values,
         },
+    }
+    if incident.hold:
+        is_active = status is Status.ONGOING
+        period_s = incident.start_s, None if is_active else incident.end_s
+        track = main.track._replace(series=chart.series, effect=main.effect)
+        body["hold"] = hold_json(incident.hold, track, period_s, is_active, incident.id)
+    return body
+
+
+def hold_json(
+    hold: Hold,
+    track: Track,
+    period_s: tuple[float, float | None],
+    is_active: bool,  # noqa: FBT001  # a field of the response
+    incident_id: str | None = None,
+) -> schemas.Hold:
+    series = track.series
+    return {
+        "rule": hold.rule,
+        "reason": str(hold.reason),
+        "environment": series.environment,
+        "service": series.service or series.server,
+        "operation": series.operation,
+        "symptom": track.symptom or track.effect.value,
+        "startTimeUnixNano": nanos(period_s[0]),
+        "endTimeUnixNano": None if period_s[1] is None else nanos(period_s[1]),
+        "untilUnixNano": nanos(hold.until_s),
+        "active": is_active,
+        "incident": incident_id,
+    }
+
+
+def held_change_json(change: Change, hold: Hold, now_s: float) -> schemas.Hold:
+    """Encode a hold, which is active until its change ends or its prediction is decided."""
+    end_s = None if change.is_open else change.progress.end_s
+    is_active = change.is_open and now_s <= hold.until_s
+    return hold_json(hold, change.track, (change.start_s, end_s), is_active)
+
+
+def transitions_json(record: Record) -> schemas.Transitions:
+    return {
+        "id": record.id,
+        "aliases": list(record.aliases),
+        "transitions": [
+            {
+                "sequence": each.sequence,
+                "kind": each.kind.value,
+                "timeUnixNano": nanos(each.at_s),
+                "detail": each.detail,
+            }
+            for each in record.transitions
+        ],
     }
 
 

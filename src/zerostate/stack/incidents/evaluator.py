@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import math
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import Context
@@ -13,9 +12,10 @@ from typing import Final, NamedTuple, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.stack.incidents.acceptances import accepted_times_s
+from zerostate.stack.incidents.assessment import Assessment, Results
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.expired_text import TextEraser
-from zerostate.stack.incidents.explainer import Explainer
 from zerostate.stack.incidents.presence import Presence
 from zerostate.stack.incidents.records import DamagedError
 from zerostate.stack.incidents.result_table import ResultTable
@@ -24,17 +24,14 @@ from zerostate.stack.incidents.summariser import RECENT_S, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.server.periodic import PERIODIC
-from zerostate.stack.triage.store import Entry, Section
 from zerostate.trace_analysis.changes.detector.progress import with_acceptance
 from zerostate.trace_analysis.changes.detector.records import (
-    DOUBTFUL,
     Change,
-    digest_of,
 )
 from zerostate.trace_analysis.changes.detector.replay import Replay
-from zerostate.trace_analysis.changes.episodes import Chart
-from zerostate.trace_analysis.changes.incidents import Incident, clusters
-from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, ONSET_S
+from zerostate.trace_analysis.changes.incidents import clusters
+from zerostate.trace_analysis.changes.isolation import Problems
+from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S
 from zerostate.units import NS_PER_S
 
 INTERVAL_S: Final = 60
@@ -47,7 +44,6 @@ _MAX_AWAITED_SPANS: Final = 2_000_000
 
 _UPKEEP_INTERVAL_S: Final = 60
 
-_ACCEPTED: Final = "accepted_incidents"
 
 _log: Final = logging.getLogger(__name__)
 
@@ -78,22 +74,16 @@ class Health:
     busy_s: float = 0
 
 
-class Results(NamedTuple):
-    """The incidents by start, the silences that are only gaps, and the spans of the future."""
-
-    incidents: Sequence[tuple[Incident, Chart]] = ()
-    blind_spots: Sequence[Change] = ()
-    early_spans: int = 0
-
-
 class _State:
     """The contents of the database. After any error, they are loaded again."""
 
-    def __init__(self, database: Database, sources: Sources) -> None:
-        self.summariser = Summariser(database, sources)
-        self.explainer = Explainer(database, sources, self.summariser)
+    def __init__(
+        self, database: Database, sources: Sources, problems: Problems
+    ) -> None:
+        self.summariser = Summariser(database, sources, problems)
+        self.assessment = Assessment(database, sources, self.summariser, problems)
+        self.explainer = self.assessment.explainer
         self.changes = database.facts("changes", Change)
-        self.is_explained = False
         self.accepted: dict[str, list[float]] = {}
         self.upkeep_s = -math.inf
         self.needs_scrub = False
@@ -103,7 +93,7 @@ class _State:
 
     def eraser(self) -> TextEraser:
         changes = self.changes.values()
-        return TextEraser(changes, self.summariser, self.explainer.witnessed_s)
+        return TextEraser(changes, self.summariser, self.assessment.judge.witnessed_s)
 
 
 @final
@@ -135,6 +125,7 @@ class Evaluator:
         self.started_s: Final = self._now_s()
         self._health = Health(success_s=self.started_s)
         self._state: _State | None = None
+        self._problems = Problems()
         self._round: asyncio.Task[None] | None = None
         self._started_rounds = self._last_complete = 0
         self._last_start_s = -math.inf
@@ -220,44 +211,16 @@ class Evaluator:
         if self._state is None:
             return False
         changes, eraser = self._state.changes.values(), self._state.eraser()
-        episodes = (e for each, _ in self.results.incidents for e in each.episodes)
+        episodes = self._state.explainer.episodes()
         has_text = any(eraser.episode(each) != each for each in episodes)
         return has_text or any(eraser.change(each) != each for each in changes)
 
     def _erase_text(self, state: _State) -> None:
         eraser = state.eraser()
         with self.database.transaction():
-            state.explainer.erase_text(eraser)
+            state.assessment.erase_text(eraser)
             self._save(state, list(map(eraser.change, state.changes.values())))
-        state.is_explained = self._must_erase_text = False
-
-    async def accept(self, incident: Incident) -> None:
-        """Make the present behaviour of an open incident normal. Raises like `TriageStore.update`."""
-        now_s, changes = self._now_s(), self._state.changes if self._state else {}
-        first_s = incident.start_s - 2 * ONSET_S
-        environment = incident.main.environment
-        services = {each.service for each in incident.operations} | {
-            incident.main.resource
-        }
-        # Its callers' requests would otherwise become an incident of their own.
-        secondary = [
-            each
-            for each in changes.values()
-            if each.is_secondary and each.is_open and each.start_s >= first_s
-            if each.track.series.environment == environment
-            and each.track.series.server.rpartition("/")[2]
-            in {s.rpartition("/")[2] for s in services}
-        ]
-        digests = {digest_of(each.track) for each in (*incident.changes, *secondary)}
-        entry = Entry("accepted", int(now_s * NS_PER_S), digests=tuple(sorted(digests)))
-
-        def add(entries: Section) -> None:
-            known = {each.id for each, _ in self.results.incidents}
-            for key in entries.keys() - known:
-                del entries[key]
-            entries[incident.id] = entry
-
-        await self.sources.triage.update(_ACCEPTED, add)
+        self._must_erase_text = False
 
     def _now_s(self) -> float:
         return self.clock.wall_ns() / NS_PER_S
@@ -306,15 +269,18 @@ class Evaluator:
         self.database.recover()
         if state := self._state:
             self.database.update_facts("changes", {}, state.changes)
-            state.explainer.save_all()
+            state.assessment.save_all()
         self._state = None
 
     async def _evaluate(self, now_s: float) -> None:
         if damage := self.damage:
             self.damage = None
             raise damage
+        self._problems.now_s = now_s
         if self._state is None:
-            self._state = await asyncio.to_thread(_State, self.database, self.sources)
+            self._state = await asyncio.to_thread(
+                _State, self.database, self.sources, self._problems
+            )
         state, erasures = self._state, self._erasures
         is_upkeep_due = now_s - state.upkeep_s >= min(
             _UPKEEP_INTERVAL_S, self.retention.keep_s / 10
@@ -336,7 +302,8 @@ class Evaluator:
             await asyncio.to_thread(state.explainer.forget, unknown)
             await state.explainer.forget_logs()
             await asyncio.to_thread(self.surveys.keep, ())
-            state.is_explained, self._done_erasures = False, erasures
+            await asyncio.to_thread(state.assessment.forget_withdrawn)
+            self._done_erasures = erasures
         elif is_upkeep_due and is_shared and math.isfinite(self.retention.keep_s):
             # Another stack may have deleted spans. The database expires only the oldest.
             oldest = (now_s - self.retention.keep_s) // 60 + 1
@@ -346,34 +313,13 @@ class Evaluator:
         has_changed |= await asyncio.to_thread(self._detect, state, now_s)
         if self._must_erase_text:
             await asyncio.to_thread(self._erase_text, state)
-        has_changed |= await state.explainer.witness(state.changes.values(), now_s)
         if is_upkeep_due and not (self.health.backlog_spans or self.is_deleting()):
             state.upkeep_s = now_s
             await state.summariser.note_expired_logs(now_s)
             has_changed |= await asyncio.to_thread(self._expire, state, now_s)
             counts = await self.sources.samples.minute_counts()
             state.needs_scrub |= await asyncio.to_thread(self.stored.expire, counts)
-        accepted = self._accepted()
-        if has_changed or accepted != state.accepted or not state.is_explained:
-            state.accepted = accepted
-            changes = [
-                with_acceptance(each, accepted) for each in state.changes.values()
-            ]
-            incidents = await state.explainer.incidents(changes, now_s)
-            await asyncio.to_thread(
-                self.surveys.keep, [each.id for each, _ in incidents]
-            )
-            blind = [each for each in changes if each.witness in DOUBTFUL]
-            self.results, state.is_explained = (
-                Results(incidents, blind),
-                state.explainer.is_settled,
-            )
-        ahead = (
-            n
-            for minute, n in state.summariser.counts.items()
-            if minute * 60 > now_s + MAX_IDLE_S
-        )
-        self.results = self.results._replace(early_spans=sum(ahead))
+        await self._assess(state, now_s, has_changed=has_changed)
         if not self.is_deleting():
             state.quiet_s = now_s
         if state.needs_scrub:
@@ -382,6 +328,21 @@ class Evaluator:
                 await asyncio.to_thread(self.database.scrub)
                 state.needs_scrub = False
 
+    async def _assess(self, state: _State, now_s: float, *, has_changed: bool) -> None:
+        accepted = accepted_times_s(self.sources.triage)
+        has_changed |= accepted != state.accepted
+        state.accepted = accepted
+        changes = [with_acceptance(each, accepted) for each in state.changes.values()]
+        await state.assessment.update(changes, now_s, has_changed=has_changed)
+        results, counts = state.assessment.results, state.summariser.counts
+        if results.records.keys() != self.results.records.keys() or has_changed:
+            ids = [each.id for each, _ in results.incidents]
+            await asyncio.to_thread(self.surveys.keep, ids)
+        ahead = (n for minute, n in counts.items() if minute * 60 > now_s + MAX_IDLE_S)
+        self.results = replace(
+            results, early_spans=sum(ahead), problems=self._problems.recent()
+        )
+
     async def _forget(
         self, state: _State, minutes: Sequence[int], now_s: float
     ) -> None:
@@ -389,22 +350,18 @@ class Evaluator:
             await asyncio.to_thread(state.explainer.forget, minutes)
             await asyncio.to_thread(self.surveys.keep, ())
             await state.summariser.forget(minutes, now_s)
-            state.is_explained, state.needs_scrub = False, True
-
-    def _accepted(self) -> dict[str, list[float]]:
-        accepted = defaultdict(list)
-        for entry in self.sources.triage.entries(_ACCEPTED).values():
-            for name in entry.digests:
-                accepted[name].append(entry.at_ns / NS_PER_S)
-        return accepted
+            await asyncio.to_thread(state.assessment.forget_withdrawn)
+            state.needs_scrub = True
 
     def _detect(self, state: _State, now_s: float) -> bool:
-        summariser, accepted = state.summariser, self._accepted()
+        summariser, accepted = state.summariser, accepted_times_s(self.sources.triage)
         was_stale = any(summariser.position.stale.values())
         minutes = summariser.archive.minutes if summariser.backlog else ()
         newest_s = 60 * max(minutes, default=-math.inf)
         with CPU_LIMITER:
-            replay = Replay(summariser.archive, accepted, now_s, self._check_open)
+            replay = Replay(
+                summariser.archive, accepted, now_s, self._check_open, self._problems
+            )
             found = replay.run(state.changes.values(), summariser.position, newest_s)
         return self._save(state, found, is_forced=was_stale)
 
@@ -427,22 +384,36 @@ class Evaluator:
     def _expire(self, state: _State, now_s: float) -> bool:
         keep_s, keep_incidents_s = self.retention
         has_changed = state.summariser.expire(now_s - keep_s)
-        minutes, witnessed_s = (
-            state.summariser.archive.minutes,
-            state.explainer.witnessed_s,
+        archive, oldest_s = (
+            state.summariser.archive,
+            now_s - max(keep_s, keep_incidents_s),
         )
+        witnessed_s = state.assessment.judge.witnessed_s
 
         def is_kept(change: Change) -> bool:
             progress = change.progress
             last_s = max(
                 progress.end_s, progress.seen_s, witnessed_s.get(change.key, 0)
             )
-            is_recent = last_s >= now_s - max(keep_s, keep_incidents_s)
-            return is_recent or int(progress.seen_s // 60) in minutes
+            is_recent = last_s >= oldest_s
+            return is_recent or int(progress.seen_s // 60) in archive.minutes
 
         # The changes of a cluster share their explanation, so they expire together.
         groups = clusters(state.changes.values())
         kept = [e for cluster in groups if any(map(is_kept, cluster)) for e in cluster]
+        # Otherwise a late span in their time would have them detected again, from nothing.
+        kept = [
+            replace(each, is_expired=True)
+            if not (
+                each.is_open
+                or each.is_expired
+                or archive.has_spans(each.progress.last_s)
+            )
+            and not archive.can_replay(each)
+            else each
+            for each in kept
+        ]
         has_changed |= self._save(state, kept)
+        has_changed |= state.assessment.expire(oldest_s, {e.key for e in kept})
         state.needs_scrub |= has_changed
         return has_changed

@@ -19,7 +19,7 @@ from zerostate.trace_analysis.changes.tracks import Effect, Track
 _KEPT_FIELDS: Final = (
     *("environment", "resource", "start_s", "end_s", "alarm_s", "known_s", "effect"),
     *("mechanism", "time_s", "requests", "failed_requests", "abnormal", "is_estimate"),
-    "failing_s",
+    *("failing_s", "failed_share", "delay_s", "excuse"),
 )
 """The fields of an episode that remain. A new field is reset unless it is listed here."""
 

@@ -2,13 +2,12 @@
 
 import asyncio
 import math
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from operator import le
 from time import monotonic
 from typing import Final, NamedTuple, final
-
-import numpy as np
 
 from zerostate.errors import ZeroStateError
 from zerostate.stack.incidents.database import Database
@@ -17,26 +16,40 @@ from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.investigator import Inquiry, Investigator
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, SLICE_S, Summariser
-from zerostate.stack.incidents.witnesses import Witnesses
-from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.episodes import Chart, Episode
+from zerostate.trace_analysis.changes.holds.excuses import excused
+from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident, clusters, window_s
-from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
+from zerostate.trace_analysis.changes.isolation import Problems
+from zerostate.trace_analysis.changes.lifecycle.present import latest_period, up_to_date
+from zerostate.trace_analysis.changes.lifecycle.recurrence import assemble
+from zerostate.trace_analysis.changes.lifecycle.remainders import (
+    unexplained,
+    with_bypass,
+)
+from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.messages import CONTEXT_MINUTES
-from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.outlines import (
     chart_of,
     chart_step_s,
     outline,
 )
-from zerostate.trace_analysis.changes.recurrence import assemble
-from zerostate.trace_analysis.changes.remainders import unexplained, with_bypass
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, EXPORT_DELAY_S
 from zerostate.trace_analysis.changes.tracks import Effect
 
-_STAGES: Final = ((Signal.REQUEST,), (Signal.UNFINISHED,), (Signal.LOG,))
-"""The secondary signals. Each is reported only where the earlier ones show nothing."""
+_LATEST: Final = "+latest"
+"""The suffix of the key under which the last minutes of a cluster are stored."""
+
+_SECONDARY: Final = (Signal.REQUEST, Signal.UNFINISHED, Signal.LOG)
+
+
+class Outcome(NamedTuple):
+    """The incidents by start, the changes whose spans show none, and the keys of both."""
+
+    incidents: list[tuple[Incident, Chart]]
+    holds: list[tuple[Change, Hold]]
+    accounted: set[str]
 
 
 class _Explained(NamedTuple):
@@ -77,13 +90,17 @@ class Explainer:
     """
 
     def __init__(
-        self, database: Database, sources: Sources, summariser: Summariser
+        self,
+        database: Database,
+        sources: Sources,
+        summariser: Summariser,
+        problems: Problems,
     ) -> None:
         """Load the stored state. Blocks."""
         self._database, self._sources, self._summariser = database, sources, summariser
         self._archive = summariser.archive
-        self._witnesses = Witnesses(sources, summariser)
-        self._investigator = Investigator(sources.evidence)
+        self._problems = problems
+        self._investigator = Investigator(sources.evidence, problems)
         self._arrivals: object = None
         self._earlier_arrivals: object = None
         self._awaits_signals = False
@@ -92,7 +109,6 @@ class Explainer:
         self.backlog = 0
         self._explained = database.facts("episodes", _Explained)
         self._charts = database.facts("charts", _Charted)
-        self.witnessed_s = database.facts("witnesses", float)
 
     @property
     def is_settled(self) -> bool:
@@ -104,7 +120,6 @@ class Explainer:
         """Write the state to a new database. Blocks."""
         self._database.update_facts("episodes", {}, self._explained)
         self._database.update_facts("charts", {}, self._charts)
-        self._database.update_facts("witnesses", {}, self.witnessed_s)
 
     def erase_text(self, eraser: TextEraser) -> None:
         """Remove the text of expired telemetry from the stored state. Blocks."""
@@ -119,11 +134,9 @@ class Explainer:
             key: each._replace(chart=eraser.chart(each.chart))
             for key, each in self._charts.items()
         }
-        witnessed_s = {eraser.key(key): at_s for key, at_s in self.witnessed_s.items()}
         self._database.update_facts("episodes", self._explained, explained)
         self._database.update_facts("charts", self._charts, charts)
-        self._database.update_facts("witnesses", self.witnessed_s, witnessed_s)
-        self._explained, self._charts, self.witnessed_s = explained, charts, witnessed_s
+        self._explained, self._charts = explained, charts
 
     def _storage_key(self, first: Change) -> str:
         """Return the key of the explanation of a cluster, given its first change.
@@ -134,66 +147,59 @@ class Explainer:
         if has_spans or key in self._explained:
             return key
         for stored_key, each in self._explained.items():
+            if stored_key.endswith(_LATEST):
+                continue
             followed = (own for episode in each.episodes for own in episode.changes)
             if key in followed or any(key == own[0] for own in each.inputs):
                 return stored_key
         return key
 
-    async def witness(self, changes: Iterable[Change], now_s: float) -> bool:
-        """Update `witnessed_s`, and return whether it has changed."""
-        old = self.witnessed_s
-        self.witnessed_s = await self._witnesses.update(changes, old, now_s)
-        if self.witnessed_s != old:
-            await asyncio.to_thread(
-                self._database.update_facts, "witnesses", old, self.witnessed_s
-            )
-        return self.witnessed_s != old
-
     async def incidents(
-        self, changes: Sequence[Change], now_s: float
-    ) -> list[tuple[Incident, Chart]]:
-        """Return the incidents of all changes, by start."""
+        self, changes: Sequence[Change], witnessed_s: Mapping[str, float], now_s: float
+    ) -> Outcome:
+        """Explain the changes that have no hold."""
         self._earlier_arrivals, self._arrivals = (
             self._arrivals,
             self._sources.arrivals(),
         )
         self._awaits_signals, self._deadline_s = False, math.inf
         self._deferred = set()
-        found = [
-            each
-            for each in changes
-            if not each.is_secondary
-            and (each.track.effect is not Effect.SILENT or each.key in self.witnessed_s)
-        ]
-        explained = await self._explain(clusters(found), now_s)
-
-        def assembled() -> list[Incident]:
-            episodes = (e for each in explained.values() for e in each.episodes)
-            return assemble(
-                episodes, {each.key: each for each in found}, self.witnessed_s
-            )
-
-        incidents = assembled()
-        for signals in _STAGES:
-            own = [each for each in changes if each.track.series.signal in signals]
-            remainders = unexplained(own, incidents, self._archive)
-            if own and (parts := await asyncio.to_thread(list, remainders)):
-                found += parts
-                groups = (
-                    clusters(parts)
-                    if Signal.REQUEST in signals
-                    else ([e] for e in parts)
-                )
-                explained |= await self._explain(groups, now_s)
-                incidents = assembled()
+        found, explained = dict[str, Change](), dict[str, _Explained]()
+        episodes, latest, incidents = list[Episode](), list[Episode](), list[Incident]()
+        by_stage = defaultdict(list)
+        for change in changes:
+            by_stage[_stage(change)].append(change)
+        for stage, own in sorted(by_stage.items()):
+            parts = own
+            if stage:
+                remainders = unexplained(own, incidents, self._archive)
+                parts = await asyncio.to_thread(list, remainders)
+            found |= {each.key: each for each in parts}
+            # Only the changes of resources and of whole requests are explained together.
+            groups = clusters(parts) if stage <= 1 else ([each] for each in parts)
+            for cluster in sorted(groups, key=lambda each: -each[0].start_s):
+                first, last = await self._explain_cluster(cluster, explained, now_s)
+                episodes += up_to_date(first, last, found, witnessed_s)
+                latest += last
+            if parts:
+                incidents = assemble(episodes, found, witnessed_s, latest)
         incidents = [with_bypass(each, changes) for each in incidents]
         counts = self._summariser.counts
         self.backlog = sum(counts.get(each, 1) for each in self._deferred)
+        holds = excused(found, incidents, _episodes_of(explained))
         if self.backlog:
             # Until the past is explained, it is unknown which of its explanations are obsolete.
-            explained = self._explained | explained
+            explained, holds = self._explained | explained, []
         charts = await asyncio.to_thread(self._store, explained, incidents)
-        return list(zip(incidents, charts, strict=True))
+        # A secondary change that was not explained belongs to the incident that covers it.
+        accounted = {each.key for each in changes if each.is_secondary} - found.keys()
+        accounted.update(e.key for each in incidents for e in each.changes)
+        accounted.update(each.key for each, _ in holds)
+        return Outcome(list(zip(incidents, charts, strict=True)), holds, accounted)
+
+    def episodes(self) -> list[Episode]:
+        """Return all stored episodes, including those that are no incident."""
+        return _episodes_of(self._explained)
 
     def forget(self, minutes: Iterable[int]) -> None:
         """Drop the explanations that have read any of the minutes. Blocks."""
@@ -235,59 +241,75 @@ class Explainer:
         self._explained = kept
         self._investigator.forget()
 
+    async def _explain_cluster(
+        self, cluster: Sequence[Change], explained: dict[str, _Explained], now_s: float
+    ) -> tuple[list[Episode], list[Episode]]:
+        """Add to `explained`, and return the episodes of the first and of the last minutes."""
+        key, found = self._storage_key(cluster[0]), list[list[Episode]]()
+        first_s, _ = period_s = window_s(cluster, self._summariser.counts)
+        healthy_s = first_s, int(cluster[0].start_s // 60) * 60
+        for own, inquiry in (
+            (key, Inquiry(cluster, period_s)),
+            (key + _LATEST, Inquiry(*latest_period(cluster), healthy_s)),
+        ):
+            new = await self._explain(own, inquiry, now_s) if inquiry.changes else None
+            explained |= {own: new} if new else {}
+            found.append([e for e in new.episodes if not e.excuse] if new else [])
+        return found[0], found[1]
+
     async def _explain(
-        self, groups: Iterable[Sequence[Change]], now_s: float
-    ) -> dict[str, _Explained]:
-        result = {}
-        for cluster in sorted(groups, key=lambda each: -each[0].start_s):
-            key = self._storage_key(cluster[0])
-            first_s, end_s = window_s(cluster, self._summariser.counts)
-            hanging = self._summariser.hanging.summaries
-            is_hanging = any(first_s <= minute * 60 < end_s for minute in hanging)
-            inputs = [
-                (
-                    e.key,
-                    e.start_s,
-                    min(e.progress.end_s if is_hanging else e.progress.last_s, end_s),
-                    e.level,
-                    e.closed_s > end_s,
-                )
-                for e in cluster
-            ]
-            is_settled = now_s > end_s + 2 * EXPORT_DELAY_S
-            version = self._archive.version(first_s, end_s)
-            new = _Explained((first_s, end_s), version, inputs, is_settled, [])
-            old = self._explained.get(key)
-            # Once spans have expired, they cannot improve an explanation.
-            if old is not None and self._archive.version(*old.window_s) < old.version:
-                result[key] = old
-                continue
-            is_same = old is not None and old[:4] == new[:4]
-            is_due = not is_settled or monotonic() < self._deadline_s
-            volume = (0, 0)
-            if is_same or is_due:
-                volume = await self._volume(new, old if is_same else None, now_s)
-            if old is not None and is_same and all(map(le, volume, old.volume)):
-                result[key] = old
-            elif not is_due:
-                # The past is explained in slices, so that new data does not wait for it.
-                self._deferred.update(range(first_s // 60, end_s // 60))
-                # Without its inputs, it stays due when no more logs or metrics arrive.
-                result |= {key: old._replace(inputs=[])} if old else {}
-            elif int(cluster[0].start_s // 60) in self._archive.minutes:
-                # Evidence that keeps timing out would otherwise use up every slice.
-                is_retry = old is not None and not old.is_settled and old[:3] == new[:3]
-                if is_settled and not is_retry:
-                    self._deadline_s = min(self._deadline_s, monotonic() + SLICE_S)
-                new = new._replace(volume=volume)
-                episodes, is_complete = await self._episodes(cluster, new, now_s)
-                if not (is_complete or is_settled):
-                    # Otherwise the next round would find the same inputs, and not retry.
-                    new = new._replace(inputs=[])
-                result[key] = new._replace(
-                    episodes=episodes, is_settled=is_settled and is_complete
-                )
-        return result
+        self, key: str, inquiry: Inquiry, now_s: float
+    ) -> _Explained | None:
+        cluster, (first_s, end_s) = inquiry.changes, inquiry.window_s
+        hanging = self._summariser.hanging.summaries
+        is_hanging = any(first_s <= minute * 60 < end_s for minute in hanging)
+        inputs = [
+            (
+                e.key,
+                e.start_s,
+                min(e.progress.end_s if is_hanging else e.progress.last_s, end_s),
+                e.level,
+                e.closed_s > end_s,
+            )
+            for e in cluster
+        ]
+        is_settled = now_s > end_s + 2 * EXPORT_DELAY_S
+        version = self._archive.version(first_s, end_s)
+        new = _Explained((first_s, end_s), version, inputs, is_settled, [])
+        old = self._explained.get(key)
+        # Once spans have expired, they cannot improve an explanation.
+        if old is not None and self._archive.version(*old.window_s) < old.version:
+            return old
+        is_same = old is not None and old[:4] == new[:4]
+        is_live = now_s < end_s + RECENT_S if inquiry.healthy_s else not is_settled
+        is_due = is_live or monotonic() < self._deadline_s
+        if is_same or is_due:
+            volume = await self._volume(new, old if is_same else None, now_s)
+            new = new._replace(volume=volume)
+        if old is not None and is_same and all(map(le, new.volume, old.volume)):
+            return old
+        if not is_due:
+            # The past is explained in slices, so that new data does not wait for it.
+            self._deferred.update(range(first_s // 60, end_s // 60))
+            # Without its inputs, it stays due when no more logs or metrics arrive.
+            return old and old._replace(inputs=[])
+        if int(cluster[0].start_s // 60) not in self._archive.minutes and (
+            inquiry.healthy_s or not any(each.is_open for each in cluster)
+        ):
+            return None
+        # Evidence that keeps timing out would otherwise use up every slice.
+        is_retry = old is not None and not old.is_settled and old[:3] == new[:3]
+        if not (is_live or is_retry):
+            self._deadline_s = min(self._deadline_s, monotonic() + SLICE_S)
+        failed = [outline(each, is_failed=True) for each in cluster]
+        episodes, is_complete = [] if inquiry.healthy_s else failed, True
+        with self._problems.isolate("the explanation of an incident"):
+            inquiry = inquiry._replace(volume=new.volume, is_settled=is_settled)
+            episodes, is_complete = await self._episodes(inquiry, now_s)
+        if not (is_complete or is_settled):
+            # Otherwise the next round would find the same inputs, and not retry.
+            new = new._replace(inputs=[])
+        return new._replace(episodes=episodes, is_settled=is_settled and is_complete)
 
     async def _volume(
         self, new: _Explained, old: _Explained | None, now_s: float
@@ -308,38 +330,41 @@ class Explainer:
             return old.volume if old else (0, 0)
 
     async def _episodes(
-        self, cluster: Sequence[Change], explained: _Explained, now_s: float
+        self, inquiry: Inquiry, now_s: float
     ) -> tuple[list[Episode], bool]:
-        """Return the episodes of a cluster, and whether all their evidence could be read."""
-        first, counts = cluster[0], self._summariser.counts
+        """Return the episodes of an inquiry, and whether all their evidence could be read."""
+        first, counts = inquiry.changes[0], self._summariser.counts
         if first.track.effect is Effect.LOGGING:
             return [await log_episode(self._sources.logs, first)], True
-        minute = int(first.start_s // 60)
-        if minute not in counts and minute not in self._summariser.hanging.summaries:
-            return list(map(outline, cluster)), True
-        parts = await self._summariser.reader.window(*explained.window_s, counts, now_s)
-        hanging, (first_s, end_s) = self._summariser.hanging.charges, explained.window_s
-        starts_s = hanging.rows["request_start_s"]
-        parts.append(hanging.where((starts_s >= first_s) & (starts_s < end_s)))
-        timeline = await asyncio.to_thread(_timeline, parts, first, now_s)
-        inquiry = Inquiry(
-            cluster, explained.window_s, explained.volume, explained.is_settled
-        )
-        return await self._investigator.episodes(timeline, inquiry)
+        minute, hanging = int(first.start_s // 60), self._summariser.hanging
+        if first.description or (
+            minute not in counts and minute not in hanging.summaries
+        ):
+            return [] if inquiry.healthy_s else list(
+                map(outline, inquiry.changes)
+            ), True
+        (first_s, end_s), reader = inquiry.window_s, self._summariser.reader
+        parts = await reader.window(first_s, end_s, counts, now_s)
+        if inquiry.healthy_s:
+            parts += await reader.window(*inquiry.healthy_s, counts, now_s)
+        starts_s = hanging.charges.rows["request_start_s"]
+        parts.append(hanging.charges.where((starts_s >= first_s) & (starts_s < end_s)))
+        return await self._investigator.episodes(parts, inquiry, now_s)
 
     def _store(
         self, explained: dict[str, _Explained], incidents: Sequence[Incident]
     ) -> list[Chart]:
         charts = {
-            each.id: self._chart(each)
+            each.derived_id: self._chart(each)
             for each in incidents
-            if each.outlasts_spans or len(each.periods_s) > 1
+            if each.outlasts_spans or each.development or len(each.periods_s) > 1
         }
         self._database.update_facts("episodes", self._explained, explained)
         self._database.update_facts("charts", self._charts, charts)
         self._explained, self._charts = explained, charts
         return [
-            charts[e.id].chart if e.id in charts else e.main.chart for e in incidents
+            charts[e.derived_id].chart if e.derived_id in charts else e.main.chart
+            for e in incidents
         ]
 
     def _chart(self, incident: Incident) -> _Charted:
@@ -352,7 +377,7 @@ class Explainer:
             self._archive.version(2 * start_s - end_s - BASELINE_S, last_s),
         )
         later_version = self._archive.version(last_s, last_s + 60 * CONTEXT_MINUTES)
-        old = self._charts.get(incident.id)
+        old = self._charts.get(incident.derived_id)
         # Once its own spans expire, later ones cannot improve a chart.
         if (
             old is not None
@@ -360,17 +385,19 @@ class Explainer:
             and (old.version, old.later_version) >= (version, later_version)
         ):
             return old
-        chart = chart_of(incident.main.track, start_s, end_s, self._archive)
+        chart = incident.main.chart
+        with self._problems.isolate("the chart of an incident"):
+            chart = chart_of(incident.main.track, start_s, end_s, self._archive)
         return _Charted(version, chart, later_version)
 
 
-def _timeline(parts: Sequence[Charges], change: Change, now_s: float) -> Timeline:
-    with CPU_LIMITER:
-        charges = Charges.join(parts)
-        environment, rows = change.track.series.environment, charges.rows
-        is_own = np.array(
-            [each.environment == environment for each in charges.series], bool
-        )
-        # After a request from a clock that is ahead, all other spans would seem overdue.
-        is_wanted = is_own[rows["series"]] & (rows["request_start_s"] < now_s + 1)
-        return Timeline(charges.where(is_wanted).compacted())
+def _stage(change: Change) -> int:
+    """Return the rank of a change. Each is reported only where the earlier ones show nothing."""
+    if change.track.symptom:
+        return len(_SECONDARY) + 1
+    signal = change.track.series.signal
+    return _SECONDARY.index(signal) + 1 if signal in _SECONDARY else 0
+
+
+def _episodes_of(explained: Mapping[str, _Explained]) -> list[Episode]:
+    return [episode for each in explained.values() for episode in each.episodes]

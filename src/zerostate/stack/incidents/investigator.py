@@ -13,15 +13,18 @@ from zerostate.errors import ZeroStateError
 from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.changes.detector.records import Change, Reason
+from zerostate.trace_analysis.changes.developments import is_timeless
 from zerostate.trace_analysis.changes.episodes import (
     Episode,
     explain_symptoms,
 )
+from zerostate.trace_analysis.changes.isolation import Problems
+from zerostate.trace_analysis.changes.measure.charges import Charges
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.outlines import hanging_episode, unfinished
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.revisions import merge_releases, with_reasons
-from zerostate.trace_analysis.changes.saturation import Meters
+from zerostate.trace_analysis.changes.saturation import Meters, Periods
 from zerostate.trace_analysis.changes.symptoms import Symptom, symptoms
 from zerostate.trace_analysis.changes.tracks import Effect
 
@@ -40,20 +43,26 @@ _log: Final = logging.getLogger(__name__)
 
 
 class Inquiry(NamedTuple):
-    """A cluster, the time that explains it, and the log records and data points in that."""
+    """Changes, and the time that explains them.
+
+    Attributes:
+        healthy_s: The time before the changes, if `window_s` has only their last minutes.
+        volume: The log records and the data points in the window.
+    """
 
     changes: Sequence[Change]
     window_s: tuple[int, int]
-    volume: tuple[int, int]
-    is_settled: bool
+    healthy_s: tuple[int, int] | None = None
+    volume: tuple[int, int] = (0, 0)
+    is_settled: bool = False
 
 
 @final
 class Investigator:
     """Evidence that cannot be read never hides an episode, which then has no reasons."""
 
-    def __init__(self, reader: EvidenceReader) -> None:
-        self._reader = reader
+    def __init__(self, reader: EvidenceReader, problems: Problems) -> None:
+        self._reader, self._problems = reader, problems
         self._remembered: dict[Hashable, tuple[tuple[int, ...], object]] = {}
         self._is_complete = True
 
@@ -61,10 +70,11 @@ class Investigator:
         self._remembered = {}
 
     async def episodes(
-        self, timeline: Timeline, inquiry: Inquiry
+        self, parts: Sequence[Charges], inquiry: Inquiry, now_s: float
     ) -> tuple[list[Episode], bool]:
         """Return the episodes, and whether all their evidence could be read."""
         self._is_complete, first = True, inquiry.changes[0]
+        timeline = await asyncio.to_thread(_timeline, parts, inquiry, now_s)
         found = await asyncio.to_thread(_symptoms, timeline, inquiry.changes)
         codes = {
             code
@@ -79,10 +89,10 @@ class Investigator:
             if code in codes or e.service in servers
         )
         read = partial(self._reader.meters, services, inquiry.window_s)
-        meters = (
-            await self._evidence((first.key, services), inquiry, found, read)
-            or Meters()
-        )
+        meters = Meters()
+        if not inquiry.healthy_s:
+            key: Hashable = first.key, services
+            meters = await self._evidence(key, inquiry, found, read) or meters
         pairs = await asyncio.to_thread(_explain, timeline, inquiry, found, meters)
         largest = np.argsort([-e.requests for e, _ in pairs], kind="stable")[
             :_MAX_CASES
@@ -103,6 +113,9 @@ class Investigator:
                 reasons = await self._evidence(
                     key, inquiry, case.symptoms, read_reasons
                 )
+            if inquiry.healthy_s:
+                reasons = list(filter(is_timeless, reasons or ()))
+                episode = replace(episode, healthy_example=None)  # noqa: PLW2901  # the same episode
             episodes.append(
                 with_reasons(replace(episode, origins=tuple(origins)), reasons or ())
             )
@@ -126,20 +139,36 @@ class Investigator:
         ):
             self._remembered[key] = old
             return cast("_Result", old[1])
+        result = None
         try:
-            result = await read()
+            with self._problems.isolate("the search for the reasons of an incident"):
+                result = await read()
         except ZeroStateError as error:
             _log.warning("cannot read the evidence of an incident: %s", error)
             self._is_complete = False
             return None
-        except Exception:  # noqa: BLE001  # a bug in a source must not stop the evaluation
-            _log.exception("cannot examine the evidence of an incident")
-            return None
-        if not inquiry.is_settled:
+        if result is not None and not inquiry.is_settled:
             self._remembered[key] = sizes, result
             if len(self._remembered) > _MAX_REMEMBERED:
                 del self._remembered[next(iter(self._remembered))]
         return result
+
+
+def _timeline(parts: Sequence[Charges], inquiry: Inquiry, now_s: float) -> Timeline:
+    with CPU_LIMITER:
+        charges = Charges.join(parts)
+        environment, rows = inquiry.changes[0].track.series.environment, charges.rows
+        is_own = np.array(
+            [each.environment == environment for each in charges.series], bool
+        )
+        # After a request from a clock that is ahead, all other spans would seem overdue.
+        is_wanted = is_own[rows["series"]] & (rows["request_start_s"] < now_s + 1)
+        charges = charges.where(is_wanted).compacted()
+        if inquiry.healthy_s:
+            # Any release in the time that is left out would seem to have started the fault.
+            origins = [each._replace(version="") for each in charges.origins]
+            charges = replace(charges, origins=origins)
+        return Timeline(charges)
 
 
 def _symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
@@ -155,4 +184,14 @@ def _explain(
     with CPU_LIMITER:
         if inquiry.changes[0].track.effect is Effect.HANGING:
             return [hanging_episode(timeline, inquiry.changes[0], found, meters)]
-        return explain_symptoms(timeline, found, meters, inquiry.window_s[1])
+        pairs = explain_symptoms(timeline, found, meters, inquiry.window_s[1])
+        if not (healthy_s := inquiry.healthy_s):
+            return pairs
+        return [
+            (
+                e,
+                case
+                and replace(case, periods=Periods(case.periods.during_s, healthy_s)),
+            )
+            for e, case in pairs
+        ]

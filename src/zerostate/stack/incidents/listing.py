@@ -12,15 +12,25 @@ from zerostate.stack.diagnosis import incident_schemas as schemas
 from zerostate.stack.diagnosis.concurrent_changes import period_ns, periods_of
 from zerostate.stack.diagnosis.log_changes import places_of
 from zerostate.stack.diagnosis.schemas import ConcurrentChanges
+from zerostate.stack.incidents.acceptances import accept
 from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
-from zerostate.stack.incidents.encoding import incident_json, nanos
+from zerostate.stack.incidents.assessment import Results
+from zerostate.stack.incidents.encoding import (
+    held_change_json,
+    incident_json,
+    nanos,
+    transitions_json,
+)
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis.changes.detector.records import Change, Status, Witness
+from zerostate.trace_analysis.changes.detector.records import Change, Status
 from zerostate.trace_analysis.changes.episodes import Chart
-from zerostate.trace_analysis.changes.facts import format_length
+from zerostate.trace_analysis.changes.facts import format_length, listed
+from zerostate.trace_analysis.changes.holds import batch, spans_missing
+from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident, digest
+from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
 from zerostate.units import NS_PER_S
@@ -49,6 +59,7 @@ class IncidentListing:
             triage or TriageStore(None),
             evaluator.clock,
             lambda key: found[0] if (found := self._resolve(key)) else None,
+            self.record,
         )
 
     async def incidents(
@@ -66,7 +77,14 @@ class IncidentListing:
     async def incident(self, incident_id: str) -> schemas.Incident | None:
         """Return an incident, or None if the id is invalid or the incident has expired."""
         found = await self._find(incident_id)
-        return found and self._encode([found], self._now_s())[0]
+        if found:
+            return self.encode([found], self._now_s())[0]
+        record = self.record(incident_id)
+        if not (record and (episode := record.last_seen)):
+            return None
+        incident = Incident([episode], [], id=record.id)
+        body = incident_json(incident, episode.chart, self._now_s())
+        return body | {"status": "withdrawn"}
 
     async def changes(self, incident_id: str) -> ConcurrentChanges | None:
         """Return the logs and metrics that changed with an incident, or None like `incident`."""
@@ -95,7 +113,9 @@ class IncidentListing:
             StoreUnavailableError: The decision cannot be stored.
         """
         if incident := await self._find_open(incident_id):
-            await self.evaluator.accept(incident)
+            evaluator = self.evaluator
+            now_ns = evaluator.clock.wall_ns()
+            await accept(evaluator.sources.triage, incident, evaluator.results, now_ns)
         return await self.incident(incident_id)
 
     async def acknowledge(
@@ -128,7 +148,7 @@ class IncidentListing:
             and is_unusual(presence.active_minutes(name, last_s))
         }
 
-    def _encode(
+    def encode(
         self, found: Sequence[tuple[Incident, Chart]], now_s: float
     ) -> list[schemas.Incident]:
         active = self._acknowledgements.active()
@@ -150,44 +170,30 @@ class IncidentListing:
         return self._resolve(incident_id)
 
     def _resolve(self, incident_id: str) -> tuple[Incident, Chart] | None:
-        """Find an incident by the time and the resource in an id.
+        record = self.record(incident_id)
+        found = self.evaluator.results.incidents if record else ()
+        return next((e for e in found if record and e[0].id == record.id), None)
 
-        Later spans may move the start of an incident or revise its cause, which changes its
-        id. An earlier id then still leads to it, as do those of release 0.3.0.
-        """
-        if not (match := _ID.fullmatch(incident_id)):
-            return None
-        at_s, candidates = int(match[1], 16), []
-        for incident, chart in self.evaluator.results.incidents:
-            if incident.id == incident_id:
-                return incident, chart
-            alarm_s = incident.episodes[0].alarm_s
-            if (
-                incident.start_s - AFTERMATH_S
-                <= at_s
-                <= max(incident.end_s, alarm_s) + AFTERMATH_S
-            ):
-                digests = [
-                    digest(incident.main.environment, n) for n in _names(incident)
-                ]
-                if match[2] in digests:
-                    rank = match[2] not in digests[:2], abs(alarm_s - at_s)
-                    candidates.append((rank, incident, chart))
-        return min(candidates, key=lambda each: each[0])[1:] if candidates else None
+    def record(self, incident_id: str) -> Record | None:
+        """Return the lifecycle to which an id leads, without waiting for the evaluation."""
+        results = self.evaluator.results
+        record = results.records.get(incident_id)
+        if record is None or record.state is Kind.MERGED:
+            live = (e for e in results.records.values() if e.state is not Kind.MERGED)
+            record = next((e for e in live if incident_id in e.aliases), None)
+        return record or results.records.get(_closest_id(incident_id, results))
+
+    async def transitions(self, incident_id: str) -> schemas.Transitions | None:
+        """Return the history of an incident, or None like `incident`."""
+        await self.evaluator.catch_up()
+        record = self.record(incident_id)
+        return record and transitions_json(record)
 
     async def aliases(self, incident_id: str, ids: Iterable[str]) -> set[str]:
         """Return those of `ids` that lead to the same incident as `incident_id`."""
-        if (found := await self._find(incident_id)) is None:
-            return set()
-        incident, aliases = found[0], set()
-        first_s = incident.start_s - AFTERMATH_S
-        last_s = max(incident.end_s, incident.episodes[0].alarm_s) + AFTERMATH_S
-        for match in filter(None, map(_ID.fullmatch, ids)):
-            if first_s <= int(match[1], 16) <= last_s:
-                other = await self._find(match[0])
-                if other and other[0].id == incident.id:
-                    aliases.add(match[0])
-        return aliases
+        await self.evaluator.catch_up()
+        record = self.record(incident_id)
+        return {each for each in ids if record and self.record(each) is record}
 
     def _now_s(self) -> float:
         return self.evaluator.clock.wall_ns() / NS_PER_S
@@ -209,8 +215,7 @@ class IncidentListing:
             and (incident.end_s >= first_s or incident.status(now_s) is Status.ONGOING)
             and environment in ("", incident.main.environment)
             and (
-                not service
-                or any(_is_named(name, service) for name in _names(incident))
+                not service or any(_is_named(name, service) for name in incident.names)
             )
         ]
         found.sort(key=lambda each: each[0].status(now_s) is not Status.ONGOING)
@@ -234,14 +239,21 @@ class IncidentListing:
             for each in services
             if environment in ("", each.environment) and _is_named(each.name, service)
         ]
+        held = [
+            (change, hold)
+            for change, hold in results.holds
+            if change.start_s < end_s
+            and (change.is_open or change.progress.end_s >= first_s)
+            and environment in ("", change.track.series.environment)
+            and _is_named(
+                change.track.series.service or change.track.series.server, service
+            )
+        ]
         blind = [
-            each
-            for each in results.blind_spots
-            if each.start_s < end_s
-            and (each.witness is not Witness.BATCH or each.start_s >= first_s)
-            and each.closed_s > min(end_s, now_s)
-            and environment in ("", each.track.series.environment)
-            and _is_named(each.track.series.service, service)
+            (change, hold)
+            for change, hold in held
+            if change.closed_s > min(end_s, now_s)
+            and (hold.rule != batch.RULE or change.start_s >= first_s)
         ]
         if end_s > now_s - MAX_IDLE_S and 0 < last_s < min(end_s, now_s) - NO_DATA_S:
             stops = {"": last_s}
@@ -254,6 +266,8 @@ class IncidentListing:
         elif not is_current:
             state = "lagging"
             notice = "The evaluation has not caught up with the spans, so incidents may be missing."
+        elif results.problems:
+            notice = f"An internal error stopped {listed(results.problems)}, so incidents may be missing or incomplete. The stack's log has the details."
         elif len(found) > MAX_INCIDENTS:
             notice = f"Only {MAX_INCIDENTS} of {len(found):,} incidents are listed; narrow the time range."
         elif found and state == "too_little_data":
@@ -262,8 +276,20 @@ class IncidentListing:
             notice = _blind_spots(
                 blind, results.early_spans if end_s > now_s - MAX_IDLE_S else 0
             )
+        bodies = self.encode(found[:MAX_INCIDENTS], now_s)
+        holds = [held_change_json(*each, now_s) for each in _one_per_symptom(held)]
+        holds = [
+            each
+            for each in (*holds, *(e["hold"] for e in bodies if "hold" in e))
+            if each["active"] or _reaches(each, times[0])
+        ]
+        holds.sort(key=lambda e: (not e["active"], -int(e["startTimeUnixNano"])))
+        if len(holds) > MAX_INCIDENTS and not notice:
+            notice = f"Only {MAX_INCIDENTS} of {len(holds):,} holds are listed; narrow the time range."
+        is_complete = is_current and not (problem or results.problems)
         return {
-            "incidents": self._encode(found[:MAX_INCIDENTS], now_s),
+            "incidents": bodies,
+            "holds": holds[:MAX_INCIDENTS],
             "deployments": [
                 each
                 for each in deployments
@@ -277,7 +303,7 @@ class IncidentListing:
             ),
             "analysedMinutes": minutes,
             "screenedMinutes": 0,
-            "complete": is_current and not problem and len(found) <= MAX_INCIDENTS,
+            "complete": is_complete and len(found) <= MAX_INCIDENTS,
             "notice": notice,
             "state": state,
             "lastRequestUnixNano": nanos(last_s) if last_s else None,
@@ -321,12 +347,47 @@ def _verdict(
     return "too_little_data", f"{prefix}: the time range has no requests."
 
 
-def _blind_spots(silences: Sequence[Change], early_spans: int) -> str:
-    def services(witness: Witness) -> str:
-        own = (each.track.series for each in silences if each.witness is witness)
+def _closest_id(incident_id: str, results: Results) -> str:
+    """Find an incident by the time and the resource in an id that was not assigned here.
+
+    Earlier releases changed an id whenever later spans revised its start or its cause, and
+    stacks that share a database assign their ids independently.
+    """
+    if not (match := _ID.fullmatch(incident_id)):
+        return ""
+    at_s, candidates = int(match[1], 16), []
+    for incident, _ in results.incidents:
+        alarm_s = incident.episodes[0].alarm_s
+        last_s = max(incident.end_s, alarm_s) + AFTERMATH_S
+        if incident.start_s - AFTERMATH_S <= at_s <= last_s:
+            digests = [digest(incident.main.environment, n) for n in incident.names]
+            if match[2] in digests:
+                rank = match[2] not in digests[:2], abs(alarm_s - at_s)
+                candidates.append((rank, incident.id))
+    return min(candidates)[1] if candidates else ""
+
+
+def _one_per_symptom(held: Sequence[tuple[Change, Hold]]) -> list[tuple[Change, Hold]]:
+    """Drop the holds that repeat another, as the tracks of one slow operation do."""
+    found: dict[object, tuple[Change, Hold]] = {}
+    for change, hold in sorted(held, key=lambda e: (e[0].track.is_pooled, e[0].key)):
+        series, effect, *_ = change.track
+        key = series[:3], effect, hold.rule, change.start_s // 60, change.is_open
+        found.setdefault(key, (change, hold))
+    return list(found.values())
+
+
+def _reaches(hold: schemas.Hold, first_ns: int) -> bool:
+    """Return whether a hold that is no longer active applied at or after a time."""
+    return int(hold["endTimeUnixNano"] or hold["untilUnixNano"]) >= first_ns
+
+
+def _blind_spots(silences: Sequence[tuple[Change, Hold]], early_spans: int) -> str:
+    def services(rule: str) -> str:
+        own = (each.track.series for each, hold in silences if hold.rule == rule)
         return ", ".join(sorted({each.service for each in own}))
 
-    if names := services(Witness.CALLS_SUCCEED):
+    if names := services(spans_missing.RULE):
         return (
             f"No spans arrive from {names}, although calls to it succeed."
             " Only its callers can show an incident in it."
@@ -336,7 +397,7 @@ def _blind_spots(silences: Sequence[Change], early_spans: int) -> str:
             f"{early_spans:,} spans are dated in the future, and are not evaluated until then."
             " Check the clocks of their hosts."
         )
-    if names := services(Witness.BATCH):
+    if names := services(batch.RULE):
         return (
             f"The jobs of {names} have stopped. They had started recently, so this may be"
             " the end of a batch, and is not reported as an incident."
@@ -348,13 +409,3 @@ def _is_named(name: str, service: str) -> bool:
     """Compare a display name with a filter; either may include a namespace."""
     is_qualified = name.endswith(f"/{service}") and "://" not in name
     return service in ("", name) or is_qualified or service.endswith(f"/{name}")
-
-
-def _names(incident: Incident) -> list[str]:
-    """Return the resource and the causes of an incident, and then all that suffer from it."""
-    return [
-        incident.main.resource,
-        *(each.name for each in incident.causes),
-        *(name for each in incident.episodes for name, _ in each.path),
-        *(each.service for each in incident.operations),
-    ]

@@ -28,12 +28,15 @@ from zerostate.trace_analysis.changes.detector import records as detector
 from zerostate.trace_analysis.changes.facts import (
     Fact,
 )
+from zerostate.trace_analysis.changes.holds.situation import Hold, Signs
+from zerostate.trace_analysis.changes.incidents import Severity
+from zerostate.trace_analysis.changes.lifecycle import rounds
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.spans import Origin
 from zerostate.trace_analysis.changes.measure.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
-FORMAT_VERSION: Final = 4
+FORMAT_VERSION: Final = 5
 
 _Value = TypeVar("_Value")
 
@@ -65,6 +68,7 @@ class _Track(_Array):
     series: _Series
     effect: Effect
     is_pooled: bool
+    symptom: str = ""
 
 
 class _Progress(_Array):
@@ -78,6 +82,13 @@ class _Progress(_Array):
     recent_s: float
     status: detector.Status
     worsening: float = 0
+
+
+class _Fact(_Map):
+    kind: str
+    values: (
+        "dict[str, _Fact | str | bool | int | float | tuple[_Fact | str, ...] | None]"
+    )
 
 
 class _Change(_Map):
@@ -94,15 +105,12 @@ class _Change(_Map):
     baseline: bytes
     baseline_s: float
     is_sampled: bool
-    witness: detector.Witness
+    witness: str
     share: float = 1
-
-
-class _Fact(_Map):
-    kind: str
-    values: (
-        "dict[str, _Fact | str | bool | int | float | tuple[_Fact | str, ...] | None]"
-    )
+    wait_s: float = 0
+    state: str = ""
+    description: _Fact | None = None
+    is_expired: bool = False
 
 
 class _Query(_Array):
@@ -198,6 +206,9 @@ class _Episode(_Map):
     reasons: tuple[_Reason, ...] = ()
     origins: tuple[_Origin, ...] = ()
     failing_s: float = 0
+    failed_share: float = 0
+    delay_s: float = 0
+    excuse: str = ""
 
     def __post_init__(self) -> None:
         # Up to version 3, subjects were text, whose parts a title needs.
@@ -229,6 +240,54 @@ class _Charted(_Array):
     later_version: int = 0
 
 
+class _Hold(_Array):
+    rule: str
+    reason: _Fact
+    until_s: float
+    is_final: bool
+    is_listed: bool
+
+
+class _Signs(_Array):
+    of_environment: bool
+    of_service: bool
+
+
+class _Judgement(_Array):
+    period_s: tuple[float, float]
+    version: tuple[float, int]
+    signs: _Signs
+    holds: list[_Hold]
+
+
+class _Severity(_Array):
+    is_failing: bool
+    failed_share: float
+    delay_s: float
+
+
+class _Transition(_Array):
+    sequence: int
+    kind: rounds.Kind
+    at_s: float
+    detail: str
+
+
+class _Record(_Map):
+    id: str
+    start_s: float
+    end_s: float
+    aliases: tuple[str, ...]
+    marks: tuple[str, ...]
+    origin: str
+    transitions: tuple[_Transition, ...]
+    reported: _Severity
+    topics: tuple[str, ...]
+    due: rounds.Kind | None
+    due_s: float
+    last_seen: _Episode | None
+
+
 class _Position(_Map):
     done_s: dict[int, float]
     stale: dict[int, list[tuple[float, float]]]
@@ -250,6 +309,8 @@ FACTS: Final[dict[str, type]] = {
     "changes": _Change,
     "episodes": _Explained,
     "charts": _Charted,
+    "holds": _Judgement,
+    "incidents": _Record,
     "position": _Position,
     "surveys": _Survey,
     "witnesses": float,
@@ -269,6 +330,10 @@ PARTS: Final[dict[type, type]] = {
     episodes.Example: _Example,
     episodes.Chart: _Chart,
     episodes.Episode: _Episode,
+    Hold: _Hold,
+    Signs: _Signs,
+    Severity: _Severity,
+    rounds.Transition: _Transition,
 }
 """The record of each class that occurs inside a fact."""
 

@@ -1,6 +1,7 @@
 """The charges of the requests that start in given minutes."""
 
 import asyncio
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, final
@@ -10,8 +11,9 @@ import numpy as np
 from zerostate._base.caches import LruCache
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
+from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
-from zerostate.trace_analysis.changes.measure.spans import Spans
+from zerostate.trace_analysis.changes.measure.spans import Spans, roots
 from zerostate.trace_analysis.changes.measure.summaries import with_shared_operations
 from zerostate.trace_analysis.changes.network.tasks import charges_with_tasks
 from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
@@ -29,6 +31,10 @@ _CACHED_MINUTES: Final = 25
 """An open incident is explained again in every round, from this many recent minutes."""
 
 _NAME_BYTES: Final = 400
+
+_PART: Final = "the measurement of some traces"
+_MAX_ATTEMPTS: Final = 200
+"""The parts of a batch that are tried in the search for the traces that cannot be measured."""
 
 
 def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
@@ -54,12 +60,19 @@ def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[
 class SpanReader:
     """The charges of a minute do not depend on the other minutes of its batch."""
 
-    def __init__(self, samples: SpanSamples) -> None:
-        self._samples = samples
+    def __init__(self, samples: SpanSamples, problems: Problems) -> None:
+        self._samples, self._problems = samples, problems
         self._cache = LruCache[int, Charges](_CACHE_BYTES)
 
     async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Charges:
         """Return the charges of one of the `batches` from the store."""
+        with self._problems.isolate(_PART):
+            return await self._read(batch, counts)
+        # Only the minutes whose spans cannot be converted are omitted.
+        halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
+        return Charges.join([await self.read(e, counts) for e in halves if all(halves)])
+
+    async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Charges:
         first_s, end_s = batch[0] * 60, (batch[-1] + 1) * 60
         spans = await self._spans(first_s, end_s)
         starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
@@ -70,7 +83,7 @@ class SpanReader:
             spans = await self._spans(first_s, reach_s)
         for minute in batch:
             self._cache.discard(minute)
-        return await asyncio.to_thread(_charges, spans, first_s, end_s)
+        return await asyncio.to_thread(_charges, spans, first_s, end_s, self._problems)
 
     async def window(
         self, first_s: int, end_s: int, counts: Mapping[int, int], now_s: float
@@ -104,9 +117,30 @@ class SpanReader:
         )
 
 
-def _charges(spans: Spans, first_s: int, end_s: int) -> Charges:
+def _measurable(spans: Spans, problems: Problems) -> Charges:
+    """Return the charges of spans, without the traces that cause an exception."""
+    parts, pending, attempts = list[Charges](), deque([spans]), 0
+    while pending and attempts < _MAX_ATTEMPTS:
+        part, attempts = pending.popleft(), attempts + 1
+        with problems.isolate(_PART):
+            parts.append(charges_with_tasks(part.detached(MARGIN_S, MAX_REQUEST_S)))
+            continue
+        # The traces that fail are usually alike, so each kind of root is tried separately.
+        tops = part.rows.take(roots(part.parents))
+        names = (tops[name] for name in ("origin", "shape", "trace_low"))
+        if (keys := next((e for e in names if e.min() < e.max()), None)) is not None:
+            distinct = np.unique(keys)
+            is_low = keys < distinct[len(distinct) // 2]
+            pending += [
+                Spans.of_rows(part.rows[mask], part.shapes, part.origins, part.links)
+                for mask in (is_low, ~is_low)
+            ]
+    return parts[0] if len(parts) == 1 else Charges.join(parts)
+
+
+def _charges(spans: Spans, first_s: int, end_s: int, problems: Problems) -> Charges:
     with CPU_LIMITER:
-        charges = charges_with_tasks(spans.detached(MARGIN_S, MAX_REQUEST_S))
+        charges = _measurable(spans, problems)
         rows = charges.rows
         is_long = rows["request_time_s"] > MAX_REQUEST_S
         rows["time_s"][is_long & charges.has_signal(Signal.OWN)] = np.nan

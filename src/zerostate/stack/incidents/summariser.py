@@ -22,6 +22,7 @@ from zerostate.stack.incidents.span_reader import (
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery
 from zerostate.trace_analysis.changes.detector.replay import Position
+from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.measure.charges import Charges
 from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
@@ -51,12 +52,15 @@ class Summariser:
         backlog: The spans that remain to be summarised.
     """
 
-    def __init__(self, database: Database, sources: Sources) -> None:
+    def __init__(
+        self, database: Database, sources: Sources, problems: Problems
+    ) -> None:
         """Load the stored state. Blocks."""
         self._database, self._sources = database, sources
+        self._problems = problems
         self.archive: Final = SummaryArchive(database)
         self.presence: Final = Presence(database)
-        self.reader: Final = SpanReader(sources.samples)
+        self.reader: Final = SpanReader(sources.samples, problems)
         self.position = database.facts("position", Position).get("", Position())
         self.counts: Mapping[int, int] = {}
         self.backlog = 0
@@ -97,7 +101,9 @@ class Summariser:
         arrivals = self._sources.arrivals()
         if has_changed or arrivals is None or arrivals != self._arrivals:
             self._arrivals = arrivals
-            has_changed |= await self._refresh_logs(self._recent_minutes(now_s), now_s)
+            with self._problems.isolate("the summary of log records"):
+                minutes = self._recent_minutes(now_s)
+                has_changed |= await self._refresh_logs(minutes, now_s)
         return await self._refresh_running(now_s) or has_changed
 
     def _mark_stale(self, earlier: Mapping[int, int]) -> set[int]:
@@ -150,11 +156,10 @@ class Summariser:
 
     def _store(self, batch: Sequence[int], charges: Charges, now_s: float) -> set[int]:
         """Store the summaries of a batch, and return the later minutes that it outdates."""
-        with CPU_LIMITER:
-            summaries = dict.fromkeys(batch, Summary()) | dict(
-                summarise(charges).split(60)
-            )
-            reaches_s = _reaches_s(charges, batch)
+        summaries = dict.fromkeys(batch, Summary())
+        with CPU_LIMITER, self._problems.isolate("the summary of some minutes"):
+            summaries |= dict(summarise(charges).split(60))
+        reaches_s = _reaches_s(charges, batch)
         old = {number: self.archive.minutes.get(number, Minute()) for number in batch}
         new = {
             number: old[number]._replace(
@@ -222,7 +227,8 @@ class Summariser:
         return True
 
     async def _refresh_running(self, now_s: float) -> bool:
-        await self.hanging.refresh()
+        with self._problems.isolate("the summary of running requests"):
+            await self.hanging.refresh()
         found, known = self.hanging.summaries, self.archive.minutes
         new = {}
         for number in {*found, *(n for n, each in known.items() if each.running)}:

@@ -1,29 +1,31 @@
-"""The other telemetry that continues during a silence, and so shows that it is an outage."""
+"""The other telemetry that continues during a silence, and so shows that it still lasts."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple, final
 
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, Summariser
 from zerostate.stack.store import LogQuery
-from zerostate.trace_analysis.changes.detector.records import DOUBTFUL, Change, Witness
-from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, QUIET_S
-from zerostate.trace_analysis.changes.tracks import Effect, Track
+from zerostate.trace_analysis.changes.detector.records import Change
+from zerostate.trace_analysis.changes.facts import define
+from zerostate.trace_analysis.changes.holds.situation import Hold, Signs
+from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, QUIET_S, SIGNS_S
 from zerostate.units import NS_PER_S
-
-_WITNESS_S: Final = 60, 180
-"""The time after the last request in which metrics or logs must continue. A program that is
-stopped exports them once more, and one that is restarted logs before its first request."""
 
 _MAX_PAUSE_S: Final = 3_600
 """After this long without any telemetry, later telemetry says nothing about a silence."""
-
 
 _MAX_DELAY_S: Final = 900
 """Spans that arrive later than this come from an import or a replayed queue."""
 
 _DELAY_SLACK_S: Final = 60
+
+_LATE: Final = define(
+    "held_for_late_spans",
+    "Its spans {delay_s:?have recently arrived up to {delay_s:length} late}{delay_s:^may be"
+    " among those that have yet to be evaluated}. It becomes an incident if none arrive.",
+)
 
 
 class _Delay(NamedTuple):
@@ -38,105 +40,116 @@ class Witnesses:
     def __init__(self, sources: Sources, summariser: Summariser) -> None:
         self._sources, self._summariser = sources, summariser
         self._checked: dict[str, object] = {}
+        self._signs_checked: dict[str, object] = {}
         self._open: dict[str, Change] = {}
-        self._delays: dict[Track, _Delay] = {}
+        self._delays: dict[object, _Delay] = {}
+
+    async def signs(self, change: Change, known: Signs, now_s: float) -> Signs:
+        """Return the signs of life at the start of a silence, given those found earlier."""
+        first_s = max(change.start_s + SIGNS_S[0], change.alarm_s)
+        last_s = first_s + SIGNS_S[1]
+        if not change.is_open:
+            # A program that is restarted logs before its first request.
+            last_s = min(last_s, change.progress.end_s - QUIET_S)
+        is_due = not all(known) and first_s < last_s and not change.is_expired
+        if not (is_due and self._has_news(self._signs_checked, change, last_s, now_s)):
+            return known
+        if not (known.of_environment or await self._latest_s(change, first_s, last_s)):
+            return known
+        own_s = await self._latest_s(
+            change, first_s, last_s, change.track.series.service
+        )
+        return Signs(of_environment=True, of_service=own_s > 0)
 
     async def update(
-        self, changes: Iterable[Change], known: dict[str, float], now_s: float
+        self,
+        silences: Sequence[tuple[Change, Sequence[Hold]]],
+        known: Mapping[str, float],
+        now_s: float,
     ) -> dict[str, float]:
-        """Return the time until which each silence that is an outage has been witnessed."""
-        found, checked = {}, dict[str, object]()
-        arrivals = self._sources.arrivals()
-        silences = [each for each in changes if each.track.effect is Effect.SILENT]
-        self._learn_delays(silences, now_s)
-        for change in silences:
-            if change.witness in DOUBTFUL or self._may_be_late(change, now_s):
-                continue
-            seen_s = known.get(change.key, 0)
-            # A backlog is summarised newest first, and meanwhile looks like a gap.
-            if not seen_s and self._summariser.is_pending(
-                change.start_s, change.alarm_s
-            ):
-                continue
-            if not seen_s and change.witness is Witness.SPANS:
-                seen_s = change.alarm_s
-            at_s = seen_s or change.start_s
-            version = (
-                arrivals,
-                self._reported_s(change),
-                self._summariser.archive.version(at_s, at_s + _MAX_PAUSE_S),
-            )
-            has_news = arrivals is None or self._checked.get(change.key) != version
-            checked[change.key] = version
-            if has_news and self._may_change(change, at_s, now_s):
-                seen_s = seen_s or await self._first(change)
-                while seen_s and change.is_open:
-                    later_s = await self._later(change, seen_s, now_s)
-                    if later_s <= seen_s:
-                        break
+        """Return the time until which each open silence has been witnessed, given its holds."""
+        found = {}
+        for change, holds in silences:
+            seen_s = max(known.get(change.key, 0), change.alarm_s)
+            if ends_s := [
+                each.until_s for each in holds if seen_s < each.until_s < now_s
+            ]:
+                # Nothing need have been recorded during a pause that was expected.
+                last_s = await self._last_request_s(change, seen_s, now_s)
+                seen_s = max([seen_s, *(each for each in ends_s if each < last_s)])
+            if self._has_news(self._checked, change, seen_s + _MAX_PAUSE_S, now_s):
+                while (later_s := await self._later(change, seen_s, now_s)) > seen_s:
                     seen_s = later_s
-            if seen_s:
-                found[change.key] = seen_s
-        self._checked = checked
+            found[change.key] = seen_s
         return found
 
-    def _learn_delays(self, silences: Sequence[Change], now_s: float) -> None:
+    def delayed(self, silences: Sequence[Change], now_s: float) -> dict[str, Hold]:
+        """Return the holds of the silences that late spans may yet fill. Call it once a round."""
+        self._learn_delays(silences, now_s)
+        found = {}
+        for change in silences:
+            delay_s = self._delays.get(change.track, _Delay(0, 0)).length_s
+            until_s = change.start_s + delay_s + _DELAY_SLACK_S
+            if change.is_open and delay_s and now_s < until_s:
+                found[change.key] = Hold("late_spans", _LATE(delay_s=delay_s), until_s)
+            # A backlog is summarised newest first, and meanwhile looks like a gap.
+            elif self._summariser.is_pending(change.start_s, change.alarm_s):
+                found[change.key] = Hold("late_spans", _LATE(), now_s)
+        return found
+
+    def _learn_delays(self, silences: Iterable[Change], now_s: float) -> None:
         """Remember how late the spans were that have filled a gap since the last round."""
-        keys = {each.key for each in silences}
+        current = {each.key: each for each in silences}
         self._delays = {
             k: e for k, e in self._delays.items() if e.seen_s > now_s - _MAX_PAUSE_S
         }
         for key, change in self._open.items():
-            if key not in keys and (delay_s := now_s - change.start_s) <= _MAX_DELAY_S:
+            if (
+                key not in current
+                and (delay_s := now_s - change.start_s) <= _MAX_DELAY_S
+            ):
                 earlier_s = self._delays.get(change.track, _Delay(0, 0)).length_s
                 self._delays[change.track] = _Delay(max(delay_s, earlier_s), now_s)
-        self._open = {each.key: each for each in silences if each.is_open}
+        self._open = {key: each for key, each in current.items() if each.is_open}
+        for checked in (self._checked, self._signs_checked):
+            for key in checked.keys() - current.keys():
+                del checked[key]
 
-    def _may_be_late(self, change: Change, now_s: float) -> bool:
-        delay = self._delays.get(change.track)
-        return bool(
-            change.is_open
-            and delay
-            and now_s - change.start_s < delay.length_s + _DELAY_SLACK_S
-        )
-
-    def _may_change(self, change: Change, at_s: float, now_s: float) -> bool:
-        """Return whether telemetry for the time after `at_s` may still be arriving."""
-        minute = self._summariser.archive.minutes.get(int(change.start_s // 60))
-        is_new = minute is not None and minute.stored_s > now_s - RECENT_S
-        return (
-            is_new
-            or change.key not in self._checked
-            or now_s - at_s < _MAX_PAUSE_S + RECENT_S
-        )
-
-    async def _first(self, change: Change) -> float:
-        first_s = max(change.start_s + _WITNESS_S[0], change.alarm_s)
-        last_s = first_s + _WITNESS_S[1] - _WITNESS_S[0]
-        if not change.is_open:
-            last_s = min(last_s, change.progress.end_s - QUIET_S)
-        return (
-            await self._other_signals(change, first_s, last_s)
-            if first_s < last_s
-            else 0
-        )
+    def _has_news(
+        self, checked: dict[str, object], change: Change, until_s: float, now_s: float
+    ) -> bool:
+        """Return whether telemetry up to a time may have arrived since the last call."""
+        archive, arrivals = self._summariser.archive, self._sources.arrivals()
+        minute = archive.minutes.get(int(change.start_s // 60))
+        is_imported = minute is not None and minute.stored_s > now_s - RECENT_S
+        if change.key in checked and not (is_imported or now_s < until_s + RECENT_S):
+            return False
+        spans = archive.version(until_s - _MAX_PAUSE_S, until_s)
+        version = arrivals, self._reported_s(change), spans
+        old, checked[change.key] = checked.get(change.key), version
+        return arrivals is None or old != version
 
     async def _later(self, change: Change, seen_s: float, now_s: float) -> float:
         last_s = min(seen_s + max(_MAX_PAUSE_S, change.usual_gap_s), now_s)
-        environment = change.track.series.environment
-        later_s = await asyncio.to_thread(
-            self._summariser.presence.last_request_s, environment, seen_s, last_s
-        )
+        later_s = await self._last_request_s(change, seen_s, last_s)
         if later_s < last_s - MAX_IDLE_S / 5:
-            later_s = max(later_s, await self._other_signals(change, seen_s, last_s))
+            later_s = max(later_s, await self._latest_s(change, seen_s, last_s))
         return later_s
+
+    async def _last_request_s(
+        self, change: Change, first_s: float, last_s: float
+    ) -> float:
+        environment = change.track.series.environment
+        return await asyncio.to_thread(
+            self._summariser.presence.last_request_s, environment, first_s, last_s
+        )
 
     def _reported_s(self, change: Change) -> float:
         since_s = change.start_s - MAX_IDLE_S
         return self._summariser.hanging.reported_s(*change.track.series[:2], since_s)
 
-    async def _other_signals(
-        self, change: Change, first_s: float, last_s: float
+    async def _latest_s(
+        self, change: Change, first_s: float, last_s: float, service: str = ""
     ) -> float:
         """Return the time of the last data point, log record or hanging request in a range, or 0."""
         environment = change.track.series.environment
@@ -144,11 +157,15 @@ class Witnesses:
         reported_s = self._reported_s(change)
         times_ns = [int(reported_s * NS_PER_S) if reported_s >= first_s else 0]
         if metrics := self._sources.metrics:
-            listing = await metrics.listing("", start_ns, end_ns, environment)
+            listing = await metrics.listing(service, start_ns, end_ns, environment)
             times_ns += [e.last_ns for own in listing.metrics.values() for e in own]
         if logs := self._sources.logs:
             query = LogQuery(
-                environment=environment, start_ns=start_ns, end_ns=end_ns, limit=1
+                service=service or None,
+                environment=environment,
+                start_ns=start_ns,
+                end_ns=end_ns,
+                limit=1,
             )
             times_ns += [each.record.time_ns for each in (await logs.find(query)).logs]
         return min(max(times_ns), end_ns) / NS_PER_S

@@ -41,7 +41,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Track
+from zerostate.trace_analysis.changes.tracks import DELAYS, FAILURES, Effect, Track
 
 MAX_CAUSES: Final = 5
 MAX_POINTS: Final = 120
@@ -116,6 +116,9 @@ class Episode:
         requests: The affected requests at their entry points, or the delayed messages.
         abnormal: The weight of its abnormal observations: failures, then the others.
         origins: The processes that served the affected requests.
+        failed_share: The share of its service's requests that failed since `failing_s`.
+        delay_s: The time that it added to the average request of its service.
+        excuse: The rule by which it is no incident, if any.
     """
 
     environment: str
@@ -147,14 +150,20 @@ class Episode:
     healthy_example: Example | None = None
     reasons: tuple[Reason, ...] = ()
     origins: tuple[Origin, ...] = ()
+    failed_share: float = 0
+    delay_s: float = 0
+    excuse: str = ""
 
 
 def explain_symptoms(
     timeline: Timeline, found: Sequence[Symptom], meters: Meters, known_s: float
-) -> list[tuple[Episode, Case]]:
+) -> list[tuple[Episode, Case | None]]:
     """Return the episodes of a timeline that is complete up to `known_s`, without reasons yet."""
     return [
-        (_episode(timeline, group, found, known_s), _case(timeline, group, meters))
+        (
+            _episode(timeline, group, found, known_s),
+            None if group.excuse else _case(timeline, group, meters),
+        )
         for group in groups_of(timeline, found, meters)
     ]
 
@@ -204,6 +213,9 @@ def _episode(
         or next(s.change for s in found if s.change)
     )
     return Episode(
+        excuse=group.excuse,
+        failed_share=_per_request(timeline, main, timed, is_failure=True),
+        delay_s=_per_request(timeline, main, timed, is_failure=False),
         environment=main.series.environment,
         resource=group.server,
         start_s=start_s,
@@ -234,6 +246,22 @@ def _episode(
         healthy_example=_healthy_example(timeline, main, found),
         chart=_chart(timeline, main, start_s, end_s),
     )
+
+
+def _per_request(
+    timeline: Timeline, main: Symptom, symptoms: Sequence[Symptom], *, is_failure: bool
+) -> float:
+    """Return the failures or the lost time for each request of the main symptom's service."""
+    service, effects = main.series.service, FAILURES if is_failure else DELAYS
+    own = [e for e in symptoms if e.series.service == service and e.effect in effects]
+    if not own:
+        return 0
+    loss = Loss(own)
+    starts_s = loss.rows["request_start_s"]
+    served = timeline.served({service}, starts_s.min(), starts_s.max())
+    is_affected = np.isin(served["request"], loss.rows["request"])
+    impact = served["weight"][is_affected].sum() if is_failure else loss.lost_s
+    return float(impact / max(served["weight"].sum(), 1))
 
 
 def _healthy_example(

@@ -4,6 +4,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from string import Formatter
 from typing import Any, Final, TypeAlias
 
@@ -68,6 +69,13 @@ def fact(kind: str, /, **values: "Value | np.number[Any] | np.bool_") -> Fact:
     for name in plain.keys() & {"error", "message"}:
         plain[name] = without_secrets(plain[name])
     return Fact(str(kind), plain)
+
+
+def define(kind: str, template: str) -> Callable[..., Fact]:
+    """Add the template of a hold or a symptom, and return the constructor of its facts."""
+    if TEMPLATES.setdefault(kind, template) != template:
+        raise ValueError(f"the kind of fact {kind!r} is already defined")
+    return partial(fact, kind)
 
 
 def without_secrets(message: str) -> str:

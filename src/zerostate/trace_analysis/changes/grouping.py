@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
-from zerostate.trace_analysis.changes.harmless import is_harmless
+from zerostate.trace_analysis.changes.harmless import excuse_of
 from zerostate.trace_analysis.changes.impact import Loss, losses_of, stages_of
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
@@ -40,6 +40,7 @@ class Group:
 
     blames: list[Blame]
     explained: list["Group"] = field(default_factory=list)
+    excuse: str = ""
 
     @property
     def server(self) -> str:
@@ -129,8 +130,8 @@ def groups_of(
         groups = _nest(timeline, environment, _merge(timeline, blames))
         parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
         for group, own in zip(groups, parts, strict=True):
-            if not is_harmless(timeline, own, parts):
-                tops.append(group)
+            group.excuse = excuse_of(timeline, own, parts)
+        tops += groups
     return sorted(tops, key=lambda group: (group.start_s, group.server))
 
 
@@ -244,7 +245,7 @@ def _uncertainty_s(group: Group) -> float:
     return MIN_GAP_RATIO * min(gaps_s) if _is_silence(group) else 0
 
 
-def _explains(  # a list of rules
+def _explains(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
     """Return whether `group` is the consequence of a concurrent `cause`."""

@@ -31,15 +31,13 @@ _MIN_FADING_RATIO: Final = 1.5
 """A fault ends abruptly if at all, whereas the delay of a warm-up keeps falling."""
 
 
-def is_harmless(
+def excuse_of(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
-) -> bool:
-    """Return whether the symptoms of one cause are no incident, given those of every cause."""
-    return (
-        _are_strays(timeline, own, groups)
-        or _are_bystanders(own)
-        or _is_warm_up(timeline, own)
-    )
+) -> str:
+    """Return why the symptoms of one cause are no incident, given those of every cause, or ''."""
+    if _are_strays(timeline, own, groups) or _are_bystanders(own):
+        return "minor"
+    return "warm_up" if _is_warm_up(timeline, own) else ""
 
 
 def _are_bystanders(own: Sequence[Symptom]) -> bool:

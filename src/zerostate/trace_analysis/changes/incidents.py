@@ -3,38 +3,34 @@
 import hashlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from functools import cached_property, partial
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 from itertools import accumulate
-from typing import Final
+from typing import Final, NamedTuple, Self
 
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector.records import Change, Reason, Status
+from zerostate.trace_analysis.changes.developments import differs, subject_of
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
 from zerostate.trace_analysis.changes.facts import (
     Fact,
-    Statement,
-    fact,
 )
+from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.measure.charges import Signal
-from zerostate.trace_analysis.changes.sentences import summary_of
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     EXPLAINED_S,
     QUIET_S,
 )
 from zerostate.trace_analysis.changes.tracks import DELAYS, FAILURES, Effect
-from zerostate.trace_analysis.error_fingerprint import message_key
 
 IDLE_GAPS: Final = 10
 """A rare operation has no data after this many of its usual intervals."""
 
-_EXPLAINED_REQUESTS: Final = 60
 _MAX_FURTHER_SPANS: Final = 30_000
-"""A window grows on each side until it has that many requests, or that many more spans."""
+"""A window grows on each side until it has enough requests, or that many more spans."""
 
 _CALLS: Final = (Signal.CALL, Signal.CONNECTION)
 
@@ -42,7 +38,7 @@ _SIMILAR_RATIO: Final = 2
 _BUSIER_RATIO: Final = 4
 
 
-_OF_THE_REQUESTS: Final = ("attribute", "line")
+OF_THE_REQUESTS: Final = ("attribute", "line")
 """These reasons describe the requests of one episode, and may be false for the others."""
 
 
@@ -78,7 +74,9 @@ def _reach_s(change: Change) -> float:
 def window_s(cluster: Sequence[Change], counts: Mapping[int, int]) -> tuple[int, int]:
     """Return the entire minutes whose spans explain a cluster, given the spans per minute."""
     gaps_s = [e.usual_gap_s for e in cluster if e.track.effect is not Effect.SILENT]
-    wanted_s = min(_EXPLAINED_REQUESTS * min(gaps_s, default=0), thresholds.DAY_S)
+    wanted_s = min(
+        thresholds.EXPLAINED_REQUESTS * min(gaps_s, default=0), thresholds.DAY_S
+    )
     further = int(wanted_s - EXPLAINED_S) // 60
 
     def extended(minute: int, direction: int) -> int:
@@ -92,6 +90,17 @@ def window_s(cluster: Sequence[Change], counts: Mapping[int, int]) -> tuple[int,
     return first * 60, int(end_s) // 60 * 60 + 60
 
 
+class Severity(NamedTuple):
+    """Whether requests now fail, the share that does, and the time added to each request."""
+
+    is_failing: bool = False
+    failed_share: float = 0
+    delay_s: float = 0
+
+    def at_least(self, other: "Severity") -> "Severity":
+        return Severity._make(map(max, self, other))
+
+
 @dataclass(frozen=True)
 class Incident:
     """The episodes of one fault, by start, and their changes.
@@ -99,29 +108,102 @@ class Incident:
     Attributes:
         witnessed_s: For its open silences, the time of the latest other telemetry.
         is_bypassed: Whether its requests succeed again, without the calls that failed.
+        latest: For its long changes, by key, the episode of their last minutes.
+        hold: Why its notification is withheld.
+        due_s: When the last hold of its changes lapsed, if they had any.
+        id: The id that its lifecycle has assigned.
     """
 
     episodes: Sequence[Episode]
     changes: Sequence[Change]
     witnessed_s: float = 0
     is_bypassed: bool = False
+    latest: Mapping[str, Episode] = field(default_factory=dict)
+    hold: Hold | None = None
+    due_s: float = 0
+    id: str = ""
 
     @property
-    def id(self) -> str:
+    def derived_id(self) -> str:
+        """The id that it gets if it is new."""
         first = self.episodes[0]
         return f"{int(first.alarm_s):08x}{digest(first.environment, first.resource)}"
 
+    def named(self, incident_id: str) -> Self:
+        return self if incident_id == self.id else replace(self, id=incident_id)
+
+    @cached_property
+    def _present(self) -> Sequence[Episode]:
+        """The episodes that are still going on, or else all."""
+        open_s = {
+            each.key: max(AFTERMATH_S, IDLE_GAPS * each.usual_gap_s / (each.share or 1))
+            for each in self._open
+        }
+        return [
+            episode
+            for episode in self.episodes
+            if any(
+                self._end_of(episode) >= self.end_s - open_s[key]
+                for key in open_s.keys() & episode.changes
+            )
+        ] or self.episodes
+
+    @cached_property
+    def _largest(self) -> Episode:
+        return max(
+            self._present,
+            key=lambda e: (e.failed_requests, e.requests * e.time_s, e.requests),
+        )
+
+    def _latest_of(self, episode: Episode) -> Episode:
+        """Return the last minutes of an episode, or else the episode."""
+        own = (self.latest[key] for key in episode.changes if key in self.latest)
+        return max(own, key=lambda e: (e.failed_requests, e.requests), default=episode)
+
+    @cached_property
+    def development(self) -> Episode | None:
+        """The last minutes of its largest episode, if they show another fault."""
+        latest = self._latest_of(self._largest)
+        return latest if differs(self._largest, latest) else None
+
     @cached_property
     def main(self) -> Episode:
-        """The episode with the most impact, which stands for the incident."""
-        return max(
-            self.episodes,
-            key=lambda each: (
-                each.failed_requests,
-                each.requests * each.time_s,
-                each.requests,
-            ),
+        """The episode that stands for the incident: for the present, while it is open."""
+        first, latest = self._largest, self.development
+        if not (latest and self.is_open):
+            return first
+        circumstance = latest.circumstance
+        if isinstance(circumstance, Fact):
+            circumstance = circumstance.revised("detail", is_latest=True)
+        return replace(
+            latest, circumstance=circumstance, healthy_example=first.healthy_example
         )
+
+    @cached_property
+    def severity(self) -> Severity:
+        latest = [self._latest_of(each) for each in self._present]
+        failed = sum(
+            e.progress.weight for e in self._open if e.track.effect in FAILURES
+        )
+        # The share of a silence is that of the missing requests. A single job has none.
+        missing = (
+            each.share
+            for each in self._open
+            if each.track.effect is Effect.SILENT
+            and not each.track.series.operation
+            and self.main.effect is Effect.SILENT
+        )
+        return Severity(
+            self.main.effect not in DELAYS or failed >= thresholds.MIN_BASELINE,
+            min(1, max([sum(each.failed_share for each in latest), *missing])),
+            sum(each.delay_s for each in latest),
+        )
+
+    @cached_property
+    def topic(self) -> str:
+        """A digest that changes with its cause, its first reason, or its development."""
+        development = self.development and subject_of(self.development)
+        return digest(self.causes[0].name, repr((bool(self.reasons), development)))
 
     @property
     def start_s(self) -> float:
@@ -213,7 +295,7 @@ class Incident:
             # A pool counts the same observations as its series.
             totals: defaultdict[object, list[float]] = defaultdict(lambda: [0, 0])
             for change in self.changes:
-                series, effect, is_pooled = change.track
+                series, effect, is_pooled, _ = change.track
                 if (effect in FAILURES) is is_failure:
                     totals[series.signal, series.server, effect, change.step_s][
                         is_pooled
@@ -276,84 +358,26 @@ class Incident:
                 causes.setdefault(cause.name, cause)
         return list(causes.values())[:MAX_CAUSES]
 
-    def summary(self, status: Status) -> str:
-        main = self.main
-        failing_s = min(filter(None, (e.failing_s for e in self.episodes)), default=0)
-        slow_s = failing_s - self.start_s
-        if main.effect not in FAILURES or slow_s <= QUIET_S:
-            slow_s = 0
-        lead = fact(
-            "lead",
-            subject=main.subject,
-            count=main.subject.values.get("count", 1),
-            state=main.state,
-            length_s=self.end_s - self.start_s - slow_s,
-            slow_s=slow_s,
-            is_ongoing=status is Status.ONGOING,
-            is_intermittent=len(self.periods_s) > 1,
-            is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
-        )
-        circumstance = main.circumstance
-        # Only the reason stores an exception, so that a deletion of logs can remove it.
-        for each in main.reasons:
-            if (
-                each.kind == "exception"
-                and each.is_stated
-                and isinstance(circumstance, Fact)
-            ):
-                circumstance = circumstance.revised(
-                    "failure", error=each.value("error")
-                )
-        return summary_of(
-            str(lead),
-            f"{circumstance}{self._lately()}",
-            str(self._consequence()),
-            self.reasons,
-            has_error=bool(message_key(main.error)),
-        )
+    @cached_property
+    def names(self) -> list[str]:
+        """Its resource and its causes, and then all that suffer from it."""
+        return [
+            self.main.resource,
+            *(each.name for each in self.causes),
+            *(name for each in self.episodes for name, _ in each.path),
+            *(each.service for each in self.operations),
+        ]
 
     @cached_property
     def reasons(self) -> list[Reason]:
         """The reasons of the main episode, then those that only a later stage of it shows."""
         found: dict[str, Reason] = {}
-        for episode in (self.main, *self.episodes):
+        is_revised = self.development and self.is_open
+        for episode in (self.main, *(() if is_revised else self._present)):
             for reason in episode.reasons:
-                if episode is self.main or reason.kind not in _OF_THE_REQUESTS:
+                if episode is self.main or reason.kind not in OF_THE_REQUESTS:
                     found.setdefault(reason.kind, reason)
         return list(found.values())
-
-    def _lately(self) -> Statement:
-        """Qualify the times of the first minutes if they have changed since."""
-        main = self.main
-        if not self.outlasts_spans or main.effect is not Effect.SLOW:
-            return ""
-        if main.chart.series.signal is Signal.QUEUE:
-            return "" if main.mechanism is Mechanism.STOPPED else fact("at_first")
-        own = [each for each in self.changes if each.track == main.track]
-        if not own or main.track.series.signal is not main.chart.series.signal:
-            return fact("at_first")
-        recent_s = max(own, key=lambda each: each.progress.last_s).progress.recent_s
-        return (
-            ""
-            if is_similar(recent_s, main.time_s)
-            else fact("at_first", recent_s=recent_s)
-        )
-
-    def _consequence(self) -> Statement:
-        (requests, failed), effect = self.requests, self.main.effect
-        counted = partial(fact, count=failed or requests, is_estimate=self.is_estimate)
-        if failed and effect is Effect.HANGING:
-            return counted("never_ended")
-        if failed and effect is not Effect.REJECTING:
-            return counted("failed", slow=requests - failed if effect in DELAYS else 0)
-        noun, state = "request", "slow" if effect in DELAYS else "affected"
-        if effect is Effect.LOGGING:
-            noun, state = "record", "logged"
-        elif self.main.chart.series.signal is Signal.QUEUE:
-            noun, state = "message", "delayed"
-        elif failed:
-            state = "rejected"
-        return counted("affected", noun=noun, state=state) if requests else "."
 
 
 def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:

@@ -28,14 +28,21 @@ from zerostate.trace_analysis.changes.thresholds import BASELINE_S, RESOLUTIONS_
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Observer, Track
 
 
-def outline(change: Change, example: Example | None = None) -> Episode:
-    """Describe a change by its track alone."""
-    series, effect, _ = change.track
-    clause = {
+def outline(
+    change: Change, example: Example | None = None, *, is_failed: bool = False
+) -> Episode:
+    """Describe a change by its track alone. `is_failed` means that its explanation failed."""
+    series, effect, *_ = change.track
+    silence = fact("no_requests")
+    if series.operation:
+        silence = fact(
+            "no_runs", operation=series.operation, period_s=change.usual_gap_s
+        )
+    clause = change.description or {
         Effect.LOGGING: fact("new_error_log", template=series.operation),
         Effect.HANGING: fact("unfinished"),
-        Effect.SILENT: fact("no_requests"),
-    }.get(effect, fact("no_spans"))
+        Effect.SILENT: silence,
+    }.get(effect, fact("not_explained" if is_failed else "no_spans"))
     is_dependency = series.signal in (Signal.CALL, Signal.CONNECTION)
     kind = "dependency" if is_dependency else "service"
     # One observation at the start, from which the incident extrapolates like any other.
@@ -52,7 +59,7 @@ def outline(change: Change, example: Example | None = None) -> Episode:
         track=change.track,
         effect=effect,
         subject=fact("resource", name=series.server),
-        state=STATES[effect],
+        state=change.state or STATES[effect],
         circumstance=fact("detail", symptom=clause),
         causes=[
             Cause(
@@ -91,7 +98,7 @@ def chart_of(track: Track, start_s: float, end_s: float, history: History) -> Ch
     first_s = int(start_s - _margin_s(start_s, end_s)) // step_s * step_s
     count = int(end_s - first_s) // step_s
     summary = history.summary(base_s, first_s, first_s + count * step_s)
-    series, effect, _ = track
+    series, effect, *_ = track
     if effect is Effect.SILENT:
         is_own = [
             (each[:2], each.signal) == (series[:2], Signal.REQUEST)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import filterfalse
 from typing import Final
 
 import numpy as np
@@ -52,9 +53,9 @@ def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
 
 def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
     """Make an episode part of the concurrent deployment that its reasons blame."""
-    result = [each for each in episodes if each.mechanism is Mechanism.DEPLOYMENT]
+    result = list(filter(_is_release, episodes))
     releases = len(result)
-    for episode in (e for e in episodes if e.mechanism is not Mechanism.DEPLOYMENT):
+    for episode in filterfalse(_is_release, episodes):
         blamed = {each.cause for each in episode.reasons}
         for at, release in enumerate(result[:releases]):
             if (
@@ -86,6 +87,10 @@ def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
         else:
             result.append(episode)
     return result
+
+
+def _is_release(episode: Episode) -> bool:
+    return episode.mechanism is Mechanism.DEPLOYMENT and not episode.excuse
 
 
 def _other_reasons(episode: Episode, other: Episode) -> list[Reason]:

@@ -14,7 +14,7 @@ WINDOW_STEPS: Final = (1, 2, 3, 4, 5, 6, 8, 12)
 MAX_WINDOW_STEPS: Final = 40
 BASELINE_STEPS: Final = 90
 LOOKBACK_STEPS: Final = MAX_WINDOW_STEPS + BASELINE_STEPS
-"""An alarm depends on no earlier step than this, except on the same time of earlier days."""
+"""An alarm depends on no earlier step than this."""
 
 MIN_BASELINE_STEPS: Final = 5
 """A process that has just started is still warming up, so its first seconds prove nothing."""
@@ -99,19 +99,17 @@ MIN_MISSED_SECONDS: Final = 20
 MIN_GAP_RATIO: Final = 3
 """A gap must be this much longer than any in its baseline."""
 
-MIN_PRESENCE_S: Final = 60
+MIN_PRESENCE_STEPS: Final = 6
 MIN_SERVICE_PRESENCE_S: Final = 300
 """The traffic before a silence. If only metrics or logs continue, it must have lasted
 longer, because a developer's load test also ends while the program keeps running."""
 
+SIGNS_S: Final = 60, 120
+"""The time after the last request from which metrics or logs show life, and for how long they
+are awaited. A program that is stopped exports them once more."""
+
 MISSED_PERIODS: Final = 2.5
 """A periodic job has stopped when it has missed two runs."""
-
-MAX_BATCH_S: Final = 3 * 3_600
-"""Jobs that have run without a pause for longer than this are a service, not a batch."""
-
-SCHEDULES_S: Final = DAY_S, 7 * DAY_S
-"""A pause that also began this much earlier is part of a schedule."""
 
 MAX_REQUEST_S: Final = 300
 """A longer request has no own time, and its calls count as requests themselves."""
@@ -132,4 +130,6 @@ BASELINE_S: Final = 300
 """Explanations compare an incident with this time before it."""
 
 EXPLAINED_S: Final = 600
-"""The spans of this time before and after the start of a change explain it."""
+EXPLAINED_REQUESTS: Final = 60
+"""The spans of this time before and after the start of a change explain it, or those of
+this many requests."""

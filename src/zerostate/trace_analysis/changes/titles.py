@@ -11,7 +11,7 @@ from zerostate.trace_analysis.changes.facts import (
     fact,
 )
 from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.tracks import FAILURES
+from zerostate.trace_analysis.changes.tracks import DELAYS
 
 MAX_TITLE_CHARS: Final = 80
 
@@ -31,7 +31,7 @@ def title_of(incident: Incident, status: Status) -> str:
             state=main.state,
             is_ongoing=status is Status.ONGOING,
             is_release=main.mechanism is Mechanism.DEPLOYMENT,
-            has_failures=incident.requests[1] > 0 and main.effect not in FAILURES,
+            has_failures=incident.requests[1] > 0 and main.effect in DELAYS,
         )
     )
     text, max_chars = str(subject), MAX_TITLE_CHARS - len(predicate) - 1

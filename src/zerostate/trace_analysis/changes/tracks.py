@@ -38,11 +38,16 @@ DELAYS: Final = (Effect.SLOW, Effect.MORE_CALLS)
 
 
 class Track(NamedTuple):
-    """An effect on one series, or on all users of a resource if it `is_pooled`."""
+    """An effect on one series, or on all users of a resource if it `is_pooled`.
+
+    Attributes:
+        symptom: The name of a symptom whose changes describe themselves, without spans.
+    """
 
     series: Series
     effect: Effect
     is_pooled: bool = False
+    symptom: str = ""
 
     def covers(self, series: Series) -> bool:
         """Return whether the observations of a series belong to this track."""
@@ -59,7 +64,7 @@ SIGNALS: Final = {
     Effect.HANGING: (Signal.UNFINISHED,),
     Effect.LOGGING: (Signal.LOG,),
 }
-"""The signals on which each effect is tested. `silences` finds the remaining effect."""
+"""The signals on which each effect is tested. Silence has tests of its own."""
 
 _STEPS_S: Final = {
     # Over hours, the rate of successful requests varies too much to corroborate these.

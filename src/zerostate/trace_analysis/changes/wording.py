@@ -63,20 +63,22 @@ _SYMPTOMS: Final = {
     "new_error_log": 'it started to log "{template:short}"',
     "log_deviation": '{operation} {is_missing:?stopped}{is_missing:^started} logging "{template}"',
     "unfinished": "its requests started but did not end",
+    "not_explained": "an internal error prevented its explanation",
     "no_spans": "no spans remain to show more",
 }
 
 _SUMMARIES: Final = {
     "lead": "{subject} {is_ongoing:?{count:has} been}{is_ongoing:^{count:was}} {state}"
     "{is_intermittent:? intermittently} for {is_minimum:?at least }{length_s:length}"
-    "{slow_s:?, following {slow_s:length} of delays}",
+    "{slow_s:?, {is_amid:?amid}{is_amid:^following} {slow_s:length} of delays}",
+    "later": "Later, {symptom}.",
     "predicate": "{is_ongoing:?{count:is}}{is_ongoing:^{count:was}} {state}"
     "{is_release:? after its deployment}{has_failures:?, with failures}",
     "state": "{is_partial:?partly }{state}{pressures:? under {pressures:and}}",
     "contention": "contention",
     "concurrency_limit": "a concurrency limit",
     "more_load": "more load",
-    "detail": "{is_release:? after its deployment}: {symptom}"
+    "detail": "{is_release:? after its deployment}: {is_latest:?lately, }{symptom}"
     "{stopped:?, and {stopped:names} stopped at the same time}",
     "pool_holders": " while {count}{count:^several} {operation} request{is_single:^s} ran{is_peak:? at a time}",
     "cut_off": "{names:?, which cut off {names:names}}",

@@ -1,8 +1,6 @@
-"""Notifications without rules when checks fail, ids change or the file is reloaded."""
+"""Notifications without rules when checks fail, data is lost or the file is reloaded."""
 
 import asyncio
-
-import pytest
 
 from kit.stack.notifier import WEBHOOK
 from kit.stack.traffic import during, traffic
@@ -15,6 +13,8 @@ from unit.stack.alerts.test_transitions import (
 )
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.alerts.notifications import INCIDENT
+from zerostate.stack.incidents import listing
+from zerostate.stack.incidents.database import INCIDENTS_FILE
 
 _SLOW = during(60, 999, query=400)
 
@@ -22,50 +22,26 @@ _SLOW = during(60, 999, query=400)
 async def _open_incident(stack):
     await stack.store.write(traffic(_SLOW, length_s=120, rate=1))
     await stack.tick(120)
-    await stack.tick(1)
+    await stack.tick()
     [alert] = stack.alerts()
     return await stack.listing.incident(alert["labels"]["id"])
 
 
-def _list(monkeypatch, stack, found, *, complete=True):
-    """List the values of `found`, which maps each id to the incident that it leads to."""
-
-    async def incidents(_times):
-        listed = {each["id"]: each for each in found.values()}
-        body = {"state": "current", "complete": complete, "notice": ""}
-        return body | {"incidents": list(listed.values())}
-
-    async def incident(key):
-        return found.get(key)
-
-    monkeypatch.setattr(stack.listing, "incidents", incidents)
-    monkeypatch.setattr(stack.listing, "incident", incident)
-
-
-@pytest.mark.parametrize("merged", ["0" * 16, "f" * 16])
-def test_merged_incident_stays_closed_when_the_id_changes_again(
-    tmp_path, monkeypatch, merged
-):
-    async def scenario(stack):
-        main = await _open_incident(stack)
-        other, revised = main | {"id": merged}, main | {"id": "e" * 16}
-        for leads_to in ((main, other), (main, main), (revised, revised)):
-            found = dict(zip((main["id"], merged), leads_to, strict=True))
-            _list(monkeypatch, stack, found)
-            await stack.tick(40)
-            await stack.tick(40)
-        assert _annotations(stack, "event") == ["opened", "opened", "closed"]
-
-    _run(tmp_path, _INCIDENTS, scenario)
-
-
 def test_truncated_list_of_incidents_does_not_stop_notifications(tmp_path, monkeypatch):
+    monkeypatch.setattr(listing, "MAX_INCIDENTS", 0)
+
+    _run(tmp_path, _INCIDENTS, _open_incident)
+
+
+def test_loss_of_the_incidents_file_does_not_repeat_a_notification(tmp_path):
     async def scenario(stack):
-        other = await _open_incident(stack) | {"id": "f" * 16}
-        _list(monkeypatch, stack, {other["id"]: other}, complete=False)
-        await stack.tick()
-        await stack.tick()
-        assert _annotations(stack, "event") == ["opened", "opened"]
+        await _open_incident(stack)
+        stack.close()
+        (tmp_path / INCIDENTS_FILE).unlink()
+        stack.start()
+        await stack.play(_SLOW, 300)
+        await stack.tick(400)
+        assert _annotations(stack, "event") == ["opened", "closed"]
 
     _run(tmp_path, _INCIDENTS, scenario)
 
@@ -89,15 +65,15 @@ def test_check_does_not_restore_the_incidents_that_a_reload_has_resolved(
 ):
     async def scenario(stack):
         await _open_incident(stack)
-        original = stack.listing.incidents
+        original = stack.listing.unusual_stops
 
-        async def reload_first(times):
+        async def reload_first():
             (tmp_path / "alerts.yaml").write_text(f"{WEBHOOK}notify: []")
             for _ in range(2):
                 await stack.alerting._evaluate_rules()
-            return await original(times)
+            return await original()
 
-        monkeypatch.setattr(stack.listing, "incidents", reload_first)
+        monkeypatch.setattr(stack.listing, "unusual_stops", reload_first)
         await stack.tick()
         assert [each["status"] for each in stack.alerts()] == ["firing", "resolved"]
         assert INCIDENT not in stack.alerting.state_store.alerts

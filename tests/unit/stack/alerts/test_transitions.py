@@ -55,21 +55,6 @@ async def _fail(stack, environment, *kinds):
     await stack.tick(60)
 
 
-def _revise(monkeypatch, stack, change):
-    """Apply `change` to every incident that the stack lists from now on."""
-    original = stack.listing.incidents
-
-    async def incidents(*arguments, **options):
-        body = await original(*arguments, **options)
-        return body | {"incidents": list(map(change, body["incidents"]))}
-
-    monkeypatch.setattr(stack.listing, "incidents", incidents)
-
-
-def _other_cause(incident):
-    return incident | {"causes": [{"name": "dns", "kind": "service", "evidence": ""}]}
-
-
 @pytest.mark.parametrize(
     ("later_ms", "events"),
     [(800, ["opened", "closed"]), (3_000, ["opened", "worsened", "closed"])],
@@ -94,24 +79,32 @@ def test_incident_is_reported_again_only_if_it_becomes_much_worse(
     _run(tmp_path, _INCIDENTS, scenario)
 
 
-@pytest.mark.parametrize(
-    ("change", "until_s", "events"),
-    [
-        (_other_cause, 500, ["opened", "revised"]),
-        (_other_cause, 200, ["opened"]),
-        (lambda e: _other_cause(e) | {"acknowledgement": {}}, 500, ["opened"]),
-        (lambda e: e | {"effect": "failing"}, 500, ["opened", "worsened"]),
-    ],
-)
-def test_lasting_change_is_reported_once_unless_acknowledged(
-    tmp_path, monkeypatch, change, until_s, events
+@pytest.mark.parametrize("is_acknowledged", [False, True])
+@pytest.mark.parametrize("later", [{"query_fails": True}, {"is_down": True}])
+def test_slowdown_that_becomes_an_outage_is_reported_again(
+    tmp_path, later, is_acknowledged
 ):
     async def scenario(stack):
-        fault = during(60, 999, query=400)
-        await stack.play(fault, 140)
-        _revise(monkeypatch, stack, change)
-        await stack.play(fault, until_s)
-        assert _annotations(stack, "event") == events
+        await stack.play(during(60, 999, query=400), 200)
+        [key] = stack.alerting.state_store.alerts["ZeroStateIncident"]
+        await stack.listing.acknowledge(key, "anna" if is_acknowledged else None)
+        await stack.play(during(60, 999, **later), 300)
+        _, outage = stack.alerts()
+        assert outage["status"] == "firing"
+        assert "failed" in outage["annotations"]["summary"]
+        assert "acknowledgement" not in await stack.listing.incident(
+            outage["labels"]["id"]
+        )
+
+    _run(tmp_path, _INCIDENTS, scenario)
+
+
+def test_brief_stall_is_reported_only_if_it_goes_on(tmp_path):
+    async def scenario(stack):
+        await stack.play(during(100, 120, query=400), 600)
+        assert stack.messages == []
+        await stack.play(during(600, 999, query=400), 700)
+        assert _annotations(stack, "event") == ["opened"]
 
     _run(tmp_path, _INCIDENTS, scenario)
 
@@ -143,24 +136,16 @@ def test_slack_message_starts_with_the_title(tmp_path):
     _run(tmp_path, "slack: http://127.0.0.1:1/a\nnotify: [incidents]", scenario)
 
 
-def test_silence_under_a_revised_id_holds_back_updates(tmp_path, monkeypatch):
+def test_update_is_sent_when_its_silence_ends(tmp_path):
     async def scenario(stack):
-        fault = during(60, 999, query=400)
-        await stack.play(fault, 140)
+        await stack.play(during(60, 999, query=400), 200)
         [key] = stack.alerting.state_store.alerts["ZeroStateIncident"]
-        revised = _other_cause(await stack.listing.incident(key)) | {"id": "f" * 16}
-
-        async def incident(_key):
-            return revised
-
-        _revise(monkeypatch, stack, lambda _: revised)
-        monkeypatch.setattr(stack.listing, "incident", incident)
-        params = {"labels": json.dumps({"id": "f" * 16}), "duration": "200s"}
+        params = {"labels": json.dumps({"id": key}), "duration": "230s"}
         await stack.http.post("/api/zs/triage/silences/add", params=params)
-        await stack.play(fault, 320)
+        await stack.play(during(60, 999, query=3_000), 420)
         assert _annotations(stack, "event") == ["opened"]
-        await stack.play(fault, 480)
-        assert _annotations(stack, "event") == ["opened", "revised"]
+        await stack.play(during(60, 999, query=3_000), 460)
+        assert _annotations(stack, "event") == ["opened", "worsened"]
 
     _run(tmp_path, _INCIDENTS, scenario)
 

@@ -16,10 +16,12 @@ import pytest
 from architecture.repository import ROOT
 from zerostate.stack.incidents import records
 from zerostate.stack.incidents.explainer import _Charted, _Explained
+from zerostate.stack.incidents.judge import Judgement
 from zerostate.stack.incidents.surveys import _Survey
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.replay import Position
 from zerostate.trace_analysis.changes.facts import Fact, fact
+from zerostate.trace_analysis.changes.lifecycle.rounds import Record
 from zerostate.trace_analysis.changes.measure.summaries import CELL, MESSAGE
 from zerostate.trace_analysis.changes.wording import TEMPLATES
 
@@ -27,6 +29,8 @@ CLASSES = {
     "changes": Change,
     "episodes": _Explained,
     "charts": _Charted,
+    "holds": Judgement,
+    "incidents": Record,
     "position": Position,
     "surveys": _Survey,
     "witnesses": float,

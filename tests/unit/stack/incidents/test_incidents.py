@@ -125,7 +125,7 @@ def test_earlier_id_leads_to_an_incident_whose_cause_late_spans_revise():
                 other = f"{int(time, 16) + shift_s:08x}{resource}"
                 assert await stack.listing.incident(other) is None
         assert [causes(each)[0] for each in (first, second)] == ["api", DATABASE]
-        assert second["id"] == last["id"]
+        assert first["id"] == second["id"] == last["id"]
         assert (second["status"], second["endTimeUnixNano"]) == ("ongoing", None)
         assert last["status"] == "no_data"
 

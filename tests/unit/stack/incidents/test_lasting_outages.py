@@ -49,8 +49,8 @@ def test_rejections_do_not_end_failures_unless_they_were_usual(usual, later, sta
     assert [each["status"] for each in spans.incidents(7_600)] == [status]
 
 
-@pytest.mark.parametrize(("every", "error"), [(1, "refused"), (8, "deadlock")])
-def test_failures_that_become_total_are_explained_again(every, error):
+@pytest.mark.parametrize("every", [1, 8])
+def test_failures_whose_error_changes_are_explained_again(every):
     spans, failures = Recording(), 0
     for number, at in enumerate(range(0, 3_000, 2)):
         is_later = at >= 2_000
@@ -62,7 +62,7 @@ def test_failures_that_become_total_are_explained_again(every, error):
     [incident] = spans.incidents(3_000)
 
     assert (incident["status"], incident["failedRequests"]) == ("ongoing", failures)
-    assert f"failed with {error}" in incident["summary"]
+    assert "failed with refused" in incident["summary"]
 
 
 def test_noisy_service_does_not_hide_the_new_error_of_another():

@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from kit.stack.incidents import brief, briefs, watched
+from kit.stack.incidents import brief, briefs, watched, without_ids
 from kit.stack.recording import JOBS, MYSQL, Recording, gauge, records
 from kit.stack.spans import batch
 from zerostate.stack.incidents import archive, error_logs, span_reader
@@ -128,7 +128,7 @@ def test_late_burst_withdraws_the_lasting_change_that_it_explains():
             await stack.store.write(batch(late))
             return await stack.incidents(1_501)
 
-    assert asyncio.run(run()) == spans.incidents(1_501)
+    assert without_ids(asyncio.run(run())) == without_ids(spans.incidents(1_501))
 
 
 def test_small_batches_give_the_same_incidents(monkeypatch):

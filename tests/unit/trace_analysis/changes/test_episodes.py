@@ -17,10 +17,10 @@ from zerostate.trace_analysis.changes.detector.records import (
 )
 from zerostate.trace_analysis.changes.episodes import _onset_s
 from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.lifecycle.remainders import unexplained
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.summaries import Summary
 from zerostate.trace_analysis.changes.outlines import outline
-from zerostate.trace_analysis.changes.remainders import unexplained
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 

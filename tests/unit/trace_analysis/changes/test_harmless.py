@@ -10,7 +10,7 @@ from kit.stack.incidents import causes
 from kit.stack.recording import Recording, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.changes.detector.records import Change, Progress, Status
-from zerostate.trace_analysis.changes.harmless import is_harmless
+from zerostate.trace_analysis.changes.harmless import excuse_of
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.tracks import Effect, Track
@@ -171,4 +171,4 @@ def test_one_slow_request_is_a_stray_once_its_change_ends(status, weight, expect
     rows = np.array([(weight, 5)], [("weight", "f4"), ("time_s", "f8")])
     own = [Symptom(0, series, Effect.SLOW, rows, rows[:0], change)]
 
-    assert is_harmless(SimpleNamespace(end_s=100), own, [own]) is expected
+    assert bool(excuse_of(SimpleNamespace(end_s=100), own, [own])) is expected

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from kit.stack.incidents import briefs, watched
+from kit.stack.incidents import briefs, watched, without_ids
 from kit.stack.recording import Recording
 from zerostate.trace_analysis.changes.detector.replay import Position
 
@@ -45,7 +45,8 @@ def test_change_that_late_spans_reveal_replaces_a_coarser_one_hours_later():
 
     assert [each.start_s for each in briefs(early)] == [19_000]
     assert briefs(late) == [("web", "ongoing", 600, None, 1_840, 0)]
-    assert late == spans.incidents(20_001)
+    assert without_ids(late) == without_ids(spans.incidents(20_001))
+    assert late[0]["id"] == early[0]["id"]
 
 
 def test_earlier_days_that_arrive_later_make_a_nightly_slowdown_usual():

@@ -299,11 +299,11 @@ def test_earlier_outage_does_not_make_continuous_jobs_a_batch():
     assert [brief(each).start_s for each in found] == [1_195, 2_995]
 
 
-def test_service_that_fails_is_no_witness():
+def test_service_that_fails_still_shows_that_the_system_is_in_use():
     spans = _with_shop(_web(), range(0, 600, 5))
     _with_shop(spans, range(600, 900, 5), error="KeyError")
 
-    assert [causes(each) for each in spans.incidents(900)] == [["shop"]]
+    assert [causes(each) for each in spans.incidents(900)] == [["web"], ["shop"]]
 
 
 def test_consumer_that_drains_its_backlog_is_no_witness():

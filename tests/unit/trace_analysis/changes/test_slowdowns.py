@@ -305,7 +305,7 @@ def test_more_calls_are_blamed_unless_each_slowed_down_by_more(call_s, cause):
 )
 def test_varied_durations_of_many_seconds_are_streams_unless_they_are_jobs(kind, count):
     def time_of(at):
-        return 100 if at >= 300 else 6 if at % 10 else 14
+        return 40 if at >= 300 else 6 if at % 10 else 14
 
     spans = _requests(range(0, 400, 2), time_of, kind=kind)
 

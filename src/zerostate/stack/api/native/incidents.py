@@ -39,6 +39,10 @@ class IncidentsApi:
             Route("/api/zs/incidents", v3_errors(self._of_range)),
             Route("/api/zs/incidents/{incident_id}", v3_errors(self._by_id)),
             Route("/api/zs/incidents/{incident_id}/changes", v3_errors(self._changes)),
+            Route(
+                "/api/zs/incidents/{incident_id}/transitions",
+                v3_errors(self._transitions),
+            ),
             *(
                 Route(
                     f"/api/zs/triage/incidents/{{incident_id}}/{action}",
@@ -63,6 +67,10 @@ class IncidentsApi:
 
     async def _changes(self, request: Request) -> Response:
         body = await self._finder.changes(request.path_params["incident_id"])
+        return json_response(_found(body))
+
+    async def _transitions(self, request: Request) -> Response:
+        body = await self._finder.transitions(request.path_params["incident_id"])
         return json_response(_found(body))
 
     async def _decide(self, action: str, request: Request) -> Response:

@@ -5,15 +5,16 @@ The result depends only on the summaries, and not on how time is divided among t
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, final
 
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.detector import silences, traffic_loss
 from zerostate.trace_analysis.changes.detector.alarms import Alarm, Test, alarms
 from zerostate.trace_analysis.changes.detector.materiality import Suspicion, is_material
+from zerostate.trace_analysis.changes.detector.period import Period
 from zerostate.trace_analysis.changes.detector.progress import (
     abnormal_of,
     acceptance_s,
@@ -23,10 +24,8 @@ from zerostate.trace_analysis.changes.detector.progress import (
 from zerostate.trace_analysis.changes.detector.records import (
     IGNORED,
     Change,
-    History,
     Status,
 )
-from zerostate.trace_analysis.changes.detector.silences import Silences
 from zerostate.trace_analysis.changes.measure.scales import Scale
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import quantile
@@ -49,45 +48,36 @@ _BATCH_CELLS: Final = 20_000
 """Short tracks are first tested together, which takes a fraction of the time."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Period:
-    """The steps of one resolution from `since_s`, a step's start, until `until_s`.
+def _differences(changes: Sequence[Change], period: Period) -> list[Change]:
+    """Advance the changes in the share of abnormal observations, for each effect."""
+    effects = effects_at(period.step_s)
+    result, by_effect = [], defaultdict(list)
+    for change in changes:
+        if change.track.effect in effects and not change.track.symptom:
+            by_effect[change.track.effect].append(change)
+        else:
+            result.append(change)
+    for effect in effects:
+        result += _Detector(period.summary, effect, period).advance(by_effect[effect])
+    return result
 
-    Attributes:
-        finer: The changes that finer resolutions found. Their steps are skipped.
-        accepted: The times at which operators accepted changes, by `digest_of` their track.
-    """
 
-    step_s: int
-    since_s: int
-    until_s: float
-    history: History
-    finer: Sequence[Change] = ()
-    accepted: Mapping[str, Sequence[float]]
-
-    @property
-    def first_s(self) -> int:
-        return self.since_s - thresholds.LOOKBACK_STEPS * self.step_s
+SYMPTOMS: Final[Sequence[Callable[[Sequence[Change], Period], list[Change]]]] = (
+    _differences,
+    silences.advance,
+    traffic_loss.advance,
+)
+"""Each function updates and adds its own changes, and returns the others unchanged."""
 
 
 def advance(changes: Sequence[Change], period: Period) -> list[Change]:
     """Return the changes of a resolution after a period, given those before it."""
-    summary = period.history.summary(period.step_s, period.first_s, period.until_s)
-    starts_s = summary.cells["start_s"]
-    is_inside = (starts_s >= period.first_s) & (starts_s < period.until_s)
-    summary = summary._replace(cells=summary.cells[is_inside])
-    result, recent = [], defaultdict(list)
-    for change in changes:
-        if change.closed_s <= period.first_s:
-            result.append(change)
-        else:
-            recent[change.track.effect].append(change)
-    for effect in effects_at(period.step_s):
-        result += _Detector(summary, effect, period).advance(recent[effect])
-    silences = Silences(summary, period.step_s, period.history, period.finer)
-    return result + silences.advance(
-        recent[Effect.SILENT], (period.since_s, period.until_s), period.accepted
-    )
+    past = [each for each in changes if each.closed_s <= period.first_s]
+    recent = [each for each in changes if each.closed_s > period.first_s]
+    for symptom in SYMPTOMS:
+        with period.problems.isolate("the detection of a symptom"):
+            recent = symptom(recent, period)
+    return past + recent
 
 
 @final
@@ -108,10 +98,16 @@ class _Detector:
         for change in sorted(changes, key=lambda each: each.alarm_s):
             by_track[change.track].append(change)
         active = self._observer.active(self._period.since_s)
-        for track in self._suspects([each for each in active if each not in by_track]):
-            by_track[track] = []
-        for track, own in by_track.items():
-            yield from self._scan(track, own)
+        tracks = [each for each in active if each not in by_track]
+        isolate, part = self._period.problems.isolate, "the detection in a series"
+        # If the joint test fails, each track is tested alone.
+        with isolate(part):
+            tracks = list(self._suspects(tracks))
+        for track in [*by_track, *tracks]:
+            own = by_track[track]
+            with isolate(part):
+                own = self._scan(track, list(own))
+            yield from own
 
     def _cells(self, track: Track) -> Array:
         """Return the observations of a track, except in the steps of finer changes."""
@@ -209,7 +205,7 @@ class _Detector:
                 is_aftermath=window["start_s"][0]
                 < earliest_s + thresholds.RECURRENCE_S,
             )
-            if is_material(suspicion, self._period.history):
+            if is_material(suspicion):
                 return open_change(suspicion, limits, self._series, earliest_s)
         return None
 

@@ -19,8 +19,11 @@ from zerostate.trace_analysis.changes.measure.summaries import (
 )
 from zerostate.trace_analysis.changes.thresholds import LOOKBACK_STEPS, STEP_S
 
-RECENT_S: Final = 120
+RECENT_STEPS: Final = 12
 """The rate before a gap is measured over this time, because it follows the hour of the day."""
+
+_MIN_QUIET_MISSED: Final = 60
+"""Where requests are rare, a few visitors make most of them, so a gap must lack more."""
 
 _PERIOD_STEPS: Final = 2, 24.5
 """The periods of the jobs that a resolution watches. Several runs fit into its lookback."""
@@ -35,33 +38,29 @@ _RESUMED_RATIO: Final = 20
 """A service is back once this many requests arrive at its usual rate divided by this ratio.
 A stray request, or an uptime check, does not end an outage."""
 
-_BASELINE_S: Final = thresholds.BASELINE_STEPS * STEP_S
-
 
 class Gap(NamedTuple):
-    """A gap after `last_s`, which is unusual after `wait_s`, and the activity from `first_s`.
-
-    A relapse follows shortly after an earlier silence.
-    """
+    """A gap after `last_s`, which is unusual after `wait_s`, and the activity from `first_s`."""
 
     first_s: float
     last_s: float
     wait_s: float
     usual_s: float
-    is_relapse: bool = False
 
 
-def may_be_silence(cells: Array, gaps_s: Array, _step_s: int) -> Array:
+def may_be_silence(cells: Array, gaps_s: Array, step_s: int) -> Array:
     """Return a mask that includes the cells after which a steady service fell silent."""
     starts_s, counts = cells["start_s"], np.append(0, cells["count"].cumsum())
-    firsts = np.searchsorted(starts_s, starts_s - thresholds.BASELINE_STEPS * STEP_S)
+    firsts = np.searchsorted(starts_s, starts_s - thresholds.BASELINE_STEPS * step_s)
     requests = counts[1:] - counts[firsts]
     # The baseline of `steady_gap` lies between these two, because it is aligned to steps.
     inner = np.searchsorted(
-        starts_s, starts_s - (thresholds.BASELINE_STEPS - 2) * STEP_S
+        starts_s, starts_s - (thresholds.BASELINE_STEPS - 2) * step_s
     )
-    presence_s = np.maximum(starts_s - starts_s[inner], thresholds.MIN_PRESENCE_S / 2)
-    waits_s = np.minimum(gaps_s, thresholds.MAX_WINDOW_STEPS * STEP_S)
+    presence_s = np.maximum(
+        starts_s - starts_s[inner], thresholds.MIN_PRESENCE_STEPS * step_s / 2
+    )
+    waits_s = np.minimum(gaps_s, thresholds.MAX_WINDOW_STEPS * step_s)
     return np.asarray(waits_s * requests >= thresholds.MIN_MISSED_SECONDS * presence_s)
 
 
@@ -77,56 +76,68 @@ def may_be_missed_run(cells: Array, gaps_s: Array, step_s: int) -> Array:
     return np.asarray(is_regular & (latest_s[0] > 0) & (gaps_s > 2 * latest_s[-1]))
 
 
-def steady_gap(cells: Array, silences: Sequence[Change]) -> Gap | None:
+def _is_silent(lasts_s: Array, silences: Sequence[Change]) -> Array:
+    """Return a mask of the times after which a gap is part of a known silence."""
+    is_silent = np.zeros(len(lasts_s), bool)
+    for each in silences:
+        # Coarser steps round the time of the last request differently.
+        is_silent |= (lasts_s >= each.start_s - 1) & (lasts_s < each.progress.end_s - 1)
+    return is_silent
+
+
+def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
     """Judge the gap after the requests of a service, ignoring its earlier silences."""
     last_s = float(last_starts_s(cells).max())
-    oldest_s = (last_s // STEP_S - thresholds.BASELINE_STEPS + 1) * STEP_S
+    oldest_s = (last_s // step_s - thresholds.BASELINE_STEPS + 1) * step_s
     cells = cells[cells["start_s"] >= oldest_s]
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
     gaps_s = cells["start_s"][1:] - lasts_s[:-1]
-    is_silence = np.zeros(len(gaps_s), bool)
-    for each in silences:
-        is_silence |= (lasts_s[:-1] >= each.start_s) & (
-            lasts_s[:-1] < each.progress.end_s
-        )
+    is_silence = _is_silent(lasts_s[:-1], silences)
     first_s = float(cells["start_s"][0])
-    steps, groups = np.unique(cells["start_s"] // STEP_S, return_inverse=True)
+    steps, groups = np.unique(cells["start_s"] // step_s, return_inverse=True)
     seconds = np.minimum(cells["count"], np.floor(cells["length_s"]) + 1)
-    seconds = np.minimum(np.bincount(groups, seconds), STEP_S)
+    seconds = np.minimum(np.bincount(groups, seconds), step_s)
     presence_s = last_s - first_s - gaps_s[is_silence].sum()
-    recent = seconds[(steps + 1) * STEP_S > last_s - RECENT_S].sum()
-    usual_s = presence_s / seconds.sum()
+    usual_s, recent_s = presence_s / seconds.sum(), RECENT_STEPS * step_s
     if not is_silence.any():
-        usual_s = max(usual_s, min(presence_s, RECENT_S) / recent)
+        recent = seconds[(steps + 1) * step_s > last_s - recent_s].sum()
+        usual_s = max(usual_s, min(presence_s, recent_s) / recent)
     wait_s = max(
-        thresholds.MIN_SILENCE_S,
+        _shortest_wait_s(usual_s, step_s),
         thresholds.MIN_GAP_RATIO * gaps_s[~is_silence].max(initial=0),
-        thresholds.MIN_MISSED_SECONDS * usual_s,
     )
-    relapsed = [
-        each
-        for each in silences
-        if each.progress.status is Status.RECOVERED
-        and each.progress.end_s > last_s - _BASELINE_S
-    ]
-    if presence_s < thresholds.MIN_PRESENCE_S:
+    is_brief = step_s > STEP_S and presence_s < wait_s
+    if is_brief or presence_s < thresholds.MIN_PRESENCE_STEPS * step_s:
+        relapsed = [
+            each
+            for each in silences
+            if (each.step_s, each.progress.status) == (step_s, Status.RECOVERED)
+            and each.progress.end_s > oldest_s
+        ]
         if not relapsed:
             return None
         # A service that came back only briefly is judged by its rate before the outage.
         usual_s = relapsed[-1].usual_gap_s
-        wait_s = max(thresholds.MIN_SILENCE_S, thresholds.MIN_MISSED_SECONDS * usual_s)
-    if wait_s > thresholds.MAX_WINDOW_STEPS * STEP_S:
+        wait_s = _shortest_wait_s(usual_s, step_s)
+    if wait_s > thresholds.MAX_WINDOW_STEPS * step_s:
         return None
-    return Gap(first_s, last_s, float(wait_s), float(usual_s), bool(relapsed))
+    return Gap(first_s, last_s, float(wait_s), float(usual_s))
+
+
+def _shortest_wait_s(usual_s: float, step_s: int) -> float:
+    """Return the length of an unusual gap. Shorter ones are for the next finer steps."""
+    if step_s == STEP_S:
+        return max(thresholds.MIN_SILENCE_S, thresholds.MIN_MISSED_SECONDS * usual_s)
+    finer_s = thresholds.RESOLUTIONS_S[thresholds.RESOLUTIONS_S.index(step_s) - 1]
+    return max(thresholds.MAX_WINDOW_STEPS * finer_s, _MIN_QUIET_MISSED * usual_s)
 
 
 def missed_runs(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
     """Judge the gap after the runs of an operation."""
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
-    silences_s = [each.start_s for each in silences]
     pauses_s = np.append(np.inf, cells["start_s"][1:] - lasts_s[:-1])
     is_run = pauses_s > step_s
-    follows_silence = np.isin(np.append(0, lasts_s[:-1]), silences_s)[is_run]
+    follows_silence = _is_silent(np.append(0, lasts_s[:-1]), silences)[is_run]
     runs_s = cells["start_s"][is_run]
     if len(runs_s) <= _JOB_REGULARITY[0] or follows_silence[1:].all():
         return None
@@ -152,7 +163,10 @@ def resumption(silence: Change, cells: Array) -> tuple[float, float]:
     count = 1 if silence.track.series.operation else _RESUMED_REQUESTS
     at = np.repeat(np.arange(len(cells)), np.minimum(cells["count"], count))
     firsts, lasts = at[: max(0, len(at) - count + 1)], at[count - 1 :]
-    limit_s = min(count * _RESUMED_RATIO * silence.usual_gap_s, _BASELINE_S)
+    limit_s = min(
+        count * _RESUMED_RATIO * silence.usual_gap_s,
+        thresholds.BASELINE_STEPS * silence.step_s,
+    )
     starts_s = cells["start_s"]
     found = np.flatnonzero(starts_s[lasts] - starts_s[firsts] <= limit_s)
     if not len(found):

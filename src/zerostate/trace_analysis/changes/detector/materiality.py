@@ -5,9 +5,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.detector.records import History
 from zerostate.trace_analysis.changes.measure.charges import Signal
-from zerostate.trace_analysis.changes.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import quantile, rate_evidence
 from zerostate.trace_analysis.changes.measure.summaries import (
@@ -15,17 +13,12 @@ from zerostate.trace_analysis.changes.measure.summaries import (
     has_flag,
     last_starts_s,
 )
-from zerostate.trace_analysis.changes.thresholds import DAY_S, STEP_S
-from zerostate.trace_analysis.changes.tracks import Effect, Observer, Track
-
-_PLATEAU_SHARE: Final = 0.02
-"""If this share of the usual requests lasts as long as the longest, that is their timeout."""
+from zerostate.trace_analysis.changes.thresholds import STEP_S
+from zerostate.trace_analysis.changes.tracks import Effect, Track
 
 _MIN_LOGGED: Final = 10
 """The fewest records of a new error, and the factor by which a known one must multiply.
 Anything less is a matter for the error groups."""
-
-_DAILY_SLACK_S: Final = 600
 
 
 class Suspicion(NamedTuple):
@@ -44,14 +37,14 @@ class Suspicion(NamedTuple):
     is_aftermath: bool = False
 
 
-def is_material(suspicion: Suspicion, history: History) -> bool:
+def is_material(suspicion: Suspicion) -> bool:
     effect = suspicion.track.effect
     if not _persists(suspicion):
         return False
     if effect is Effect.FAILING:
         return True
     if effect is Effect.LOGGING:
-        return _is_new_record(suspicion) and not _recurs_daily(suspicion, history)
+        return _is_new_record(suspicion)
     if effect is Effect.REJECTING:
         return _displaces_successes(suspicion)
     if effect is Effect.HANGING:
@@ -65,8 +58,7 @@ def is_material(suspicion: Suspicion, history: History) -> bool:
             _displaces_successes(suspicion, e) for e in scopes
         )
     is_queue = suspicion.track.series.signal is Signal.QUEUE
-    is_delay = is_queue or (_is_noticeable(suspicion) and not _is_usual_wait(suspicion))
-    return is_delay and not _recurs_daily(suspicion, history)
+    return is_queue or (_is_noticeable(suspicion) and not _is_within_tail(suspicion))
 
 
 def _median(cells: Array, name: str) -> float:
@@ -181,58 +173,17 @@ def _is_noticeable(suspicion: Suspicion) -> bool:
     )
 
 
-def _is_usual_wait(suspicion: Suspicion) -> bool:
-    """Return whether the durations are those of long polls, streams or a model's answers."""
+def _is_within_tail(suspicion: Suspicion) -> bool:
+    """Return whether durations that depend on their input, like a model's, may be usual."""
     slow, usual = suspicion.abnormal, suspicion.baseline
-    if suspicion.track.effect is not Effect.SLOW:
-        return False
     times_s, weights = usual["time_s"], usual["weight"]
     median_s, high_s = quantile(times_s, weights), quantile(times_s, weights, 0.9)
-    top = int(usual["level"].max())
-    is_at_top = usual["level"] >= top - 1
-    has_timeout = (
-        times_s.max() >= thresholds.LONG_WAIT_S
-        and weights[is_at_top].sum() >= _PLATEAU_SHARE * weights.sum()
-        and usual["count"][is_at_top].sum() >= thresholds.MIN_AFFECTED
-    )
-    is_poll = has_timeout or high_s >= max(thresholds.LONG_WAIT_S, 2 * median_s)
-    if is_poll and _median(slow, "level") <= top + LEVELS_PER_OCTAVE / 2:
-        return True
-    # A client decides how long a stream lasts, but not how long a job does.
-    is_stream = median_s >= thresholds.LONG_WAIT_S and high_s >= 2 * median_s
-    if is_stream and not has_flag(usual, Flag.IS_JOB).any():
-        return True
     is_heavy = high_s >= max(1, thresholds.HEAVY_TAIL_RATIO * median_s)
-    if not (is_heavy or has_flag(usual, Flag.IS_MODEL).any()):
+    if suspicion.track.effect is not Effect.SLOW or not (
+        is_heavy or has_flag(usual, Flag.IS_MODEL).any()
+    ):
         return False
     is_certain = (
         suspicion.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
     )
     return not is_certain or _median(slow, "time_s") < 2 * high_s
-
-
-def _recurs_daily(suspicion: Suspicion, history: History) -> bool:
-    """Return whether the track was about as abnormal at this time on the previous days.
-
-    Hours follow the daily load, so one day suffices for them. A short fault needs two.
-    """
-    track, window = suspicion.track, suspicion.window
-    step_s = max(suspicion.step_s, 60)
-    first_s, last_s = window["start_s"][0], last_starts_s(window).max()
-    lowest = _median(suspicion.abnormal, "level") - LEVELS_PER_OCTAVE
-    lowest = max(lowest, _median(suspicion.baseline, "level") + LEVELS_PER_OCTAVE)
-    hits = suspicion.abnormal["weight"].sum()
-    usual = suspicion.baseline
-    usual_share = (
-        usual["weight"][usual["level"] >= lowest].sum() / usual["weight"].sum()
-    )
-    for days in (1,) if suspicion.step_s >= _DAILY_SLACK_S else (1, 2):
-        times_s = first_s - _DAILY_SLACK_S, last_s + _DAILY_SLACK_S
-        if times_s[1] - days * DAY_S > first_s:
-            return False
-        earlier = history.summary(step_s, *(each - days * DAY_S for each in times_s))
-        cells = Observer(earlier, track.effect).of(track)
-        high = cells["weight"][cells["level"] >= lowest].sum()
-        if high - usual_share * cells["weight"].sum() < hits / 2:
-            return False
-    return True

@@ -8,6 +8,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.detector.materiality import Suspicion
+from zerostate.trace_analysis.changes.detector.period import Period
 from zerostate.trace_analysis.changes.detector.records import (
     IGNORED,
     Change,
@@ -54,6 +55,23 @@ def with_acceptance(change: Change, accepted: Mapping[str, Sequence[float]]) -> 
     if change.track.effect is Effect.SILENT:
         progress = progress._replace(last_s=at_s, end_s=at_s, seen_s=at_s)
     return change.continued([progress])
+
+
+def ended(
+    change: Change,
+    resumed_s: float,
+    proven_s: float,
+    period: Period,
+    adopted_s: float = math.inf,
+) -> Change:
+    """Close a change of missing requests, if its recovery or adoption falls into a period."""
+    known_s = min(proven_s, adopted_s, acceptance_s(change, period.accepted))
+    if known_s >= period.until_s:
+        return change
+    at_s = max(change.progress.at_s, (known_s // change.step_s + 1) * change.step_s)
+    status = Status.RECOVERED if known_s == proven_s else Status.ADOPTED
+    end_s = resumed_s if status is Status.RECOVERED else known_s
+    return change.continued([Progress(at_s, end_s, end_s, end_s, status=status)])
 
 
 def open_change(
@@ -185,7 +203,7 @@ def follow(
 
     If rare failures become frequent, the change ends, and is returned with its successor.
     """
-    step_s, progress, (track, effect, _) = change.step_s, change.progress, change.track
+    step_s, progress, (track, effect, *_) = change.step_s, change.progress, change.track
     if accepted_s < math.inf:
         accepted_s = max(progress.at_s, (accepted_s // step_s + 1) * step_s)
     is_slowdown = (

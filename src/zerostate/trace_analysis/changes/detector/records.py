@@ -2,7 +2,7 @@
 
 import hashlib
 import math
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final, NamedTuple, Protocol, Self
 
@@ -31,23 +31,6 @@ class Status(StrEnum):
     RECOVERED = "recovered"
     ADOPTED = "became_baseline"
     NO_DATA = "no_data"
-
-
-class Witness(StrEnum):
-    """What shows that a silence is an outage."""
-
-    SPANS = "spans"
-    """The demand for the service, or other services, continued."""
-    NEEDED = "needed"
-    """No spans continued. Only metrics or log records could show it."""
-    CALLS_SUCCEED = "calls_succeed"
-    """It is no outage: the service still responds, and only its spans are missing."""
-    BATCH = "batch"
-    """It is probably no outage: the jobs of a service began after a pause, and may be done."""
-
-
-DOUBTFUL: Final = (Witness.CALLS_SUCCEED, Witness.BATCH)
-"""The silences that get a notice instead of an incident."""
 
 
 class Query(NamedTuple):
@@ -145,6 +128,11 @@ class Change:
         usual_gap_s: The usual time between observations.
         share: The share of abnormal observations at the alarm.
         checkpoints: The progress at the alarm, at intervals, and at present.
+        wait_s: How long requests had to be missing for the alarm.
+        state: With `Track.symptom`, the predicate of its summary, such as ``slow``.
+        description: With `Track.symptom`, the clause that follows the duration.
+        witness: Up to format 4, how detection judged the change. It is empty since.
+        is_expired: Whether it has ended and lost its summaries, so that it is never replayed.
     """
 
     track: Track
@@ -160,8 +148,12 @@ class Change:
     baseline: bytes = b""
     baseline_s: float = 0
     is_sampled: bool = False
-    witness: Witness = Witness.SPANS
     share: float = 1
+    wait_s: float = 0
+    state: str = ""
+    description: Fact | None = field(default=None, hash=False)
+    witness: str = ""
+    is_expired: bool = False
 
     @property
     def key(self) -> str:
@@ -184,7 +176,7 @@ class Change:
     def is_secondary(self) -> bool:
         """Whether it shows only that requests suffer, as they do in most other changes."""
         signals = Signal.REQUEST, Signal.UNFINISHED, Signal.LOG
-        return self.track.series.signal in signals
+        return self.track.series.signal in signals or bool(self.track.symptom)
 
     def continued(self, later: list[Progress]) -> Self:
         """Append the progress of further steps, keeping the last of each interval."""
@@ -206,5 +198,5 @@ class Change:
 @memoise(_DIGEST_BYTES)
 def digest_of(track: Track) -> str:
     """Return a name for a track that reveals nothing of its text."""
-    text = "\0".join((*track.series, track.effect, str(track.is_pooled)))
+    text = "\0".join((*track.series, track.effect, f"{track.is_pooled}{track.symptom}"))
     return hashlib.blake2b(text.encode(errors="replace"), digest_size=8).hexdigest()

@@ -5,22 +5,20 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeAlias, final
 
-from zerostate.trace_analysis.changes.detector.detection import Period, advance
+from zerostate.trace_analysis.changes.detector.detection import advance
+from zerostate.trace_analysis.changes.detector.period import Period
 from zerostate.trace_analysis.changes.detector.records import (
     CHECKPOINT_STEPS,
     Change,
     History,
 )
+from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.thresholds import (
-    DAY_S,
     EXPORT_DELAY_S,
     LOOKBACK_STEPS,
-    MAX_BATCH_S,
     RESOLUTIONS_S,
-    SCHEDULES_S,
     STEP_S,
 )
-from zerostate.trace_analysis.changes.tracks import Effect
 
 Interval: TypeAlias = tuple[float, float]
 
@@ -63,12 +61,14 @@ class Replay:
         accepted: Mapping[str, Sequence[float]],
         now_s: float,
         check: Callable[[], None],
+        problems: Problems,
     ) -> None:
         """`check` is called between batches, and may raise an exception to stop the round."""
         self._archive: Final = archive
         self._accepted: Final = accepted
         self._now_s: Final = now_s
         self._check: Final = check
+        self._problems: Final = problems
 
     def run(
         self, changes: Iterable[Change], position: Position, newest_s: float = -math.inf
@@ -79,7 +79,6 @@ class Replay:
         until then, so a stale period waits until it is as long as the time after it.
         """
         earlier, result = list(changes), list[Change]()
-        position.invalidate(_excusable(earlier, position.stale.get(STEP_S, ())))
         for step_s in RESOLUTIONS_S:
             old = own = [each for each in earlier if each.step_s == step_s]
             # Only the finest steps are evaluated before they are complete.
@@ -103,7 +102,7 @@ class Replay:
             result = [*result, *own]
         return result
 
-    def _replay(  # private
+    def _replay(
         self,
         old: list[Change],
         finer: Sequence[Change],
@@ -119,7 +118,8 @@ class Replay:
         fixed = [
             each
             for each in old
-            if each.rewound(since_s) is None and not self._archive.can_replay(each)
+            if (each.is_expired and each.closed_s > since_s)
+            or (each.rewound(since_s) is None and not self._archive.can_replay(each))
         ]
         old = [each for each in old if each not in fixed]
         new = _rewound(old, since_s)
@@ -136,6 +136,7 @@ class Replay:
                 history=self._archive,
                 finer=finer,
                 accepted=self._accepted,
+                problems=self._problems,
             )
             new, since_s = advance(new, period), int(end_s)
             if end_s >= until_s:
@@ -148,26 +149,6 @@ class Replay:
                     later = [each for each in old if each.closed_s > end_s - lookback_s]
                     return [*(e for e in new if e not in recent), *later, *fixed], end_s
         return [*new, *fixed], math.inf
-
-
-def _excusable(changes: Sequence[Change], stale: Sequence[Interval]) -> list[Interval]:
-    """Return the alarms that stale periods long before them may show to be routine.
-
-    A backlog is summarised newest first, so a nightly job precedes its earlier runs.
-    """
-    shifts_s = 0, 2 * DAY_S, *SCHEDULES_S
-    return [
-        (each.alarm_s, each.alarm_s + each.step_s)
-        for each in changes
-        if each.track.effect is not Effect.FAILING
-        and any(
-            first_s <= min(each.alarm_s, each.alarm_s - shift_s + MAX_BATCH_S)
-            and end_s >= each.start_s - shift_s - MAX_BATCH_S
-            for first_s, end_s in stale
-            for shift_s in shifts_s
-            if shift_s or each.track.effect is Effect.SILENT
-        )
-    ]
 
 
 def _stale_until_s(stale: Sequence[Interval], at_s: float, lookback_s: int) -> float:

@@ -26,13 +26,23 @@ def assemble(
     episodes: Iterable[Episode],
     changes: Mapping[str, Change],
     witnessed_s: Mapping[str, float],
+    latest: Iterable[Episode] = (),
 ) -> list[Incident]:
-    """Merge episodes into incidents. Both mappings are by the keys of changes."""
+    """Merge episodes into incidents. Both mappings are by the keys of changes.
+
+    `latest` are the episodes of the last minutes of long changes.
+    """
+    by_change = {key: each for each in latest for key in each.changes}
 
     def incident_of(own: Sequence[Episode]) -> Incident:
         keys = [key for each in own for key in each.changes if key in changes]
         seen_s = max((witnessed_s.get(key, 0) for key in keys), default=0)
-        return Incident(own, [changes[key] for key in dict.fromkeys(keys)], seen_s)
+        return Incident(
+            own,
+            [changes[key] for key in dict.fromkeys(keys)],
+            seen_s,
+            latest={key: by_change[key] for key in keys if key in by_change},
+        )
 
     # The episodes of each fault, and their end. An intermittent one may have thousands.
     by_resource: defaultdict[tuple[str, str], list[tuple[list[Episode], float]]]

@@ -32,9 +32,17 @@ class _Cover(NamedTuple):
     operation: str | None
     has_failures: bool
     has_long_requests: bool
+    is_open: bool
+
+    def coincides(self, change: Change) -> bool:
+        """Return whether a change that describes itself starts and ends with this period."""
+        slack_s = thresholds.RECURRENCE_S
+        if abs(self.start_s - change.start_s) > slack_s:
+            return False
+        return self.is_open or change.closed_s <= self.end_s + 3 * slack_s
 
     def accounts_for(self, change: Change) -> bool:
-        series, effect, _ = change.track
+        series, effect, *_ = change.track
         # Requests that begin to hang later, during a mild slowdown, are another fault.
         is_same_onset = change.start_s <= self.start_s + 2 * AFTERMATH_S
         is_as_severe = {
@@ -67,6 +75,7 @@ def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
         incident.start_s,
         end_s,
         "",
+        is_open=incident.is_open,
         has_failures=False,
         has_long_requests=is_silent or longest_s >= thresholds.LONG_WAIT_S,
     )
@@ -108,7 +117,7 @@ def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
     own = [
         each.progress
         for each in changes
-        for series, effect, _ in [each.track]
+        for series, effect, *_ in [each.track]
         if (series.signal, effect) == (Signal.REQUEST, Effect.FAILING)
         and series.environment == incident.main.environment
         and (series.service.rpartition("/")[2], series.operation) in failed
@@ -129,6 +138,11 @@ def unexplained(
     for change in changes:
         series = change.track.series
         own = covers[series.environment, series.server.rpartition("/")[2]]
+        if change.track.symptom:
+            # Clients that wait or give up send fewer requests, but only while a fault lasts.
+            if not any(each.coincides(change) for each in own):
+                yield change
+            continue
         periods_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
         yield from _remainders(change, sorted(periods_s), history)
 

@@ -1,0 +1,66 @@
+"""The notification that all requests of an environment have stopped, which is no incident."""
+
+import asyncio
+from dataclasses import replace
+from typing import Final
+
+from zerostate.stack.alerts.evaluation import Alerts
+from zerostate.stack.alerts.news import (
+    RECENT_NS,
+    Announcer,
+    Check,
+    close,
+    in_environment,
+    pending,
+)
+from zerostate.stack.alerts.notifications import (
+    INCIDENT,
+    NAME_LABEL,
+    Notification,
+    page_path,
+)
+from zerostate.stack.alerts.states import Alert, State
+from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.trace_analysis.changes.incidents import digest
+from zerostate.trace_analysis.changes.lifecycle.rounds import UNCONFIRMED_S
+from zerostate.units import NS_PER_S
+
+NO_DATA: Final = "no-data"
+"""The start of the ids of these alerts."""
+
+_SUMMARY: Final = (
+    "No requests are being recorded{}, after hours of steady traffic. Either the system or"
+    " the export of its telemetry is down."
+)
+
+
+async def no_data_alerts(
+    before: Alerts, check: Check, finder: IncidentListing, announcer: Announcer
+) -> dict[str, Alert]:
+    after, now_ns = {}, check.now_ns
+    for key, tracked in before.items():
+        if key.startswith(NO_DATA) and tracked.state is State.FIRING:
+            stopped_s = tracked.fired_ns / NS_PER_S
+            last_s = await asyncio.to_thread(
+                finder.evaluator.presence.last_request_s,
+                tracked.labels.get("environment", ""),
+                *(stopped_s, now_ns / NS_PER_S),
+            )
+            if last_s > stopped_s + 1:
+                close(tracked, "recovered", check)
+            elif now_ns - tracked.fired_ns > UNCONFIRMED_S * NS_PER_S:
+                close(tracked, "no_data", check)
+            else:
+                after[key] = tracked
+    for environment, last_s in (await finder.unusual_stops()).items():
+        key = f"{NO_DATA}-{digest(environment, '')}" if environment else NO_DATA
+        labels = {NAME_LABEL: INCIDENT, "id": key, "environment": environment}
+        last_ns = int(last_s * NS_PER_S)
+        path = page_path("/", last_ns - 3 * RECENT_NS, now_ns, environment=environment)
+        text = announcer.annotations(_SUMMARY.format(in_environment(environment)), path)
+        alert = pending(labels, text, now_ns, now_ns)
+        is_new = key not in after and now_ns - last_ns <= RECENT_NS
+        if is_new and announcer.admit(alert.labels, check):
+            check.queue.append(Notification("firing", alert.labels, text, last_ns))
+            after[key] = replace(alert, state=State.FIRING, fired_ns=last_ns)
+    return after

@@ -1,0 +1,48 @@
+"""The decisions by which operators make the present behaviour of an incident normal."""
+
+from collections import defaultdict
+from typing import Final
+
+from zerostate.stack.incidents.assessment import Results
+from zerostate.stack.triage.store import Entry, Section, TriageStore
+from zerostate.trace_analysis.changes.detector.records import digest_of
+from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.thresholds import ONSET_S
+from zerostate.units import NS_PER_S
+
+_SECTION: Final = "accepted_incidents"
+
+
+async def accept(
+    store: TriageStore, incident: Incident, results: Results, now_ns: int
+) -> None:
+    """Accept an open incident. Raises like `TriageStore.update`."""
+    names = {each.service for each in incident.operations} | {incident.main.resource}
+    services = {each.rpartition("/")[2] for each in names}
+    # Its callers' requests would otherwise become an incident of their own.
+    secondary = [
+        each
+        for each in results.changes
+        if each.is_secondary and each.is_open
+        if each.start_s >= incident.start_s - 2 * ONSET_S
+        and each.track.series.environment == incident.main.environment
+        and each.track.series.server.rpartition("/")[2] in services
+    ]
+    digests = {digest_of(each.track) for each in (*incident.changes, *secondary)}
+
+    def add(entries: Section) -> None:
+        known = {key for e in results.records.values() for key in (e.id, *e.aliases)}
+        for key in entries.keys() - known:
+            del entries[key]
+        entries[incident.id] = Entry("accepted", now_ns, digests=tuple(sorted(digests)))
+
+    await store.update(_SECTION, add)
+
+
+def accepted_times_s(store: TriageStore) -> dict[str, list[float]]:
+    """Return the times of the decisions, by the digests of their tracks."""
+    accepted = defaultdict(list)
+    for entry in store.entries(_SECTION).values():
+        for name in entry.digests:
+            accepted[name].append(entry.at_ns / NS_PER_S)
+    return accepted

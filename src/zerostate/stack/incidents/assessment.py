@@ -1,0 +1,168 @@
+"""The steps from changes to results: holds, explanations, and the lifecycle of incidents."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import final
+
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.expired_text import TextEraser
+from zerostate.stack.incidents.explainer import Explainer
+from zerostate.stack.incidents.judge import Judge
+from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.summariser import Summariser
+from zerostate.trace_analysis.changes.detector.records import Change
+from zerostate.trace_analysis.changes.episodes import Chart
+from zerostate.trace_analysis.changes.holds import stalls
+from zerostate.trace_analysis.changes.holds.situation import Hold
+from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.isolation import Problems
+from zerostate.trace_analysis.changes.lifecycle.rounds import (
+    Kind,
+    Record,
+    Round,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Results:
+    """The outcome of a round.
+
+    Attributes:
+        incidents: The incidents by start.
+        records: Their lifecycles by id, and those of merged and withdrawn incidents.
+        holds: The changes that are no incident, with the reason.
+        accounted: The keys of the changes that belong to an incident or have a hold.
+        early_spans: The spans that are dated in the future.
+        problems: The parts of the evaluation that have recently failed.
+    """
+
+    incidents: Sequence[tuple[Incident, Chart]] = ()
+    records: Mapping[str, Record] = field(default_factory=dict)
+    holds: Sequence[tuple[Change, Hold]] = ()
+    changes: Collection[Change] = ()
+    accounted: Collection[str] = ()
+    early_spans: int = 0
+    problems: Sequence[str] = ()
+
+
+@final
+class Assessment:
+    """The stored state of everything after detection."""
+
+    def __init__(
+        self,
+        database: Database,
+        sources: Sources,
+        summariser: Summariser,
+        problems: Problems,
+    ) -> None:
+        """Load the stored state. Blocks."""
+        self._database, self._summariser = database, summariser
+        self._problems = problems
+        self.judge = Judge(database, sources, summariser, problems)
+        self.explainer = Explainer(database, sources, summariser, problems)
+        self.results = Results(records=database.facts("incidents", Record))
+        self.is_explained = False
+        """Whether the explanations can change only with the changes or their holds."""
+
+    def save_all(self) -> None:
+        """Write the state to a new database. Blocks."""
+        self.judge.save_all()
+        self.explainer.save_all()
+        self._database.update_facts("incidents", {}, dict(self.results.records))
+
+    def erase_text(self, eraser: TextEraser) -> None:
+        """Remove the text of expired telemetry from the stored state. Blocks."""
+        self.judge.erase_text(eraser)
+        self.explainer.erase_text(eraser)
+        self.forget_withdrawn()
+
+    def forget_withdrawn(self) -> None:
+        """Drop the descriptions of withdrawn incidents, which no deletion can search. Blocks."""
+        records = self.results.records
+        self._save({k: replace(each, last_seen=None) for k, each in records.items()})
+        # An incident that the deletion removes must not leave a description either.
+        self.results, self.is_explained = replace(self.results, incidents=()), False
+
+    def expire(self, oldest_s: float, keys: Collection[str]) -> bool:
+        """Drop the records of expired incidents, given the remaining changes. Blocks.
+
+        Return whether there were any.
+        """
+        records = self.results.records
+        remaining = {
+            each.id
+            for each, _ in self.results.incidents
+            if any(change.key in keys for change in each.changes)
+        }
+        expired = {each.id for each, _ in self.results.incidents} - remaining
+        expired.update(
+            key
+            for key, each in records.items()
+            if each.end_s < oldest_s and each.state in (Kind.MERGED, Kind.WITHDRAWN)
+        )
+        self._save({key: each for key, each in records.items() if key not in expired})
+        return bool(expired)
+
+    async def update(
+        self, changes: Sequence[Change], now_s: float, *, has_changed: bool
+    ) -> None:
+        """Bring `results` up to date. `has_changed` refers to the changes and the summaries."""
+        previous = [incident for incident, _ in self.results.incidents]
+        has_changed |= await self.judge.update(changes, now_s, has_changed=has_changed)
+        results = self.results
+        if has_changed or not self.is_explained:
+            results = await self._explain(changes, now_s)
+            self.is_explained = self.explainer.is_settled
+        await asyncio.to_thread(self._advance, results, previous, now_s)
+
+    async def _explain(self, changes: Sequence[Change], now_s: float) -> Results:
+        holds = self.judge.holds
+        held = {key: each for key, each in holds.items() if not each.is_listed}
+        free = [each for each in changes if each.key not in held]
+        outcome = await self.explainer.incidents(free, self.judge.witnessed_s, now_s)
+        incidents = await asyncio.to_thread(
+            self._with_holds, [each for each, _ in outcome.incidents]
+        )
+        charts = (chart for _, chart in outcome.incidents)
+        return replace(
+            self.results,
+            incidents=list(zip(incidents, charts, strict=True)),
+            holds=[
+                *((e, held[e.key]) for e in changes if e.key in held),
+                *outcome.holds,
+            ],
+            changes=changes,
+            accounted=outcome.accounted.union(held),
+        )
+
+    def _with_holds(self, incidents: Sequence[Incident]) -> list[Incident]:
+        """Add the holds on notifications. An incident has one only if all its changes do."""
+        result, earlier = [], defaultdict[tuple[str, str], list[Incident]](list)
+        for incident in incidents:
+            holds = [self.judge.holds.get(each.key) for each in incident.changes]
+            hold = holds[-1] if holds and all(holds) else None
+            own = earlier[incident.main.environment, incident.main.resource]
+            with self._problems.isolate("a rule against false alarms"):
+                hold = hold or stalls.judge(incident, own)
+            due_s = max(map(self.judge.lapsed_s, incident.changes), default=0)
+            result.append(replace(incident, hold=hold, due_s=due_s))
+            own.append(incident)
+        return result
+
+    def _advance(
+        self, results: Results, previous: Sequence[Incident], now_s: float
+    ) -> None:
+        is_current = not (self._summariser.backlog or self.explainer.backlog)
+        lifecycle = Round(self.results.records, now_s, is_current=is_current)
+        named = lifecycle.advance([each for each, _ in results.incidents], previous)
+        self._save(lifecycle.records)
+        charts = (chart for _, chart in results.incidents)
+        incidents = list(zip(named, charts, strict=True))
+        self.results = replace(results, incidents=incidents, records=lifecycle.records)
+
+    def _save(self, records: dict[str, Record]) -> None:
+        self._database.update_facts("incidents", dict(self.results.records), records)
+        self.results = replace(self.results, records=records)

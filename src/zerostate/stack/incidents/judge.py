@@ -1,0 +1,239 @@
+"""The stored holds of changes, which are decided again while a change lasts."""
+
+import asyncio
+import math
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple, final
+
+import numpy as np
+
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.expired_text import TextEraser
+from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.summariser import Summariser
+from zerostate.stack.incidents.witnesses import Witnesses
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.trace_analysis.changes.detector.records import Change, Status
+from zerostate.trace_analysis.changes.detector.traffic import Traffic
+from zerostate.trace_analysis.changes.holds.rules import applicable, holds_of
+from zerostate.trace_analysis.changes.holds.situation import (
+    PAST_S,
+    PAST_STEP_S,
+    Hold,
+    Signs,
+    Situation,
+)
+from zerostate.trace_analysis.changes.isolation import Problems
+from zerostate.trace_analysis.changes.thresholds import DAY_S, STEP_S
+from zerostate.trace_analysis.changes.tracks import Effect, Observer, Track
+
+_MAX_JUDGED_S: Final = 3 * DAY_S
+"""After this time, no rule learns anything new about a change, and its holds only lapse."""
+
+_CACHED_SUMMARIES: Final = 12
+
+
+class Judgement(NamedTuple):
+    """The holds of a change, with what they were decided from.
+
+    Attributes:
+        period_s: The part of the change that was known.
+        version: When the minutes on which it depends were last summarised, and their spans.
+    """
+
+    period_s: tuple[float, float]
+    version: tuple[float, int]
+    signs: Signs
+    holds: list[Hold]
+
+
+@final
+class Judge:
+    """Holds are decided from summaries, and stay as they are once those have expired.
+
+    Attributes:
+        holds: The hold that applies to each change, by key.
+        witnessed_s: For open silences, the time of the latest other telemetry.
+    """
+
+    def __init__(
+        self,
+        database: Database,
+        sources: Sources,
+        summariser: Summariser,
+        problems: Problems,
+    ) -> None:
+        """Load the stored state. Blocks."""
+        self._database, self._summariser = database, summariser
+        self._problems = problems
+        self._witnesses = Witnesses(sources, summariser)
+        self._judgements = database.facts("holds", Judgement)
+        self._is_stale = True
+        self.witnessed_s = database.facts("witnesses", float)
+        self.holds: dict[str, Hold] = {}
+
+    def save_all(self) -> None:
+        """Write the state to a new database. Blocks."""
+        self._database.update_facts("holds", {}, self._judgements)
+        self._database.update_facts("witnesses", {}, self.witnessed_s)
+
+    def erase_text(self, eraser: TextEraser) -> None:
+        """Follow the changes to their new keys. Holds have no text from telemetry. Blocks."""
+        self._save(
+            {eraser.key(key): each for key, each in self._judgements.items()},
+            {eraser.key(key): at_s for key, at_s in self.witnessed_s.items()},
+        )
+
+    def lapsed_s(self, change: Change) -> float:
+        """Return when a change that is an incident ceased to be held, or else its alarm."""
+        judgement = self._judgements.get(change.key)
+        holds = judgement.holds if judgement else ()
+        return max([change.alarm_s, *(each.until_s for each in holds)])
+
+    async def update(
+        self, changes: Collection[Change], now_s: float, *, has_changed: bool
+    ) -> bool:
+        """Decide the holds, and return whether they or `witnessed_s` have changed.
+
+        `has_changed` means that summaries have changed since the last call.
+        """
+        old = self.holds, self.witnessed_s
+        silences = [each for each in changes if each.track.effect is Effect.SILENT]
+        signs = {}
+        for change in silences:
+            known = self._judgements.get(change.key)
+            # Up to format 4, only the silences with a witness had an entry.
+            earlier = known.signs if known else Signs(change.key in self.witnessed_s)
+            signs[change.key] = await self._witnesses.signs(change, earlier, now_s)
+        self._is_stale |= has_changed
+        judgements = await asyncio.to_thread(self._judge_all, changes, signs, now_s)
+        watched = [
+            (each, judgements[each.key].holds)
+            for each in silences
+            if each.is_open and not any(e.is_final for e in judgements[each.key].holds)
+        ]
+        witnessed_s = await self._witnesses.update(watched, self.witnessed_s, now_s)
+        if (judgements, witnessed_s) != (self._judgements, self.witnessed_s):
+            await asyncio.to_thread(self._save, judgements, witnessed_s)
+        delayed = self._witnesses.delayed(silences, now_s)
+        self.holds = {}
+        for change in changes:
+            lasted_s = max(_end_s(change), witnessed_s.get(change.key, 0))
+            hold = applicable(judgements[change.key].holds, lasted_s)
+            if not hold or hold.is_listed:
+                hold = delayed.get(change.key, hold)
+            if hold:
+                self.holds[change.key] = hold
+        return old != (self.holds, self.witnessed_s)
+
+    def _save(
+        self, judgements: dict[str, Judgement], witnessed_s: dict[str, float]
+    ) -> None:
+        self._database.update_facts("holds", self._judgements, judgements)
+        self._database.update_facts("witnesses", self.witnessed_s, witnessed_s)
+        self._judgements, self.witnessed_s = judgements, witnessed_s
+
+    def _judge_all(
+        self, changes: Collection[Change], signs: Mapping[str, Signs], now_s: float
+    ) -> dict[str, Judgement]:
+        # A backlog changes the past in every round, so the past waits until it is complete.
+        is_stale = self._is_stale and not self._summariser.backlog
+        self._is_stale &= not is_stale
+        past, found = _Past(self._summariser), dict[str, Judgement]()
+        earlier = defaultdict[Track, list[Change]](list)
+        outages = defaultdict[Track, list[Change]](list)
+        for change in sorted(changes, key=lambda each: (each.start_s, each.key)):
+            track, old = change.track, self._judgements.get(change.key)
+            new = Judgement(
+                (change.start_s, _known_s(change, now_s)),
+                (0, 0),
+                signs.get(change.key, Signs()),
+                [],
+            )
+            is_same = old and (old.period_s, old.signs) == (new.period_s, new.signs)
+            if old and is_same and not is_stale:
+                new = old
+            else:
+                new = new._replace(version=past.version(*new.period_s))
+                has_summaries = past.has_summaries(change)
+                if old and (not has_summaries or (is_same and new[1] <= old[1])):
+                    new = old
+                else:
+                    situation = past.situation(
+                        change, new, earlier[track][:], outages[track][:]
+                    )
+                    with CPU_LIMITER:
+                        new = new._replace(holds=holds_of(situation, self._problems))
+            found[change.key] = new
+            if change.progress.status is Status.RECOVERED:
+                earlier[track].append(change)
+                hold = applicable(new.holds, _end_s(change))
+                outages[track] += [change] * (not hold or hold.is_listed)
+        return found
+
+
+@final
+class _Past:
+    """The summaries of one round, which the rules of all changes share."""
+
+    def __init__(self, summariser: Summariser) -> None:
+        self._summariser = summariser
+        self._minutes = summariser.archive.minutes
+        self._versions: np.typing.NDArray[np.float64] | None = None
+        summary, cache = summariser.archive.summary, lru_cache(_CACHED_SUMMARIES)
+        self._traffic = cache(lambda *period: Traffic(summary(*period)))
+        self._observer = cache(lambda *key: Observer(summary(*key[:3]), key[3]))
+
+    def has_summaries(self, change: Change) -> bool:
+        minute = self._minutes.get(int(change.start_s // 60))
+        return minute is not None and not (minute.is_pruned and change.step_s == STEP_S)
+
+    def version(self, start_s: float, end_s: float) -> tuple[float, int]:
+        """Return a value that grows if a rule could see new telemetry, and not if any expires."""
+        if self._versions is None:
+            rows = ((n, e.stored_s, e.spans + e.logs) for n, e in self._minutes.items())
+            self._versions = np.array(sorted(rows), float).reshape(-1, 3)
+        limits = (start_s - PAST_S) // 60, end_s / 60
+        own = self._versions[slice(*np.searchsorted(self._versions[:, 0], limits))]
+        stored_s = float(own[:, 1].max(initial=0))
+        return stored_s, int(own[own[:, 1] == stored_s, 2].sum())
+
+    def situation(
+        self,
+        change: Change,
+        judgement: Judgement,
+        earlier: Sequence[Change],
+        outages: Sequence[Change],
+    ) -> Situation:
+        return Situation(
+            change=change,
+            now_s=judgement.period_s[1],
+            observer=self._observer,
+            traffic=self._traffic,
+            versions=self._summariser.presence.versions,
+            earlier=earlier,
+            outages=outages,
+            signs=judgement.signs,
+        )
+
+
+def _end_s(change: Change) -> float:
+    """Return the last abnormal request, or the end of a silence that is over."""
+    is_silence = change.track.effect is Effect.SILENT
+    return change.progress.end_s if is_silence else change.progress.last_s
+
+
+def _known_s(change: Change, now_s: float) -> float:
+    """Return the time up to which a change is judged. As it ages, that moves in longer steps."""
+    is_growing = change.is_open and change.track.effect is Effect.SILENT
+    age_s = min(
+        (now_s if is_growing else _end_s(change)) - change.start_s, _MAX_JUDGED_S
+    )
+    if change.is_open and age_s > 0:
+        interval_s = min(2 ** math.floor(math.log2(age_s / 8)), PAST_STEP_S)
+        age_s -= age_s % interval_s
+    return max(
+        change.start_s + age_s, change.alarm_s + change.step_s * (not is_growing)
+    )

@@ -1,0 +1,1 @@
+"""Holds: the rules against false alarms, each with a prediction and a limit."""

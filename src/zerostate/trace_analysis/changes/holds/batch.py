@@ -1,0 +1,66 @@
+"""The hold for jobs that began after a pause, and may have finished their work."""
+
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.detector.gaps import RECENT_STEPS
+from zerostate.trace_analysis.changes.facts import define
+from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.measure.summaries import (
+    Flag,
+    has_flag,
+    last_starts_s,
+)
+
+RULE: Final = "batch"
+
+_REASON: Final = define(
+    "held_as_batch",
+    "It ran only jobs, for less than {limit_s:length} since a pause, so a batch may have"
+    " finished.",
+)
+
+_MAX_BATCH_S: Final = 3 * 3_600
+"""Jobs that have run without a pause for longer than this are a service, not a batch."""
+
+
+def judge(situation: Situation) -> Hold | None:
+    change = situation.change
+    cells = situation.surroundings.traffic.requests(change.track)
+    ages_s = change.start_s - cells["start_s"]
+    last = cells[(ages_s >= 0) & (ages_s < RECENT_STEPS * change.step_s)]
+    if (
+        change.track.series.operation
+        or not has_flag(last, Flag.IS_JOB | Flag.IS_ORPHAN).all()
+        or not _follows_pause(
+            situation, is_polling=has_flag(last, Flag.IS_ORPHAN).any()
+        )
+    ):
+        return None
+    return Hold(RULE, _REASON(limit_s=_MAX_BATCH_S), change.alarm_s, is_final=True)
+
+
+def _follows_pause(situation: Situation, *, is_polling: object) -> bool:
+    """Return whether the jobs have recently paused, except for an outage."""
+    change, first_s = situation.change, situation.change.start_s - _MAX_BATCH_S
+    past = situation.traffic(60, first_s, change.start_s)
+    # The pause may also precede the first job, while other services were running.
+    since_s = max(first_s, past.cells["start_s"].min(initial=change.start_s))
+    if change.start_s - since_s < thresholds.MIN_SERVICE_PRESENCE_S:
+        return True  # The data may begin with a batch.
+    # If every earlier outage counted, one at the start would make all later batches outages.
+    oldest_s = change.alarm_s - thresholds.LOOKBACK_STEPS * change.step_s
+    outages = [each for each in situation.outages if each.closed_s > oldest_s]
+    pause_s = change.wait_s
+    if is_polling:
+        # A worker that polls also pauses for a restart, but not as long as a script.
+        pause_s, outages = max(pause_s, thresholds.MIN_SERVICE_PRESENCE_S), []
+    own = past.requests(change.track)
+    own = own[(own["start_s"] >= since_s) & (own["start_s"] <= change.start_s)]
+    lasts_s = np.maximum.accumulate(np.append(since_s, last_starts_s(own)))[:-1]
+    return any(
+        not any(e.start_s - 60 <= at_s < e.progress.end_s for e in outages)
+        for at_s in lasts_s[own["start_s"] - lasts_s >= pause_s].tolist()
+    )

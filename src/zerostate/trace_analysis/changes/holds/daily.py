@@ -1,0 +1,56 @@
+"""The hold for a slowdown or a logged error that also occurred at this time on earlier days."""
+
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.changes.facts import define
+from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.measure.scales import LEVELS_PER_OCTAVE
+from zerostate.trace_analysis.changes.measure.statistics import quantile
+from zerostate.trace_analysis.changes.thresholds import DAY_S
+
+_REASON: Final = define(
+    "held_as_daily",
+    "The same happened at this time on the previous day{days:s}. It becomes an incident if"
+    " it is twice as bad, or lasts more than {length_s:length}.",
+)
+
+_SLACK_S: Final = 600
+_MAX_LENGTH_S: Final = DAY_S / 2
+
+
+def judge(situation: Situation) -> Hold | None:
+    change, usual = situation.change, situation.baseline
+    length_s = situation.now_s - change.start_s
+    if length_s > _MAX_LENGTH_S or not len(cells := situation.abnormal):
+        return None
+    lowest = max(
+        quantile(cells["level"], cells["weight"]) - LEVELS_PER_OCTAVE,
+        quantile(usual["level"], usual["weight"]) + LEVELS_PER_OCTAVE,
+    )
+    usual_share = np.average(usual["level"] >= lowest, weights=usual["weight"])
+    # Hours follow the daily load, so one day suffices for them. A short fault needs two.
+    days, lengths_s = 1 if change.step_s >= _SLACK_S else 2, []
+    for at_s in (change.start_s - (1 + each) * DAY_S for each in range(days)):
+        earlier = situation.observations(at_s - _SLACK_S, at_s + length_s + _SLACK_S)
+        is_high = earlier["level"] >= lowest
+        excess = (earlier["weight"] * (is_high - usual_share)).sum()
+        if excess < cells["weight"].sum() / 2:
+            return None
+        lengths_s.append(_length_s(situation, at_s, lowest, float(usual_share)))
+    limit_s = min(2 * min(lengths_s) + _SLACK_S, _MAX_LENGTH_S)
+    return Hold("daily", _REASON(days=days, length_s=limit_s), change.start_s + limit_s)
+
+
+def _length_s(
+    situation: Situation, at_s: float, lowest: float, usual_share: float
+) -> float:
+    """Return how long the high levels lasted from a time of an earlier day."""
+    length_s = situation.now_s - situation.change.start_s
+    cells = situation.observations(at_s - _SLACK_S, at_s + 2 * length_s + 6 * _SLACK_S)
+    is_high = cells["level"] >= lowest
+    middle = (usual_share + situation.change.share / 2) / 2
+    sums = np.cumsum(cells["weight"] * (is_high - middle))
+    last = np.argmax(sums - np.minimum.accumulate(sums))
+    return max(0, float(cells["start_s"][last] + cells["length_s"][last] - at_s))

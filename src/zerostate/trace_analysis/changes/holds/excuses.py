@@ -1,0 +1,47 @@
+"""The holds of the changes whose spans show no incident."""
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from zerostate.trace_analysis.changes.detector.records import Change
+from zerostate.trace_analysis.changes.episodes import Episode
+from zerostate.trace_analysis.changes.facts import define
+from zerostate.trace_analysis.changes.holds.situation import Hold
+from zerostate.trace_analysis.changes.incidents import Incident
+from zerostate.trace_analysis.changes.thresholds import EXPLAINED_S
+
+_REASONS: Final = {
+    "minor": define(
+        "held_as_minor",
+        "Its spans show only a few stray requests, or delays that nobody notices. It is"
+        " examined again while it lasts.",
+    ),
+    "warm_up": define(
+        "held_as_warm_up",
+        "Only new processes were slow, mildly, and less so as they aged. It becomes an"
+        " incident if that does not end.",
+    ),
+    "no_impact": define(
+        "held_without_impact",
+        "Its spans show only expected outcomes, or requests that were never faster. It is"
+        " examined again while it lasts.",
+    ),
+}
+"""The results of `harmless.excuse_of`. The last is for changes without any symptom."""
+
+
+def excused(
+    changes: Mapping[str, Change],
+    incidents: Iterable[Incident],
+    episodes: Iterable[Episode],
+) -> list[tuple[Change, Hold]]:
+    """Return the holds of the explained changes that belong to none of the incidents."""
+    reported = {change.key for each in incidents for change in each.changes}
+    rules = {key: e.excuse for e in episodes for key in e.changes if e.excuse}
+    found = []
+    for key, change in changes.items():
+        if key not in reported:
+            rule = rules.get(key, "no_impact")
+            until_s = change.progress.last_s + EXPLAINED_S
+            found.append((change, Hold(rule, _REASONS[rule](), until_s)))
+    return found

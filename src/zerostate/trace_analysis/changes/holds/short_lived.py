@@ -1,0 +1,28 @@
+"""The hold for a program that ran for some minutes beside services that had long been running."""
+
+from typing import Final
+
+from zerostate.trace_analysis.changes.facts import define
+from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.surroundings import cells_of
+from zerostate.trace_analysis.changes.thresholds import BASELINE_STEPS, STEP_S
+
+_REASON: Final = define(
+    "held_as_short_lived",
+    "It had been running for only {length_s:length}, so it is taken for a program that"
+    " has finished.",
+)
+
+
+def judge(situation: Situation) -> Hold | None:
+    change = situation.change
+    if change.step_s > STEP_S or change.track.series.operation or situation.is_relapse:
+        return None
+    around = situation.surroundings
+    starts_s = cells_of(around.traffic, set().union(*around.others.values()))["start_s"]
+    oldest_s = (change.start_s // STEP_S - BASELINE_STEPS + 1) * STEP_S
+    is_earlier = (starts_s >= oldest_s) & (starts_s < around.first_s - change.wait_s)
+    if around.calls or not is_earlier.any():
+        return None
+    reason = _REASON(length_s=change.baseline_s)
+    return Hold("short_lived", reason, change.alarm_s, is_final=True)

@@ -1,0 +1,1 @@
+"""From episodes to incidents with a lasting identity and stored transitions."""

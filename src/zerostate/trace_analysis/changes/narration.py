@@ -1,0 +1,109 @@
+"""The summary of an incident: its state, duration, circumstance and consequence."""
+
+from functools import partial
+
+from zerostate.trace_analysis.changes.blame import Mechanism
+from zerostate.trace_analysis.changes.detector.records import Status
+from zerostate.trace_analysis.changes.facts import Fact, Statement, fact, shorten_error
+from zerostate.trace_analysis.changes.incidents import (
+    OF_THE_REQUESTS,
+    Incident,
+    is_similar,
+)
+from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.sentences import MAX_SUMMARY_CHARS, summary_of
+from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, QUIET_S
+from zerostate.trace_analysis.changes.tracks import DELAYS, FAILURES, Effect
+from zerostate.trace_analysis.error_fingerprint import message_key
+
+
+def narrate(incident: Incident, status: Status) -> str:
+    main = incident.main
+    circumstance = main.circumstance
+    # Only the reason stores an exception, so that a deletion of logs can remove it.
+    for each in main.reasons:
+        if (
+            each.kind == "exception"
+            and each.is_stated
+            and isinstance(circumstance, Fact)
+        ):
+            circumstance = circumstance.revised("failure", error=each.value("error"))
+    return summary_of(
+        str(_lead(incident, status)),
+        f"{circumstance}{_lately(incident)}",
+        f"{_consequence(incident)}{_sequel(incident)}",
+        incident.reasons,
+        has_error=bool(message_key(main.error)),
+    )
+
+
+def _lead(incident: Incident, status: Status) -> Fact:
+    """Return the subject and its state, with the time for which it has had that state."""
+    main, start_s, end_s, slow_s = incident.main, incident.start_s, incident.end_s, 0.0
+    if main.effect is Effect.SILENT and incident.episodes[0].effect is not main.effect:
+        start_s = main.start_s
+    elif main.effect in FAILURES:
+        failures = [e for e in incident.changes if e.track.effect in FAILURES]
+        delays = [e for e in incident.changes if e.track.effect in DELAYS]
+        first_s = min(filter(None, (e.failing_s for e in incident.episodes)), default=0)
+        if first_s - start_s > QUIET_S:
+            start_s, slow_s = first_s, first_s - start_s
+        last_s = max((each.progress.end_s for each in failures), default=end_s)
+        if status is not Status.ONGOING and end_s - last_s > AFTERMATH_S:
+            end_s, slow_s = last_s, (incident.end_s - incident.start_s) * bool(delays)
+    return fact(
+        "lead",
+        subject=main.subject,
+        count=main.subject.values.get("count", 1),
+        state=main.state,
+        length_s=end_s - start_s,
+        slow_s=slow_s,
+        is_amid=end_s < incident.end_s,
+        is_ongoing=status is Status.ONGOING,
+        is_intermittent=sum(a < end_s and b > start_s for a, b in incident.periods_s)
+        > 1,
+        is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
+    )
+
+
+def _lately(incident: Incident) -> Statement:
+    """Qualify the times of the first minutes if they have changed since."""
+    main = incident.main
+    if not incident.outlasts_spans or main.effect is not Effect.SLOW:
+        return ""
+    if main.chart.series.signal is Signal.QUEUE:
+        return "" if main.mechanism is Mechanism.STOPPED else fact("at_first")
+    own = [each for each in incident.changes if each.track == main.track]
+    if not own or main.track.series.signal is not main.chart.series.signal:
+        return fact("at_first")
+    recent_s = max(own, key=lambda each: each.progress.last_s).progress.recent_s
+    return (
+        "" if is_similar(recent_s, main.time_s) else fact("at_first", recent_s=recent_s)
+    )
+
+
+def _sequel(incident: Incident) -> str:
+    """Return a sentence about the last minutes of an incident that has ended."""
+    if incident.is_open or not (latest := incident.development):
+        return ""
+    values = (each.text for each in latest.reasons if each.kind in OF_THE_REQUESTS)
+    text = next(values, "") or latest.causes[0].evidence
+    text = text[:1].lower() + text[1:] if text.startswith("The ") else text
+    return f" {fact('later', symptom=shorten_error(text, MAX_SUMMARY_CHARS // 3))}"
+
+
+def _consequence(incident: Incident) -> Statement:
+    (requests, failed), effect = incident.requests, incident.main.effect
+    counted = partial(fact, count=failed or requests, is_estimate=incident.is_estimate)
+    if failed and effect is Effect.HANGING:
+        return counted("never_ended")
+    if failed and effect is not Effect.REJECTING:
+        return counted("failed", slow=requests - failed if effect in DELAYS else 0)
+    noun, state = "request", "slow" if effect in DELAYS else "affected"
+    if effect is Effect.LOGGING:
+        noun, state = "record", "logged"
+    elif incident.main.chart.series.signal is Signal.QUEUE:
+        noun, state = "message", "delayed"
+    elif failed:
+        state = "rejected"
+    return counted("affected", noun=noun, state=state) if requests else "."

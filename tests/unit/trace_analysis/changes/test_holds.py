@@ -1,0 +1,262 @@
+"""Tests of the holds: what each excuses, and that it lapses if its prediction fails."""
+
+import random
+
+import pytest
+
+from kit.stack.incidents import body_of, briefs, by_start, causes, seconds
+from kit.stack.recording import Recording, gauge, http
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.changes.facts import define
+from zerostate.trace_analysis.changes.holds import rules
+from zerostate.trace_analysis.changes.holds.situation import Hold
+from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.trace_analysis.changes.wording import TEMPLATES
+
+_HOUR_S, _DAY_S = 3_600, 86_400
+_MONDAY_S = -4 * _DAY_S - 8 * _HOUR_S
+"""The start of a Monday in UTC. Time 0 is 08:00 on the following Friday."""
+
+
+def _body(spans, now_s, **signals):
+    return body_of(spans.batch(end_s=now_s), now_s=now_s, **signals)
+
+
+def _beside_shop(web_s, first_s, end_s, every_s=20):
+    spans = Recording().serve("web GET /cart", web_s)
+    return spans.serve("shop GET /item", range(first_s, end_s, every_s))
+
+
+def _active(body):
+    return [(each["service"], each["rule"]) for each in body["holds"] if each["active"]]
+
+
+def _ongoing(body):
+    return [causes(e)[0] for e in body["incidents"] if e["status"] == "ongoing"]
+
+
+@pytest.mark.parametrize(
+    ("successor_s", "ongoing"),
+    [(range(480, 1_500, 60), []), ([480], ["web"]), ([480, 540], ["web"])],
+    ids=["renamed", "one request", "successor stops"],
+)
+def test_successor_must_carry_the_runs_of_a_stopped_job(successor_s, ongoing):
+    spans = Recording().serve("web GET /cart", range(0, 1_500, 5))
+    spans.serve("web cleanup", range(0, 480, 60), kind=SpanKind.INTERNAL)
+    spans.serve("web tidy", successor_s, kind=SpanKind.INTERNAL)
+
+    body = _body(spans, 1_500)
+
+    assert _ongoing(body) == ongoing
+    assert [each["rule"] for each in body["holds"]] == ["renamed"] * (not ongoing)
+
+
+def _office(days, last_s):
+    """Return a service that is used from 09:00 to 17:00 on some days after `_MONDAY_S`."""
+    openings_s = [_MONDAY_S + day * _DAY_S + 9 * _HOUR_S for day in days]
+    web_s = [at for s in openings_s for at in range(s, s + 8 * _HOUR_S, 15)]
+    return _beside_shop(web_s, openings_s[0], last_s, 120)
+
+
+@pytest.mark.parametrize(("hour", "is_held"), [(20, True), (32, True), (37, False)])
+def test_nightly_pause_is_held_until_the_usual_time_of_return(hour, is_held):
+    now_s = _MONDAY_S + _DAY_S + hour * _HOUR_S
+
+    body = _body(_office([0, 1], now_s), now_s)
+
+    assert _ongoing(body) == ["web"] * (not is_held)
+    assert _active(body) == [("web", "schedule")] * is_held
+    for hold in (each for each in body["holds"] if each["active"]):
+        assert 33 < (seconds(hold["untilUnixNano"]) - _MONDAY_S - _DAY_S) / _HOUR_S < 36
+
+
+@pytest.mark.parametrize(("day", "is_held"), [(6, True), (7, False)])
+def test_service_that_closes_at_night_may_also_close_for_its_first_weekend(
+    day, is_held
+):
+    now_s = _MONDAY_S + day * _DAY_S + 14 * _HOUR_S
+
+    assert _ongoing(_body(_office([3, 4], now_s), now_s)) == ["web"] * (not is_held)
+
+
+def test_weekend_does_not_excuse_an_outage_on_monday():
+    stop_s = _MONDAY_S + 7 * _DAY_S + 11 * _HOUR_S
+    spans = _office([3, 4], stop_s + _HOUR_S)
+    spans.serve("web GET /cart", range(stop_s - 2 * _HOUR_S, stop_s, 15))
+
+    [incident] = (
+        e
+        for e in _body(spans, stop_s + _HOUR_S)["incidents"]
+        if not e["endTimeUnixNano"]
+    )
+
+    assert (causes(incident), "hold" in incident) == (["web"], False)
+
+
+def test_outage_of_yesterday_is_no_schedule():
+    first_s, now_s = -_DAY_S - 4 * _HOUR_S, 1_200
+    web_s = [*range(first_s, -_DAY_S, 15), *range(_HOUR_S - _DAY_S, 0, 15)]
+
+    first, second = by_start(_body(_beside_shop(web_s, first_s, now_s, 60), now_s))
+
+    assert (first["status"], second["status"]) == ("recovered", "ongoing")
+    assert "hold" not in second
+
+
+def _sessions(count, idle_s):
+    """Return the response after sessions of half an hour, 20 minutes apart, and a pause."""
+    web_s = [3_000 * n + at for n in range(count) for at in range(0, 1_800, 5)]
+    now_s = web_s[-1] + idle_s
+    return _body(_beside_shop(web_s, 0, now_s), now_s)
+
+
+def test_first_pauses_are_listed_and_only_the_very_first_is_notified():
+    body = _sessions(6, 1_500)
+
+    assert ["hold" in each for each in by_start(body)] == [False, True, True]
+    assert _active(body) == [("web", "usual_pause")]
+
+
+def test_pause_that_outlasts_the_usual_ones_is_an_incident():
+    assert _ongoing(_sessions(6, 4_500)) == ["web"]
+
+
+@pytest.mark.parametrize("gap_s", [30, 300])
+def test_quiet_service_that_stops_is_silent(gap_s):
+    rng, stop_s = random.Random(1), 480 * gap_s
+    web_s = sorted(rng.uniform(0, stop_s) for _ in range(480))
+    spans = _beside_shop(web_s, 0, 840 * gap_s, gap_s)
+
+    assert _ongoing(_body(spans, 840 * gap_s)) == ["web"]
+
+
+@pytest.mark.parametrize("gap_s", [10, 30, 300])
+def test_random_requests_of_a_quiet_service_are_no_silence(gap_s):
+    rng, end_s = random.Random(2), 1_500 * gap_s
+    web_s = sorted(rng.uniform(0, end_s) for _ in range(1_500))
+
+    body = _body(_beside_shop(web_s, 0, end_s, 2 * gap_s), end_s)
+
+    assert (body["incidents"], body["holds"]) == ([], [])
+
+
+@pytest.mark.parametrize(("now_s", "is_held"), [(1_100, True), (2_400, False)])
+def test_service_that_does_not_return_with_the_others_is_down(now_s, is_held):
+    spans = Recording().serve("web GET /cart", range(0, 600, 2))
+    spans.serve("shop GET /item", [*range(0, 600, 2), *range(1_200, 2_400, 2)])
+
+    body = _body(spans, now_s)
+
+    assert _ongoing(body) == ["web"] * (not is_held)
+    assert (("web", "idle") in _active(body)) is is_held
+
+
+@pytest.mark.parametrize("sign", ["probes", "metrics", "release", None])
+def test_healthy_service_that_its_caller_no_longer_needs_is_not_down(sign):
+    spans = Recording()
+    for at in range(0, 1_200, 2):
+        resource = {"service.version": "2" if sign == "release" and at >= 600 else "1"}
+        top = spans.add("web GET /cart", at, resource=resource)
+        if at < 600:
+            fields = {"kind": SpanKind.CLIENT, "facts": http(200), "resource": resource}
+            call = spans.add("web GET", at, 0.008, parent=top, **fields)
+            spans.add("api GET /price", at, 0.005, parent=call)
+    spans.serve("api GET /healthz", range(0, 1_200 if sign == "probes" else 0, 5))
+    owner = "api" if sign == "metrics" else "web"
+
+    body = _body(spans, 1_200, metrics=[gauge(range(0, 1_200, 30), owner)])
+
+    assert _ongoing(body) == ([] if sign else ["api"])
+    assert [each["rule"] for each in body["holds"]] == ["unused"] * bool(sign)
+
+
+@pytest.mark.parametrize(
+    ("time_s", "length_s", "rule"),
+    [(35, 600, "stream"), (35, 2_400, ""), (120, 600, "")],
+)
+def test_long_and_varied_requests_are_held_within_limits(time_s, length_s, rule):
+    spans = Recording()
+    for at in range(0, 600 + length_s, 2):
+        spans.add("web POST /render", at, time_s if at >= 600 else 6 if at % 10 else 14)
+
+    body = _body(spans, 750 + length_s)
+
+    assert len(body["incidents"]) == (not rule)
+    assert {each["rule"] for each in body["holds"]} - {"idle"} == {rule} - {""}
+
+
+@pytest.mark.parametrize(
+    ("time_s", "length_s", "is_held"),
+    [(0.4, 100, True), (4, 100, False), (0.4, 900, False)],
+)
+def test_daily_slowdown_is_held_unless_it_is_worse_or_longer(time_s, length_s, is_held):
+    spans = Recording()
+    for day, slow_s, end_s in (
+        (0, 0.4, 400),
+        (1, 0.4, 400),
+        (2, time_s, 300 + length_s),
+    ):
+        for at in range(0, 1_500, 5):
+            spans.add(
+                "web GET", day * _DAY_S + at, slow_s if 300 <= at < end_s else 0.01
+            )
+
+    body = _body(spans, 2 * _DAY_S + 1_500)
+
+    assert len(body["incidents"]) == 3 - is_held
+    assert ("daily" in {each["rule"] for each in body["holds"]}) is is_held
+
+
+def _stalls(*stalls, **fault):
+    """Return the rule that withholds the notification of each stall, given as start and length."""
+    spans = Recording()
+    for at in range(stalls[-1][0] + 400):
+        is_stalled = any(0 <= at - start_s < length_s for start_s, length_s in stalls)
+        spans.add("web GET", at, **({"time_s": 0.3} | fault if is_stalled else {}))
+    return [each.get("hold", {}).get("rule") for each in spans.incidents(at)]
+
+
+def test_notification_of_a_stall_is_held_up_to_the_usual_length():
+    found = _stalls((300, 20), (1_500, 45), (2_700, 100))
+
+    assert found == ["brief_stall", "brief_stall", None]
+    assert _stalls((300, 45)) == [None]
+
+
+def test_long_slowdown_does_not_become_a_usual_stall():
+    assert _stalls((300, 100), (1_500, 100)) == [None, None]
+
+
+@pytest.mark.parametrize("fault", [{"time_s": 8}, {"error": "refused"}])
+def test_brief_incident_with_failures_or_long_delays_is_notified(fault):
+    assert _stalls((300, 20), **fault) == [None]
+
+
+def test_warm_up_is_listed_as_a_hold():
+    spans = Recording()
+    for at in range(600):
+        time_s = 0.01 + 0.6 * 0.9 ** (at - 300) * (at >= 300)
+        spans.add("web GET", at, time_s, resource={"k8s.pod.name": "ab"[at >= 300]})
+
+    body = _body(spans, 600)
+
+    assert (body["incidents"], {e["rule"] for e in body["holds"]}) == ([], {"warm_up"})
+
+
+@pytest.mark.parametrize(("now_s", "count"), [(500, 0), (700, 1)])
+def test_new_hold_needs_only_its_function_and_an_entry(monkeypatch, now_s, count):
+    template = "Wait for {length_s:length}."
+    monkeypatch.setitem(TEMPLATES, "held_in_test", template)
+    reason = define("held_in_test", template)
+
+    def judge(situation):
+        return Hold("test", reason(length_s=300), situation.change.start_s + 300)
+
+    monkeypatch.setattr(rules, "RULES", [*rules.RULES, (judge, [Effect.FAILING])])
+    spans = Recording().serve("web GET", range(300))
+    body = _body(spans.serve("web GET", range(300, now_s), error="refused"), now_s)
+
+    assert len(briefs(body["incidents"])) == count
+    assert {each["reason"] for each in body["holds"]} == (
+        set() if count else {"Wait for 5 min."}
+    )
