@@ -11,6 +11,7 @@ from typing import Final
 from zerostate._base.settings_file import no_such_setting, read_text
 from zerostate.cli.text import format_count
 from zerostate.errors import ConfigError
+from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation
 
@@ -20,6 +21,11 @@ MIN_ITERATIONS: Final = 3
 _TABLE: Final = "tool.zerostate.diff"
 _CATEGORIES: Final = ("n-plus-one", "calls", "findings", "errors")
 _KEYS: Final = ("fail-on", "ignore-statements", "ignore-paths")
+_LOOPS: Final = {
+    FindingKind.N_PLUS_ONE_QUERY,
+    FindingKind.N_PLUS_ONE_CALL,
+    FindingKind.REPEATED_CALL,
+}
 _PLACE: Final = re.compile(r"(.+?)(?::\d+)?(?: in (\S+))?")
 
 
@@ -119,8 +125,7 @@ def _categories(change: Change) -> set[str]:
     if change.kind is ChangeKind.NEW_ERROR:
         return {"errors"}
     if change.kind is ChangeKind.NEW_FINDING:
-        is_loop = change.title.startswith(("N+1", "Repeated call"))
-        return {"findings", "n-plus-one"} if is_loop else {"findings"}
+        return {"findings", "n-plus-one"} if change.finding in _LOOPS else {"findings"}
     return {"calls", "n-plus-one"} if change.iterations >= MIN_ITERATIONS else {"calls"}
 
 

@@ -36,19 +36,26 @@ def as_json(result: Difference) -> dict[str, object]:
         "regressions": result.regressions,
         "causes": [
             {
-                **dataclasses.asdict(change),
+                **_as_fields(change),
                 "operations": [each._asdict() for each in operations],
             }
             for change, operations in causes_of(result)
         ],
         "operations": [
-            {**operation._asdict(), "changes": list(map(dataclasses.asdict, changes))}
+            {**operation._asdict(), "changes": list(map(_as_fields, changes))}
             for operation, changes in _sorted(result)
         ],
         "added": [operation._asdict() for operation in result.added],
         "removed": [operation._asdict() for operation in result.removed],
         "notes": result.notes,
     }
+
+
+def _as_fields(change: Change) -> dict[str, object]:
+    """Return the fields of the JSON format, without those that only the policy reads."""
+    fields = dataclasses.asdict(change)
+    del fields["finding"]
+    return fields
 
 
 def text_lines(result: Difference) -> Iterator[tuple[str, bool]]:

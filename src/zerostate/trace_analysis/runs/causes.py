@@ -93,6 +93,7 @@ def _with_counts(changes: Sequence[Change]) -> list[Change]:
                     calls,
                     kind=change.kind,
                     title=change.title,
+                    finding=change.finding,
                     is_regression=change.is_regression,
                 )
             )

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final, final
 
+from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.runs.call_sites import grown_site
 from zerostate.trace_analysis.runs.executions import Operation, Problem
 from zerostate.trace_analysis.runs.moved_calls import MAX_WARM_UP_CALLS, moved_calls
@@ -42,11 +43,12 @@ class Change:
     Attributes:
         subject: The statement, request, failed span or resource.
         before: The most calls in one execution, or the median nanoseconds; like `after`.
-        title: The kind of a finding, or the type of an error.
+        title: The title of a finding, or the type of an error.
         location: The line that makes the call or, if it is repeated, that has the loop.
         frames: A few frames of the application around `location`, from the innermost.
         iterations: The calls that are made with exactly these frames.
         is_timed: Whether it is a finding or an error that would disappear on a faster machine.
+        finding: The kind of a finding, or None for other changes.
     """
 
     kind: ChangeKind
@@ -60,6 +62,7 @@ class Change:
     frames: tuple[str, ...] = ()
     iterations: int = 0
     is_timed: bool = False
+    finding: FindingKind | None = None
 
 
 @dataclass(slots=True)
@@ -204,6 +207,7 @@ def _problem(kind: ChangeKind, problem: Problem, *, is_regression: bool) -> Chan
         location=problem.site.location,
         frames=problem.site.excerpt,
         is_timed=problem.is_timed,
+        finding=problem.finding,
     )
 
 

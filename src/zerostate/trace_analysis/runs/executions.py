@@ -59,6 +59,7 @@ class Problem(NamedTuple):
 
     Attributes:
         is_timed: Whether it would disappear on a faster machine.
+        finding: The kind of a finding, or None for an error.
     """
 
     title: str
@@ -66,6 +67,7 @@ class Problem(NamedTuple):
     detail: str
     site: Site
     is_timed: bool = False
+    finding: FindingKind | None = None
 
 
 @dataclass(slots=True)
@@ -349,6 +351,7 @@ def _add_findings(
                 measured.get((finding.kind, indexes), ""),
                 sites.most_common(1)[0][0],
                 is_timed,
+                finding.kind,
             )
 
 

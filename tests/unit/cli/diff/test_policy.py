@@ -1,9 +1,15 @@
 """The table ``[tool.zerostate.diff]`` of pyproject.toml."""
 
+import json
+
 import pytest
 
 from kit.recorded_runs import AUTHOR, BOOKS, unit, write
+from zerostate.cli.diff.policy import Policy
 from zerostate.cli.main import main
+from zerostate.trace_analysis.finding import Finding, FindingKind
+from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
+from zerostate.trace_analysis.runs.executions import Operation
 
 
 @pytest.fixture
@@ -47,6 +53,36 @@ def test_settings_select_what_fails(check, settings, code):
 @pytest.mark.parametrize(("calls", "code"), [(2, 0), (3, 1), (12, 1)])
 def test_short_loop_counts_as_n_plus_one(check, calls, code):
     assert check("fail-on = ['n-plus-one']", *[AUTHOR] * calls) == code
+
+
+@pytest.mark.parametrize("kind", FindingKind)
+@pytest.mark.parametrize("title", ["Reworded", "N+1 query"])
+def test_category_of_a_finding_depends_on_its_kind_only(kind, title):
+    change = Change(
+        ChangeKind.NEW_FINDING, BOOKS, is_regression=True, title=title, finding=kind
+    )
+    result = Difference(1, [], [], {Operation("", "test_a"): [change]})
+
+    Policy(fail_on=["n-plus-one"]).apply(result)
+
+    loops = {"n_plus_one_query", "n_plus_one_call", "repeated_call"}
+    assert result.regressions == (kind in loops)
+
+
+def test_reworded_loop_in_an_added_test_fails_the_check(tmp_path, monkeypatch, capfd):
+    monkeypatch.setattr(Finding, "title", "Reworded")
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "pyproject.toml").write_text(
+        "[tool.zerostate.diff]\nfail-on = ['n-plus-one']"
+    )
+    before = write(tmp_path / "a", [unit("old")])
+    after = write(tmp_path / "b", [unit("old"), unit("new", *[AUTHOR] * 12)])
+
+    assert main(["diff", before, after, "--check", "--json"]) == 1
+
+    [cause] = json.loads(capfd.readouterr().out)["causes"]
+    assert cause["title"] == "Reworded"
+    assert "finding" not in cause
 
 
 def test_report_counts_what_is_ignored(check, capfd):
