@@ -2,6 +2,7 @@
 
 import pytest
 
+from kit.stack.holds import hold
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.stack.diagnosis.incident_schemas import Incidents
@@ -40,6 +41,10 @@ _INCIDENT = {
         ({"enoughData": False, "notice": "Why."}, ["Why."]),
         ({"state": "current"}, ["no incidents"]),
         ({"state": "current", "notice": "Blind."}, ["Blind.", "no incidents"]),
+        (
+            {"state": "current", "complete": False, "notice": "A part failed."},
+            ["A part failed.", "no incidents"],
+        ),
         ({"state": "unheard_of"}, ["Incidents may be missing."]),
         *(
             ({"state": state, "notice": "Why."}, ["Why."])
@@ -114,6 +119,18 @@ def test_query_of_a_metric_has_its_statistic_and_parameters():
     *_, line = incident_lines(body)
 
     assert line.endswith(" UTC: rate of cpu, groupBy=state, step=5s")
+
+
+@pytest.mark.parametrize(
+    ("active", "expected"),
+    [(True, "withheld until 1970-01-01 01:00:00 UTC"), (False, "was withheld")],
+)
+def test_incident_explains_its_withheld_notification(active, expected):
+    incident = _INCIDENT | {"hold": hold(active=active, reason="It is\x1b daily.")}
+
+    lines = list(incident_lines(_RELEASED | {"incidents": [incident]}))
+
+    assert lines[1] == rf"  notification {expected}: It is\x1b daily."
 
 
 def test_title_comes_first_and_an_acknowledgement_names_its_author():

@@ -162,6 +162,9 @@ def incidents(
     *,
     since: Since = "1h",
     environment: Environment = "",
+    holds: Annotated[
+        bool, option("--holds", "Also list the holds that have ended.")
+    ] = False,
     acknowledge: Annotated[
         list[str] | None, option("ID", "Declare that you are handling an incident.")
     ] = None,
@@ -182,8 +185,9 @@ def incidents(
 ) -> int:
     """List slowdowns, failures and backlogs, with their causes.
 
-    Each service, dependency and queue is compared with its own recent past. Options
-    that take an ID can be repeated. --accept cannot be undone.
+    Each service, dependency and queue is compared with its own recent past. A change
+    with a harmless explanation, such as a schedule, is listed as a hold. Options that
+    take an ID can be repeated. --accept cannot be undone.
     """
     from zerostate.cli.stack.diagnoses import range_params
     from zerostate.cli.stack.incidents import show_incidents, triage_incidents
@@ -199,7 +203,8 @@ def incidents(
         return run_async(triage, as_json=as_json)
     with json_errors(as_json=as_json):
         params = range_params("--since", since, service, environment)
-    return run_async(show_incidents(params, url=url, as_json=as_json), as_json=as_json)
+    listing = show_incidents(params, url=url, as_json=as_json, with_ended_holds=holds)
+    return run_async(listing, as_json=as_json)
 
 
 def mcp(

@@ -11,6 +11,7 @@ from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
+from zerostate.cli.stack.holds import hold_lines, withheld_line
 from zerostate.cli.text import format_time
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.diagnosis.incident_schemas import Incident, Incidents, Reason
@@ -31,10 +32,19 @@ _OUTCOMES: Final = {
 }
 
 
-async def show_incidents(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
+async def show_incidents(
+    params: Mapping[str, str],
+    *,
+    url: str,
+    as_json: bool,
+    with_ended_holds: bool = False,
+) -> int:
     async with open_query(url) as query:
         response = await fetch_incidents(query, params)
-    _ = print_json(response) if as_json else print_text(incident_lines(response))
+    lines = incident_lines(
+        response, with_ended_holds=with_ended_holds, holds_option="--holds"
+    )
+    _ = print_json(response) if as_json else print_text(lines)
     return EXIT_OK
 
 
@@ -74,7 +84,9 @@ async def fetch_incidents(query: QueryClient, params: Mapping[str, str]) -> Inci
     return check_response(Incidents, response, "incidents")
 
 
-def incident_lines(response: Incidents) -> Iterator[str]:
+def incident_lines(
+    response: Incidents, *, with_ended_holds: bool = False, holds_option: str = ""
+) -> Iterator[str]:
     # Release 0.3.0 reports no state.
     is_judged = response["enoughData"] and response["complete"]
     is_current = response["state"] == "current" if "state" in response else is_judged
@@ -87,6 +99,13 @@ def incident_lines(response: Incidents) -> Iterator[str]:
         yield from (f"  {line}" for line in reason_lines(incident.get("reasons", [])))
     if is_current and not response["incidents"]:
         yield "no incidents"
+    # Releases up to 0.4.0 report no holds, which does not mean that there are none.
+    if "holds" in response:
+        yield from hold_lines(
+            response["holds"], with_ended=with_ended_holds, ended_option=holds_option
+        )
+    elif with_ended_holds:
+        yield "This stack does not report holds; upgrade it to list them."
     for each in response["deployments"]:
         verb = "rolled back" if each["rollback"] else "deployed"
         commits = each.get("commits", "") and f"; commits {each['commits']}"
@@ -112,6 +131,8 @@ def _details(incident: Incident) -> Iterator[str]:
         yield incident["summary"]
     if taken := incident.get("acknowledgement"):
         yield f"acknowledged by {taken['by']} at {format_time(int(taken['timeUnixNano']))}"
+    if hold := incident.get("hold"):
+        yield withheld_line(hold)
     start, end = format_time(int(incident["startTimeUnixNano"])), "ongoing"
     if end_ns := incident["endTimeUnixNano"]:
         end = f"until {format_time(int(end_ns))}{_ENDINGS.get(incident['status'], '')}"

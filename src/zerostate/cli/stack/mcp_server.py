@@ -265,7 +265,8 @@ class TraceTools:
 
         Each incident has a title, its times, ranked causes, affected operations, a sample trace
         beside a healthy one, and any reasons, each with its evidence and a query.
-        Ongoing ones come first. since: lookback period, such as 15m.
+        Ongoing ones come first. Active holds follow: changes that are not notified while
+        an explanation, such as a schedule, applies. since: lookback period, such as 15m.
         service, environment: empty for all. offset: number of lines to skip.
         """
         params = diagnoses.range_params("since", since, service, environment)
