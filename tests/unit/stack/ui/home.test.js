@@ -7,7 +7,7 @@ import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
 import { byUrgency, excludeFrequentQuery, groupByRoot, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
-import { bandsOf, isSymptom, periodText, severityOf, signalOf } from "./static/incidents/model.js";
+import { bandsOf, isSymptom, markdownOf, periodText, severityOf, signalOf } from "./static/incidents/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
@@ -48,6 +48,37 @@ test("verdictOf claims nothing unless the state is current, and always has the n
       }
     }
   }
+});
+
+test("verdictOf is not green while a hold is active, and counts it", () => {
+  const holds = [{ active: true }, { active: false }];
+  const cases = [
+    [holds, busy(0), "quiet", "No ongoing incidents, 1 change on hold"],
+    [holds, null, "quiet", "No incidents in the selected range, 1 change on hold"],
+    [holds.slice(1), busy(0), "good", "No ongoing incidents"],
+  ];
+  for (const [each, current, ...expected] of cases) {
+    const { tone, title } = verdictOf({ ...found(), holds: each }, current);
+    assert.deepEqual([tone, title], expected);
+  }
+});
+
+test("verdictOf is not green if a part of the evaluation failed", () => {
+  const { tone, title, notice } = verdictOf({ ...found(), complete: false, notice: "Why." }, busy(0));
+  assert.deepEqual([tone, title, notice], ["warn", "Incidents may be missing", "Why."]);
+});
+
+test("stoppedServices omits a service that still receives some requests", () => {
+  const loss = { status: "ongoing", effect: "silent", symptom: "traffic_loss", causes: [{ name: "a", kind: "service" }] };
+  assert.equal(stoppedServices([loss], busy(0)).size, 0);
+});
+
+test("markdownOf has the withdrawn status and the escaped hold, and no empty path", () => {
+  const incident = { status: "withdrawn", summary: "", startTimeUnixNano: "0", endTimeUnixNano: "1", causes: [{ name: "a", evidence: "b" }], path: [], operations: [] };
+  const text = markdownOf({ ...incident, hold: { active: false, reason: "<b>" } }, null, "");
+  assert.match(text, /^Withdrawn\. /m);
+  assert.ok(text.includes("The notification was withheld. \\<b\\>"));
+  assert.doesNotMatch(text, /Path/);
 });
 
 test("bandsOf shades each episode, and the last one until the incident ends", () => {

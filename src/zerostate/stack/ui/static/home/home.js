@@ -16,6 +16,7 @@ import { checkHealth } from "../base/warnings.js";
 import { drawErrorSummary } from "../errors/groups.js";
 import { rankedFindings } from "../findings/findings.js";
 import { getAnalysis, refinedSection } from "../findings/refine.js";
+import { holdSummary } from "../incidents/holds.js";
 import { getIncidents, incidentList } from "../incidents/list.js";
 import { samplingNotice } from "../services/sampling.js";
 import { environmentPicker } from "../services/environment.js";
@@ -103,10 +104,11 @@ function columns(page, services, recent, onEnvironments) {
   const events = found.catch(() => null);
   const findings = rankedFindings(page, range);
   const errors = getAnalysis("errors", range, signal).then(async (result) => ({ ...result, incidents: (await events)?.incidents }));
+  const hasEnvironment = (/** @type {ServiceMetrics} */ { environments = [] }) => !range.environment && environments.length > 1;
   /** @type {(result: Incidents, metrics: ServiceMetrics, isOngoing: boolean) => Node[]} */
-  const list = ({ incidents }, { environments = [] }, isOngoing) =>
-    incidentList(incidents.filter(({ status }) => (status === "ongoing") === isOngoing), findings.all, !range.environment && environments.length > 1);
-  const statusCard = asyncSection(page, Promise.all([found, metrics, checkHealth(signal)]), ([result, figures, warnings]) => [drawVerdict(page, verdictOf(result, figures.current, warnings), !range.lookback), ...list(result, figures, true)], "card home-status");
+  const list = ({ incidents }, figures, isOngoing) =>
+    incidentList(incidents.filter(({ status }) => (status === "ongoing") === isOngoing), findings.all, hasEnvironment(figures));
+  const statusCard = asyncSection(page, Promise.all([found, metrics, checkHealth(signal)]), ([result, figures, warnings]) => [drawVerdict(page, verdictOf(result, figures.current, warnings), !range.lookback), ...list(result, figures, true), ...holdSummary(result.holds ?? [], hasEnvironment(figures))], "card home-status");
   const timeline = asyncSection(page, metrics, (result) => {
     onEnvironments?.(result.environments ?? []);
     timeline.hidden = !result.services.length;

@@ -42,7 +42,7 @@ export function figuresOf({ services, current }) {
  * @param {ServiceRow[] | null} current
  */
 export function stoppedServices(incidents, current) {
-  const stops = incidents.filter(({ status, effect, mechanism }) => status !== "recovered" && (effect === "silent" || mechanism?.kind === "stopped"));
+  const stops = incidents.filter(({ status, effect, symptom, mechanism }) => status !== "recovered" && symptom !== "traffic_loss" && (effect === "silent" || mechanism?.kind === "stopped"));
   // An incident that is no longer followed does not notice that its service has returned.
   const isStopped = (/** @type {string} */ name, /** @type {string} */ status) => status === "ongoing" || !current?.some(({ service }) => service === name);
   return new Set(stops.flatMap(({ causes, status }) => causes.filter(({ name, kind }) => kind === "service" && isStopped(name, status)).map(({ name }) => name)));
@@ -54,14 +54,14 @@ const IMPAIRED = { failed: "Incident detection has failed", lagging: "Incident d
 /** @typedef {{tone: "error" | "warn" | "good" | "quiet", title: string, detail: string, notice: string}} Verdict */
 
 /**
- * Say whether anything is wrong now. Green needs current traffic that the stack was able to judge.
+ * Say whether anything is wrong now. Green needs current traffic that the stack was able to judge, and no active hold.
  *
  * @param {Incidents} found
  * @param {ServiceRow[] | null} current Null for a fixed time range.
  * @param {string[]} [warnings] Those of the stack's health check.
  * @returns {Verdict}
  */
-export function verdictOf({ incidents, state = "", notice }, current, warnings = []) {
+export function verdictOf({ incidents, holds = [], state = "", complete, notice }, current, warnings = []) {
   const ongoing = incidents.filter(({ status }) => status === "ongoing");
   const total = totalOf((current ?? []).map((service) => service.spans ?? service));
   const figures = total.calls ? `Now: ${rate(total.callsPerSecond)} across ${plural(current?.length ?? 0, "service")}, ${formatRatio(total.errorRatio)} failed.` : "";
@@ -70,13 +70,16 @@ export function verdictOf({ incidents, state = "", notice }, current, warnings =
   if (ongoing.length) return verdict(ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn", plural(ongoing.length, "ongoing incident"));
   if (total.errorRatio >= HIGH_ERROR_RATIO) return verdict("error", `${formatRatio(total.errorRatio)} of requests are failing`);
   if (IMPAIRED[state]) return verdict("warn", IMPAIRED[state]);
+  if (state === "current" && complete === false) return verdict("warn", "Incidents may be missing");
   if (warnings.length) return verdict("warn", `The stack reports ${plural(warnings.length, "problem")} of its own`);
+  const held = holds.filter(({ active }) => active).length;
+  const onHold = held ? `, ${plural(held, "change")} on hold` : "";
   if (!current && incidents.length) return verdict("quiet", `${plural(incidents.length, "incident")} in the selected range`);
-  if (!current) return verdict("quiet", state === "current" ? "No incidents in the selected range" : "The selected range cannot be judged");
+  if (!current) return verdict("quiet", state === "current" ? `No incidents in the selected range${onHold}` : "The selected range cannot be judged");
   if (!total.calls) return verdict("quiet", `No spans in the last ${CURRENT_MIN} minutes`, notice ? "" : "The current state is unknown.");
   const unresolved = incidents.filter(({ status }) => status !== "recovered").length;
   if (unresolved) return verdict("warn", `${plural(unresolved, "incident")} without a recovery`);
-  return state === "current" ? verdict("good", "No ongoing incidents") : verdict("quiet", "Receiving spans");
+  return state === "current" ? verdict(held ? "quiet" : "good", `No ongoing incidents${onHold}`) : verdict("quiet", "Receiving spans");
 }
 
 /**

@@ -1,5 +1,5 @@
 // @ts-check
-// The history of incidents, with the recurrences of each.
+// The history of incidents, with the recurrences of each, and the holds.
 
 /** @import { Incidents } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
@@ -8,6 +8,7 @@ import { contentUpdate, liveControl } from "../base/live.js";
 import { card, setTitle } from "../base/page.js";
 import { rangePicker } from "../base/timerange.js";
 import { readView } from "../services/urls.js";
+import { holdSections } from "./holds.js";
 import { getIncidents, incidentNotice, incidentRow } from "./list.js";
 
 /** @param {Page} page */
@@ -18,16 +19,22 @@ export async function show(page) {
   let found = await getIncidents(range, page.signal);
   const content = h("div", {}, ...draw(found));
   const reload = async (/** @type {Page} */ { signal }) => {
-    const before = JSON.stringify(found.incidents);
+    const before = found;
     found = await getIncidents(readView(params), signal);
-    return contentUpdate(content, before !== JSON.stringify(found.incidents), () => draw(found));
+    const update = contentUpdate(content, contentOf(before) !== contentOf(found), () => draw(found));
+    // "No incidents" must not remain alone, even if the pointer rests on it.
+    const isUrgent = caveatsOf(before) !== caveatsOf(found);
+    return (/** @type {boolean} */ isForced) => update(isForced || isUrgent);
   };
   page.view.replaceChildren(h("div", { class: "view-head" }, h("h1", {}, "Incidents"), range.lookback && liveControl(page, reload), rangePicker(page, range)), content);
 }
 
+const contentOf = (/** @type {Incidents} */ { incidents, holds }) => JSON.stringify([incidents, holds]);
+const caveatsOf = (/** @type {Incidents} */ { holds = [], notice }) => String([holds.some(({ active }) => active), Boolean(notice)]);
+
 /** @param {Incidents} found */
-function draw({ incidents, notice, state }) {
-  const hasEnvironment = new Set(incidents.map(({ environment }) => environment)).size > 1;
+function draw({ incidents, holds = [], notice, state }) {
+  const hasEnvironment = new Set([...incidents, ...holds].map(({ environment }) => environment)).size > 1;
   // The API lists ongoing incidents first and then the newest, so each group starts with its latest.
   const groups = [...Map.groupBy(incidents, ({ environment, causes, symptom }) => JSON.stringify([environment, causes[0].name, symptom])).values()];
   /** @type {(title: string, isOngoing: boolean) => HTMLElement[]} */
@@ -36,5 +43,6 @@ function draw({ incidents, notice, state }) {
     return rows.length ? [card(title, null, h("ul", { class: "incidents" }, ...rows))] : [];
   };
   const nothing = state === "current" && !incidents.length ? [h("p", { class: "nothing" }, "No incidents in this time range.")] : [];
-  return [...incidentNotice(notice), ...section("Ongoing", true), ...section("History", false), ...nothing];
+  const [active, ended] = holdSections(holds, hasEnvironment);
+  return [...incidentNotice(notice), ...nothing, ...section("Ongoing", true), ...active, ...section("History", false), ...ended];
 }

@@ -21,10 +21,12 @@ import { serviceUrl, viewParams } from "../services/urls.js";
 import { getOutline } from "../trace/api.js";
 import { buildTrace } from "../trace/model.js";
 import { actionBar } from "./actions.js";
+import { withheldNotice } from "./holds.js";
 import { getIncidents, impactMark } from "./list.js";
 import { STATUSES, attributesText, axisOf, bandsOf, changeText, deploymentMarks, episodesOf, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
 import { reasonList } from "./reasons.js";
 import { comparisonCard, conditionsOf, operationTable } from "./requests.js";
+import { getTransitions, hasEnding, historyCard } from "./transitions.js";
 import { waterfall } from "./waterfall.js";
 
 /** @param {Page} page */
@@ -42,18 +44,27 @@ export async function show(page) {
     return;
   }
   setTitle(displayName(incident.title ?? ""));
-  /** @type {Promise<ConcurrentChanges>} */
-  const changes = getJson(`${url}/changes`, page.signal);
+  /** @type {Promise<ConcurrentChanges> | null} A withdrawn incident has nothing left to explain. */
+  const changes = incident.status === "withdrawn" ? null : getJson(`${url}/changes`, page.signal);
   /** @type {ConcurrentChanges | null} */
   let loaded = null;
-  changes.then((value) => (loaded = value)).catch(() => {});
+  changes?.then((value) => (loaded = value)).catch(() => {});
+  /** @type {Awaited<ReturnType<typeof getTransitions>>} */
+  let history = null;
   const actions = actionBar(page, incident);
+  actions.element.hidden = incident.status === "withdrawn";
   const getConditions = () => Promise.all(incident.operations.map((each) => conditionsOf(incident, each, page.signal)));
-  const parts = (/** @type {Conditions[]} */ conditions) => [headline(incident), reasonCard(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident, conditions))];
+  const parts = (/** @type {Conditions[]} */ conditions) => [headline(incident), reasonCard(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident, conditions)), historyCard(history)];
   const shown = parts([]);
+  void getTransitions(incident.id, page.signal).then((value) => {
+    const next = historyCard((history = value));
+    shown[3].replaceWith(next);
+    shown[3] = next;
+  });
   const reload = async () => {
-    if (incident.status !== "ongoing") return null;
-    incident = await getJson(url, page.signal);
+    if (incident.status !== "ongoing" && hasEnding(history)) return null;
+    [incident, history] = await Promise.all([getJson(url, page.signal), getTransitions(incident.id, page.signal)]);
+    actions.element.hidden = incident.status === "withdrawn";
     await actions.update(incident);
     return cardUpdate(shown, parts(await getConditions()));
   };
@@ -65,7 +76,7 @@ export async function show(page) {
   // Without a clipboard, the button selects this element.
   const source = h("pre", { class: "visually-hidden", "aria-hidden": "true" });
   const markdown = () => (source.textContent = markdownOf(incident, loaded, location.origin + PREFIX));
-  const evidence = [asyncSection(page, getConditions(), compare), traces(page, incident), asyncSection(page, changes, (result) => changeCards(incident, result), "incident")];
+  const evidence = [asyncSection(page, getConditions(), compare), traces(page, incident), changes && asyncSection(page, changes, (result) => changeCards(incident, result), "incident")];
   page.view.replaceChildren(
     h(
       "div",
@@ -90,7 +101,7 @@ function missingNotice(id) {
 
 /** @param {Incident} incident */
 function headline(incident) {
-  const { status, title = "", environment } = incident;
+  const { status, title = "", environment, hold } = incident;
   const [label, explanation] = STATUSES[status];
   const episodes = episodesOf(incident);
   const episodeLink = (/** @type {import("./model.js").Period} */ each) => link(buildUrl("/", viewParams(rangeAround({ ...incident, ...each }))), periodText(each));
@@ -98,7 +109,8 @@ function headline(incident) {
     "header",
     { class: "incident-head" },
     h("h1", {}, h("bdi", {}, escapeName(title))),
-    h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : severityOf(incident)}` }, label), impactMark(incident), " ", episodeLink(incident), environment && `, in ${displayName(environment)}`, `. ${explanation}`),
+    h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : status === "withdrawn" ? "quiet" : severityOf(incident)}` }, label), status !== "withdrawn" && impactMark(incident), " ", episodeLink(incident), environment && `, in ${displayName(environment)}`, `. ${explanation}`),
+    hold && withheldNotice(hold),
     episodes.length > 1 && h("div", { class: "incident-episodes" }, `${number(episodes.length)} episodes:`, h("ol", {}, ...episodes.map((each) => h("li", {}, episodeLink(each))))),
   );
 }

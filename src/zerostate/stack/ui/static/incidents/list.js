@@ -7,7 +7,7 @@ import { h } from "../base/dom.js";
 import { escapeName, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { findingList } from "../findings/findings.js";
-import { STATUSES, clockTime, periodOf, periodText, severityOf } from "./model.js";
+import { STATUSES, clockPeriod, periodText, severityOf } from "./model.js";
 
 const MAX_LISTED = 8;
 
@@ -56,15 +56,13 @@ export function incidentList(incidents, findings, hasEnvironment) {
  * @returns {HTMLElement}
  */
 export function incidentRow(incident, hasEnvironment, recurrences = []) {
-  const { id, status, title = "", environment, acknowledgement, reasons = [], causes, episodes = [] } = incident;
-  const { startMs, endMs } = periodOf(incident);
+  const { id, status, title = "", environment, acknowledgement, hold, reasons = [], causes, episodes = [] } = incident;
   const others = recurrences.map((each) => incidentRow(each, false));
   const [label, explanation] = STATUSES[status];
-  const times = status === "ongoing" ? `since ${clockTime(startMs)}` : [clockTime(startMs), ...(clockTime(startMs) === clockTime(endMs) ? [] : [clockTime(endMs, startMs)])].join("–");
   return h(
     "li",
     { class: severityOf(incident), "data-testid": "incident", "data-status": status },
-    h("time", { title: status !== "ongoing" && periodText(incident) }, times),
+    h("time", { title: status !== "ongoing" && periodText(incident) }, clockPeriod(incident)),
     h(
       "p",
       {},
@@ -74,6 +72,7 @@ export function incidentRow(incident, hasEnvironment, recurrences = []) {
       impactMark(incident),
       episodes.length > 1 && h("span", { class: "mark quiet" }, plural(episodes.length, "episode")),
       acknowledgement && h("span", { class: "mark quiet" }, "acknowledged"),
+      hold?.active && h("span", { class: "mark quiet", title: escapeName(hold.reason) }, "notification withheld"),
       h("bdi", { class: "hint" }, escapeName(reasons[0]?.text ?? causes[0].evidence)),
     ),
     others.length > 0 && h("details", { "data-testid": "recurrences" }, h("summary", {}, plural(others.length, "earlier occurrence")), h("ul", { class: "incidents" }, ...others)),

@@ -1,14 +1,14 @@
 // @ts-check
 // Incidents as the API returns them, and their presentation as text. Pure.
 
-/** @import { ConcurrentChanges, Deployment, ErrorGroup, ExampleSpan, Incident, LogChange, MetricChange, ReasonQuery } from "../../responses.js" */
+/** @import { ConcurrentChanges, Deployment, ErrorGroup, ExampleSpan, Hold, Incident, LogChange, MetricChange, ReasonQuery } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { dateMinute, duration, number, rate } from "../base/format.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { formatter } from "../metrics/units.js";
 import { formatRatio } from "../services/format.js";
 
-/** @typedef {Pick<Incident, "startTimeUnixNano" | "endTimeUnixNano">} Period An incident or an episode. */
+/** @typedef {Pick<Incident, "startTimeUnixNano" | "endTimeUnixNano">} Period An incident, an episode or a hold. */
 
 /** @type {Record<string, [string, string]>} The label and explanation of each status. */
 export const STATUSES = {
@@ -16,6 +16,7 @@ export const STATUSES = {
   recovered: ["Recovered", ""],
   became_baseline: ["Not recovered", "The change now counts as normal, because it was accepted or has lasted so long."],
   no_data: ["Outcome unknown", "The data ends before any recovery."],
+  withdrawn: ["Withdrawn", "It was reported, but later telemetry no longer shows it."],
 };
 
 /** @type {Record<string, string>} */
@@ -70,6 +71,24 @@ export function clockTime(atMs, todayMs = Date.now()) {
   const [[day, time], [today]] = [atMs, todayMs].map((ms) => dateMinute(BigInt(Math.round(ms)) * 1_000_000n).split(" "));
   return day === today ? time : `${day.slice(5)} ${time}`;
 }
+
+/** @param {string} unixNano */
+export const timeOf = (unixNano) => clockTime(Number(unixNano) / 1e6);
+
+/**
+ * Format a period for a row of a list.
+ *
+ * @param {Period} period
+ */
+export function clockPeriod(period) {
+  const { startMs, endMs } = periodOf(period);
+  const start = clockTime(startMs);
+  if (!period.endTimeUnixNano) return `since ${start}`;
+  return start === clockTime(endMs) ? start : `${start}–${clockTime(endMs, startMs)}`;
+}
+
+/** @param {Hold} hold That of an incident. */
+export const withheldText = ({ active, untilUnixNano }) => (active ? `The notification is withheld until ${timeOf(untilUnixNano)}.` : "The notification was withheld.");
 
 /**
  * An ongoing incident has no duration here. Its summary states how long it has been observed.
@@ -173,7 +192,7 @@ export function markdownOf(incident, changes, base) {
   const list = (title, items) => (items.length ? [`**${title}**`, items.map((item) => `- ${item}`).join("\n")] : []);
   /** @type {(name: string, example: ExampleSpan | null) => string[]} */
   const trace = (name, example) => (example?.traceId ? [`[${name}](${base}/trace/${example.traceId}?span=${example.spanId})`] : []);
-  const { causes, mechanism, path, operations, environment, estimated } = incident;
+  const { causes, mechanism, path, operations, environment, estimated, hold } = incident;
   const count = (/** @type {number} */ value) => `${estimated ? "about " : ""}${number(value)}`;
   const episodes = episodesOf(incident);
   const reasons = (incident.reasons ?? []).map((reason) => {
@@ -184,8 +203,9 @@ export function markdownOf(incident, changes, base) {
     `### ${text(incident.title ?? "Incident")}`,
     text(incident.summary),
     `${STATUSES[incident.status][0]}. ${periodText(incident)}${environment ? `, in ${text(environment)}` : ""}. [Incident page](${base}/incidents/${incident.id})`,
+    ...(hold ? [`${withheldText(hold)} ${text(hold.reason)}`] : []),
     ...list("Reasons", reasons),
-    ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), `Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`].map(text)),
+    ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), ...(path.length ? [`Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`] : [])].map(text)),
     ...list("Episodes", episodes.length > 1 ? episodes.map(periodText) : []),
     ...list("Affected operations", operations.map((each) => text(`${each.service} ${each.operation}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),
     ...list("Traces", [...trace("Affected trace", incident.example), ...trace("Healthy trace", incident.healthyExample)]),

@@ -11,6 +11,7 @@ import { asyncSection, card, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { rankedFindings } from "../findings/findings.js";
+import { holdSummary } from "../incidents/holds.js";
 import { getIncidents, incidentList, incidentNotice } from "../incidents/list.js";
 import { runtimeMetrics } from "../metrics/runtime.js";
 import { historyCharts } from "./charts.js";
@@ -162,10 +163,11 @@ function diagnosis(page, { service }, range, found) {
   const errors = h("a", { href: buildUrl("/errors", { service, ...viewParams(range) }), "data-nav": true }, "Error groups");
   const findings = rankedFindings(page, range, service);
   /** @param {Incidents} result */
-  const draw = ({ incidents, state, notice: text }) => [
+  const draw = ({ incidents, holds = [], state, notice: text }) => [
     ...incidentNotice(text),
     ...(incidents.length ? incidentList(incidents, findings.all, new Set(incidents.map(({ environment }) => environment)).size > 1) : []),
     ...(state === "current" && !incidents.length ? [h("p", { class: "nothing" }, "No incidents in this time range.")] : []),
+    ...holdSummary(holds, new Set(holds.map(({ environment }) => environment)).size > 1),
   ];
   return h("div", { class: "service-diagnosis" }, card("Incidents", null, asyncSection(page, found, draw)), card("Findings", errors, findings.element));
 }

@@ -1,0 +1,82 @@
+// @ts-check
+// Holds: the changes that a rule against false alarms does not report.
+
+/** @import { Hold } from "../../responses.js" */
+import { h, untrustedText } from "../base/dom.js";
+import { escapeName, plural } from "../base/format.js";
+import { card } from "../base/page.js";
+import { clockPeriod, periodText, timeOf, withheldText } from "./model.js";
+
+/** Beside other content, more holds would push that content off the screen. */
+const MAX_SUMMARISED = 3;
+
+const EXPLANATION = "A change is on hold, and is not notified, while it has a harmless explanation.";
+
+/**
+ * Render the active holds below a list of incidents.
+ *
+ * @param {Hold[]} holds
+ * @param {boolean} hasEnvironment Whether to name the environment of each hold.
+ */
+export function holdSummary(holds, hasEnvironment) {
+  const active = holds.filter((hold) => hold.active);
+  if (!active.length) return [];
+  const rest = active.slice(MAX_SUMMARISED);
+  const more = rest.length > 0 && h("details", { class: "hint" }, h("summary", {}, plural(rest.length, "more hold")), holdList(rest, hasEnvironment));
+  return [h("div", { class: "hold-summary" }, h("h3", { title: EXPLANATION }, "On hold"), holdList(active.slice(0, MAX_SUMMARISED), hasEnvironment), more)];
+}
+
+/**
+ * Render all holds, with the ended ones collapsed.
+ *
+ * @param {Hold[]} holds
+ * @param {boolean} hasEnvironment
+ * @returns {HTMLElement[][]} The card of the active holds and the list of the ended ones, if there are any.
+ */
+export function holdSections(holds, hasEnvironment) {
+  const [active, ended] = [true, false].map((isActive) => holds.filter((hold) => hold.active === isActive));
+  return [
+    active.length ? [card("On hold", null, h("p", { class: "hint" }, EXPLANATION), holdList(active, hasEnvironment))] : [],
+    ended.length ? [h("details", { class: "card ended-holds" }, h("summary", {}, plural(ended.length, "ended hold")), holdList(ended, hasEnvironment))] : [],
+  ];
+}
+
+/**
+ * Render the reason why an incident's notification is or was withheld.
+ *
+ * @param {Hold} hold
+ */
+export function withheldNotice(hold) {
+  return h("p", { class: hold.active ? "withheld incident-notice" : "withheld", "data-testid": "withheld" }, h("b", {}, withheldText(hold)), " ", h("bdi", {}, escapeName(hold.reason)));
+}
+
+/**
+ * @param {Hold[]} holds
+ * @param {boolean} hasEnvironment
+ */
+function holdList(holds, hasEnvironment) {
+  return h("ul", { class: "incidents holds" }, ...holds.map((hold) => holdRow(hold, hasEnvironment)));
+}
+
+/**
+ * @param {Hold} hold
+ * @param {boolean} hasEnvironment
+ */
+function holdRow(hold, hasEnvironment) {
+  const { rule, reason, environment, service, operation, symptom, active, incident, untilUnixNano } = hold;
+  return h(
+    "li",
+    { "data-testid": "hold" },
+    h("time", { title: periodText(hold) }, clockPeriod(hold)),
+    h(
+      "p",
+      {},
+      hasEnvironment && environment && untrustedText(environment, "mark quiet"),
+      h("span", { class: "hold-subject" }, untrustedText(service), operation && " ", operation && untrustedText(operation), `: ${symptom.replaceAll("_", " ")}`),
+      h("span", { class: "mark quiet", title: "The rule that explains the change" }, rule.replaceAll("_", " ")),
+      active && h("span", { class: "mark quiet" }, `held until ${timeOf(untilUnixNano)}`),
+      incident && h("a", { href: `/incidents/${encodeURIComponent(incident)}`, "data-nav": true }, "View incident"),
+      h("bdi", { class: "hint" }, escapeName(reason)),
+    ),
+  );
+}
