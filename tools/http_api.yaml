@@ -403,9 +403,9 @@ sections:
       query: service! name! start end since step@metrics environment groupBy attributes kind@metrics unit
     /api/zs/alerts:
       returns: AlertStatus
-      summary: The loaded `rules` with their states and alerts, and any reload or webhook `problem`.
+      summary: The loaded `rules` with their states and alerts, any reload or webhook `problem`, and `warnings` about empty destinations and notifications that match none.
     /api/zs/alerts/notifications:
-      summary: The `notifications` about an incident, one for each destination. `event` is `opened`, `worsened`, `revised` or `closed`, and `state` is `delivered`, `waiting` or `dropped`.
+      summary: The `notifications` about an incident, one for each destination. `event` is `opened`, `worsened`, `revised` or `closed`, and `state` is `delivered`, `waiting` or `dropped`. If none matched, `destination` is `no recipient`.
       query: incident!
       returns: SentNotifications
     /api/zs/triage/silences:

@@ -56,8 +56,15 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
         return EXIT_OK
     if status["file"]:
         print_text(alert_table(status))
+        if not status["webhook"]:
+            print_notes(["no destination is configured, so alerts are only logged"])
     else:
-        print_notes(["no alerting rules are loaded; use 'zerostate up --alerts FILE'"])
+        print_notes(
+            [
+                "no alerting rules are loaded; use 'zerostate up --alerts FILE'",
+                "no destination is configured, so no notifications are sent",
+            ]
+        )
     if status["problem"]:
         print_notes(
             [f"reload failed, the previous rules remain active: {status['problem']}"]

@@ -12,7 +12,6 @@ from typing import Final, cast, final
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
-from zerostate.stack.alerts.destinations import environment_of, recipients
 from zerostate.stack.alerts.evaluation import (
     Alerts,
     resolved_notification,
@@ -30,6 +29,7 @@ from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.topics import TOPICS, News
+from zerostate.stack.alerts.unrouted import Unrouted
 from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.running import RunningSpans, StateReader
 from zerostate.stack.server.periodic import PERIODIC
@@ -106,6 +106,9 @@ class Alerting:
             clock=self._clock,
         )
         self.sender.configure(watched.rules.destinations)
+        self.unrouted: Final = Unrouted(
+            self.state_store, self.sender, self._write, self._clock
+        )
         self._is_first = True
         self._resumed_ns = dict(self.state_store.checked_ns)
         self._first_checks_ns: dict[str, int] = {}
@@ -146,6 +149,7 @@ class Alerting:
             self.sender.configure(self.watched.rules.destinations)
             async with self._evaluation_lock:
                 await self._resolve_removed_rules()
+        await self.unrouted.drop_obsolete()
         for group in self.watched.rules.groups:
             # Align to the interval, so that evaluations are evenly spaced.
             due_ns = self._clock.wall_ns() // group.interval_ns * group.interval_ns
@@ -264,8 +268,9 @@ class Alerting:
 
     async def _erase_queued(self) -> None:
         state, destinations = self.state_store, self.watched.rules.destinations
+        self.unrouted.erase()
         queued = await self._orphaned_notifications()
-        if queued and destinations:
+        if queued:
             if self.sender.is_delivering(queued):
                 raise StoreUnavailableError(
                     "waiting for the webhook to accept the notifications about "
@@ -279,8 +284,16 @@ class Alerting:
         async with self._write_lock:
             orphaned = set(queued)
             routed = {each.settings.environment for each in destinations}
+            # The last destinations may be missing only temporarily.
+            routed |= {role.partition(" ")[2] for role in state.roles.values()}
+            # Without their environment, these would go to the destinations of another.
+            lost = orphaned & {
+                number
+                for number, each in self.sender.unrouted().items()
+                if each.labels.get("environment", "") not in {"", *routed}
+            }
             for number, each in list(state.notifications.items()):
-                if each.is_news:
+                if each.is_news and number not in lost:
                     is_current = number not in orphaned
                     state.rewrite(
                         number, without_text(each, routed, keep_labels=is_current)
@@ -303,12 +316,11 @@ class Alerting:
             for number, notification in list(state.notifications.items())
             if frozenset(notification.labels.items()) not in known
         }
-        if self.watched.rules.destinations:
-            for group, rule in self.watched.rules.rules():
-                for number in await unaffected_notifications(
-                    group, rule, orphans, self._reader_of(rule)
-                ):
-                    del orphans[number]
+        for group, rule in self.watched.rules.rules():
+            for number in await unaffected_notifications(
+                group, rule, orphans, self._reader_of(rule)
+            ):
+                del orphans[number]
         return list(orphans)
 
     def _reader_of(self, rule: Rule) -> Reader:
@@ -394,15 +406,15 @@ class Alerting:
     ) -> None:
         for notification in notifications:
             _log.warning("%s", log_line(notification))
-        destinations, now_ns = self.watched.rules.destinations, self._clock.wall_ns()
+        last_number, now_ns = self.state_store.last_number, self._clock.wall_ns()
         queued = [
             replace(each, queued_ns=now_ns)
             for each in self._with_links(rule_id, notifications)
-            if recipients(destinations, environment_of(each.labels))
         ]
         await self._write(lambda: self.state_store.record(rule_id, after, queued))
         if queued:
             self.sender.wake()
+            await self.unrouted.note(last_number)
 
     async def _write(self, change: Callable[[], None]) -> None:
         """Apply `change` to the state store. On a disk error, it still applies in memory."""

@@ -66,6 +66,7 @@ class Delivery(NamedTuple):
     """The outcome of a notification at one destination.
 
     Attributes:
+        destination_id: Empty if it had no recipient when it was created.
         incident: The id of the incident that it reports, or an empty string.
         delivered_ns: When the destination accepted it, or 0 if it was dropped.
         problem: Why it was dropped.

@@ -77,13 +77,22 @@ class Sender:
         await asyncio.gather(*(each.send() for each in await self._hand_over()))
         await self._remove_settled()
 
+    def recipients(self, notification: Notification) -> list[Destination]:
+        destinations = [each.destination for each in self.channels]
+        return recipients(destinations, environment_of(notification.labels))
+
+    def unrouted(self) -> dict[int, Notification]:
+        """Return the queued notifications without a recipient by number, oldest first."""
+        queued = list(self._state_store.notifications.items())
+        return {number: each for number, each in queued if not self.recipients(each)}
+
     def waiting(self, destination: Destination) -> dict[int, Notification]:
         state, key = self._state_store, destination.id
         return {
             number: each
             for number, each in list(state.notifications.items())
             if (number, key) not in state.deliveries
-            and destination in self._recipients(each)
+            and destination in self.recipients(each)
         }
 
     def is_delivering(self, numbers: Sequence[int]) -> bool:
@@ -96,15 +105,16 @@ class Sender:
         return [
             each
             for each in self._firing()
-            if each.key not in queued and destination in self._recipients(each)
+            if each.key not in queued and destination in self.recipients(each)
         ]
 
     def get(self, number: int) -> Notification | None:
         return self._state_store.notifications.get(number)
 
     async def settle(
-        self, destination: Destination, numbers: Sequence[int], problem: str = ""
+        self, destination: Destination | None, numbers: Sequence[int], problem: str = ""
     ) -> None:
+        """Record an outcome at `destination`, or with None the lack of a recipient."""
         delivered_ns = 0 if problem else self._clock.wall_ns()
         deliveries = [
             _delivery(number, each, destination, delivered_ns, problem)
@@ -116,8 +126,10 @@ class Sender:
 
     def of_incidents(self) -> tuple[list[Delivery], list[Delivery]]:
         """Return the settled notifications about incidents, and those that are waiting."""
-        settled = list(self._state_store.deliveries.values())
-        waiting = [
+        outcomes = dict(self._state_store.deliveries)
+        held = [e for n in self.unrouted() if (e := outcomes.pop((n, ""), None))]
+        settled = outcomes.values()
+        waiting = held + [
             _delivery(number, each, channel.destination, 0, channel.problem)
             for channel in self.channels
             for number, each in self.waiting(channel.destination).items()
@@ -130,10 +142,6 @@ class Sender:
         channel = Channel(destination, self, post, self._page_url, self._clock)
         self._webhooks[channel] = webhook
         return channel
-
-    def _recipients(self, notification: Notification) -> list[Destination]:
-        destinations = [each.destination for each in self.channels]
-        return recipients(destinations, environment_of(notification.labels))
 
     async def _start_due(self) -> None:
         """Start the attempts that are due. A slow destination must not delay the others."""
@@ -169,7 +177,7 @@ class Sender:
             number
             for number in (list(state.notifications) if numbers is None else numbers)
             if (each := self.get(number))
-            and (own := self._recipients(each))
+            and (own := self.recipients(each))
             and all((number, one.id) in state.deliveries for one in own)
         ]
         if settled:
@@ -179,15 +187,15 @@ class Sender:
 def _delivery(
     number: int,
     notification: Notification,
-    destination: Destination,
+    destination: Destination | None,
     delivered_ns: int,
     problem: str,
 ) -> Delivery:
     is_incident = notification.name == INCIDENT
     return Delivery(
         number=number,
-        destination_id=destination.id,
-        destination=destination.title,
+        destination_id=destination.id if destination else "",
+        destination=destination.title if destination else "no recipient",
         incident=notification.labels.get("id", "") if is_incident else "",
         event=notification.event,
         queued_ns=notification.queued_ns or notification.starts_ns,

@@ -61,6 +61,7 @@ class AlertStateStore:
         notifications: Unacknowledged notifications by sequence number, oldest first.
         deliveries: The outcomes of queued notifications, and of those about incidents, by
             sequence number and destination id.
+        last_number: The highest sequence number so far.
         roles: The role of each destination at the last `hand_over`, by id.
         checked_ns: About when each topic was last checked.
         overflow: The notifications that the full queue has dropped since it was opened.
@@ -108,7 +109,7 @@ class AlertStateStore:
                 f"{self._path} is corrupt ({error}); delete it to reset the alert state"
             ) from error
         numbers = *self.notifications, *(number for number, _ in self.deliveries)
-        self._last_number = max(numbers, default=0)
+        self.last_number = max(numbers, default=0)
         self.overflow = 0
         self._dirty_deliveries: dict[tuple[int, str], Delivery | None] = {}
         self._dirty_rules: set[str] = set()
@@ -142,8 +143,8 @@ class AlertStateStore:
         else:
             self.alerts.pop(rule, None)
         self._dirty_rules.add(rule)
-        new = dict(enumerate(notifications, self._last_number + 1))
-        self._last_number += len(new)
+        new = dict(enumerate(notifications, self.last_number + 1))
+        self.last_number += len(new)
         self._dirty_notifications |= new
         surplus = list(self.notifications)[
             : max(0, len(self.notifications) - MAX_QUEUED_NOTIFICATIONS)

@@ -28,6 +28,8 @@ def background_warnings(alerting: Alerting | None) -> dict[str, str]:
         )
     if alerting.watched.rules.warnings:
         warnings["destinations"] = "a destination of notifications is empty"
+    if unrouted := alerting.unrouted.warning():
+        warnings["unrouted"] = unrouted
     return warnings
 
 

@@ -120,8 +120,9 @@ class AlertsApi:
                 "topics": list(watched.rules.notify),
                 "problem": next((c.error for c in checks if c and c.error), None),
             }
-        if watched.rules.warnings:
-            status["warnings"] = list(watched.rules.warnings)
+        warnings = *watched.rules.warnings, self._alerting.unrouted.warning()
+        if any(warnings):
+            status["warnings"] = list(filter(None, warnings))
         for rule in status["rules"]:
             for alert in rule["alerts"]:
                 if sender.is_silenced(alert["labels"]):

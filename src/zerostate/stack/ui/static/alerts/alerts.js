@@ -19,7 +19,7 @@ export function show(page) {
   setTitle("Alerts");
   /** @returns {Promise<AlertStatus>} */
   const load = () => getJson("/api/zs/alerts", page.signal);
-  const states = (/** @type {AlertStatus} */ { rules, notifications }) => JSON.stringify([notifications, rules.map(({ id, value, alerts }) => [id, value, alerts.map(({ state, silenced }) => [state, silenced])])]);
+  const states = (/** @type {AlertStatus} */ { rules, notifications, warnings }) => JSON.stringify([notifications, warnings, rules.map(({ id, value, alerts }) => [id, value, alerts.map(({ state, silenced }) => [state, silenced])])]);
   const head = h("div", { class: "view-head" }, h("h1", {}, "Alerts"));
   let shown = "";
   /** @type {{key: string, element: HTMLElement} | undefined} */
@@ -69,7 +69,7 @@ function draw(page, { file, problem, rules, notifications, warnings = [] }, hist
       notifications?.topics.length ? ` New ${notifications.topics.join(" and ")} are reported without rules.` : "",
     ),
     problem && warning("Invalid rule file; the previous rules remain active.", problem),
-    ...warnings.map((text) => warning("A destination is empty.", text)),
+    ...warnings.map((text) => warning("Some notifications are not sent:", text)),
     linkedAlert(page),
     notifications?.destinations && h("ul", { class: "card entries", "aria-label": "Destinations" }, ...notifications.destinations.map(destinationItem)),
     notifications?.problem && warning("The check for incidents or errors failed.", notifications.problem),
@@ -190,7 +190,7 @@ function emptyState() {
   return notice(
     "empty",
     "No alert rules configured",
-    h("p", {}, "With only a destination, the stack reports incidents and new errors. Rules add your own conditions. Save this example as ", h("code", {}, "alerts.yaml"), ":"),
+    h("p", {}, "No destination is configured either, so no notifications are sent. With only a destination, the stack reports incidents and new errors. Rules add your own conditions. Save this example as ", h("code", {}, "alerts.yaml"), ":"),
     h("div", { class: "command rules-example" }, h("pre", { tabindex: 0 }, EXAMPLE), copyButton(EXAMPLE, "rules")),
     h("p", {}, "Test the rules against stored spans, then restart the stack with --alerts added to its options:"),
     ...[check, "zerostate up --alerts alerts.yaml"].map((command) =>
