@@ -65,7 +65,8 @@ parameters:
   group@errors: the `id` of one group or a unique prefix; adds its `stackTrace`
   silence_id: the `id` of a silence
   labels: JSON object of the labels that a notification must all have
-  duration: time until the silence expires, such as `2h`; at most `365d`
+  start@silence: when the silence starts, as an RFC 3339 or Unix time; now by default, and at most 365 days ahead
+  duration: time from the start until the silence expires, such as `2h`; at most `365d`
   comment: the reason; with `labels`, at most 2,000 characters
   deletion_id: the `id` of a deletion
   query.namespaces: "`true` qualifies service names that collide with their namespace"
@@ -409,14 +410,14 @@ sections:
       query: incident!
       returns: SentNotifications
     /api/zs/triage/silences:
-      summary: The active silences. A deletion empties their `labels` and `comment`; they keep working.
+      summary: The active `silences`, and the `pending` ones if there are any. A deletion empties their `labels` and `comment`; they keep working.
       returns: SilenceList
     /api/zs/triage/silences/add:
       summary: Adds a silence, which holds back notifications. Needs the triage permission.
-      query: labels! duration! comment
+      query: labels! duration! start@silence comment
       returns: Silence
     /api/zs/triage/silences/{silence_id}/expire:
-      summary: Ends a silence, and returns the others. Needs the triage permission.
+      summary: Ends an active or pending silence, and returns the others. Needs the triage permission.
       returns: SilenceList
     /api/zs/alerts/check:
       summary: Backtests a rules file against stored spans. Each of `rules` has an `error` or the periods in which it would have `fired`.

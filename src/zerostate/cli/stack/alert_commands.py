@@ -45,7 +45,17 @@ def silence(
         ),
     ],
     *,
-    duration: Annotated[str, option("--for TIME", "Time until it expires.")] = "2h",
+    start: Annotated[
+        str | None,
+        option(
+            "TIME",
+            "When it starts, such as 22:00, '2030-01-31 22:00' or 30m from now. Times"
+            " without a zone are local. Default: now.",
+        ),
+    ] = None,
+    duration: Annotated[
+        str, option("--for TIME", "Time from its start until it expires.")
+    ] = "2h",
     comment: Annotated[str, option("TEXT", "The reason.")] = "",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
@@ -55,7 +65,7 @@ def silence(
     from zerostate.cli.stack.alerts import add_silence
 
     return run_async(
-        add_silence(labels, duration, comment, url=url, as_json=as_json),
+        add_silence(labels, duration, comment, start=start, url=url, as_json=as_json),
         as_json=as_json,
     )
 
@@ -63,12 +73,14 @@ def silence(
 @alerts_app.command()
 def silences(
     *,
-    expire: Annotated[str | None, option("ID", "End this silence now.")] = None,
+    expire: Annotated[
+        str | None, option("ID", "End or cancel this silence now.")
+    ] = None,
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List the active silences."""
+    """List the active and pending silences."""
     from zerostate.cli.stack.alerts import list_silences
 
     return run_async(list_silences(expire, url=url, as_json=as_json), as_json=as_json)

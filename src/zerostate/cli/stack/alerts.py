@@ -2,13 +2,14 @@
 
 import datetime as dt
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from zerostate._base.settings_file import read_text
 from zerostate.cli.failures import EXIT_OK, one_line
-from zerostate.cli.options import seconds_of
+from zerostate.cli.options import duration_ns_of, seconds_of
 from zerostate.cli.output import print_json, print_lines, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
@@ -79,7 +80,13 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
 
 
 async def add_silence(
-    pairs: list[str], duration: str, comment: str, *, url: str, as_json: bool
+    pairs: list[str],
+    duration: str,
+    comment: str,
+    *,
+    start: str | None = None,
+    url: str,
+    as_json: bool,
 ) -> int:
     labels: dict[str, str] = {}
     for pair in pairs:
@@ -93,7 +100,11 @@ async def add_silence(
             raise ConfigError(f"label {name!r} is repeated; add one silence per value")
         labels[name] = value.removeprefix('"').removesuffix('"')
     params = {"labels": json.dumps(labels), "comment": comment}
-    params["duration"] = f"{seconds_of('--for', duration)}s"
+    duration_s = seconds_of("--for", duration)
+    params["duration"] = f"{duration_s}s"
+    if start is not None:
+        moment = parse_start(start, duration_s, dt.datetime.now(dt.UTC))
+        params["start"] = moment.isoformat()
     async with open_query(url) as query:
         response = await query.request(f"{_SILENCES_PATH}/add", params, content="")
     silence = check_response(Silence, response, "a silence")
@@ -102,6 +113,36 @@ async def add_silence(
     else:
         print_text(_silence_table([silence]))
     return EXIT_OK
+
+
+def parse_start(text: str, duration_s: int, now: dt.datetime) -> dt.datetime:
+    """Parse a delay, a time of day or an ISO 8601 time, which is local without a zone.
+
+    A time of day means today, or tomorrow if the silence would have ended by `now`.
+
+    Raises:
+        ConfigError: `text` is none of these.
+    """
+    typed = re.sub(r" ?(UTC|Z)$", "Z", " ".join(text.upper().split()))
+    typed = re.sub(r"(^|[ T])(\d:)", r"\g<1>0\2", typed)
+    try:
+        if re.match(r"\d{4}-", typed):
+            return dt.datetime.fromisoformat(typed).astimezone(dt.UTC)
+        if ":" not in typed:
+            delay_ns = duration_ns_of("--start", "0" if typed == "NOW" else text)
+            return now + dt.timedelta(seconds=delay_ns / NS_PER_S)
+        time = dt.time.fromisoformat(typed)
+        today = now.astimezone(time.tzinfo).date()
+        days = (today + dt.timedelta(days=offset) for offset in (0, 1))
+        starts = (dt.datetime.combine(day, time).astimezone(dt.UTC) for day in days)
+        return next(
+            each for each in starts if (now - each).total_seconds() < duration_s
+        )
+    except (ConfigError, ValueError, OverflowError, OSError) as error:
+        raise ConfigError(
+            f"--start: invalid value {text[:80]!r}; expected a time such as 22:00 or "
+            "'2030-01-31 22:00', or a delay such as 30m"
+        ) from error
 
 
 async def list_silences(expire: str | None, *, url: str, as_json: bool) -> int:
@@ -116,21 +157,24 @@ async def list_silences(expire: str | None, *, url: str, as_json: bool) -> int:
     body = check_response(SilenceList, response, "a list of silences")
     if as_json:
         print_json(body)
-    elif body["silences"]:
-        print_text(_silence_table(body["silences"]))
+    elif silences := body["silences"] + body.get("pending", []):
+        print_text(_silence_table(silences))
     else:
         print_notes(["no active silences"])
     return EXIT_OK
 
 
 def _silence_table(silences: list[Silence]) -> Iterator[str]:
-    rows = [("ID", "UNTIL", "LABELS", "COMMENT")]
+    rows = [("ID", "STATE", "FROM", "UNTIL", "LABELS", "COMMENT")]
     for each in silences:
+        start = local_time(dt.datetime.fromisoformat(each["startsAt"]))
         until = local_time(dt.datetime.fromisoformat(each["endsAt"]))
         labels = " ".join(f"{name}={text}" for name, text in each["labels"].items())
         rows.append(
             (
                 one_line(each["id"]),
+                each.get("state", "active"),
+                f"{start:%Y-%m-%d %H:%M %Z}",
                 f"{until:%Y-%m-%d %H:%M %Z}",
                 display_name(labels or "(erased by a deletion)", _MAX_TEXT_COLUMNS),
                 one_line(each["comment"]),

@@ -12,7 +12,12 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
+from zerostate.stack.alerts.notifications import format_time
 from zerostate.stack.triage.store import Entry, Section, TriageStore
+from zerostate.units import NS_PER_S
+
+MAX_DELAY_NS: Final = 365 * 86_400 * NS_PER_S
+"""Maximum time until a silence starts. A later start is probably a mistyped year."""
 
 _SECTION: Final = "silences"
 _SCOPE: Final = re.compile(r"^(resource|span)\.")
@@ -37,6 +42,16 @@ class Silences:
         return any(digests.issuperset(entry.digests) for entry in active.values())
 
     def active(self) -> Section:
+        now_ns = self._clock.wall_ns()
+        # One that started immediately stays active even if the clock is set back.
+        return {
+            key: each
+            for key, each in self.unexpired().items()
+            if each.state != "pending" or each.at_ns <= now_ns
+        }
+
+    def unexpired(self) -> Section:
+        """Return the active silences and those that start later."""
         now_ns, entries = self._clock.wall_ns(), self._store.entries(_SECTION)
         return {key: each for key, each in entries.items() if each.until_ns > now_ns}
 
@@ -46,15 +61,34 @@ class Silences:
         duration_ns: int,
         text: dict[str, str],
         audit: Callable[[str, Entry], None],
+        start_ns: int | None = None,
     ) -> tuple[str, Entry]:
-        """Store a silence with a `text` for display. Raises like `TriageStore.update`."""
+        """Store a silence with a `text` for display. Raises like `TriageStore.update`.
+
+        `duration_ns` counts from `start_ns`, even if that has passed, or else from now.
+
+        Raises:
+            InvalidQueryError: It has ended already, or starts after `MAX_DELAY_NS`.
+        """
         key, now_ns = secrets.token_hex(4), self._clock.wall_ns()
         digests = tuple(map(_digest, labels.items()))
-        entry = Entry("active", now_ns, now_ns + duration_ns, digests, text)
+        start_ns = now_ns if start_ns is None else start_ns
+        if (until_ns := start_ns + duration_ns) <= now_ns:
+            raise InvalidQueryError(
+                f"the silence would have ended at {format_time(until_ns)}, which is in "
+                "the past; choose a later start or a longer duration"
+            )
+        if start_ns > now_ns + MAX_DELAY_NS:
+            raise InvalidQueryError(
+                f"the silence must start by {format_time(now_ns + MAX_DELAY_NS)}; "
+                "choose an earlier start"
+            )
+        state = "pending" if start_ns > now_ns else "active"
+        entry = Entry(state, max(start_ns, now_ns), until_ns, digests, text)
 
         def change(entries: Section) -> None:
             audit(key, entry)
-            for expired in entries.keys() - self.active():
+            for expired in entries.keys() - self.unexpired():
                 del entries[expired]
             entries[key] = entry
 
@@ -62,7 +96,7 @@ class Silences:
         return key, entry
 
     async def expire(self, key: str, audit: Callable[[], None]) -> None:
-        """End a silence. Raises like `TriageStore.update`, also for an unknown one."""
+        """End or cancel a silence. Raises like `TriageStore.update`, also for an unknown one."""
 
         def change(entries: Section) -> None:
             if entries.pop(key, None) is None:

@@ -463,6 +463,20 @@ export interface HealthCheck {
   clockErrorNano: number | null;
 }
 
+export interface Hold {
+  rule: string;
+  reason: string;
+  environment: string;
+  service: string;
+  operation: string;
+  symptom: string;
+  startTimeUnixNano: string;
+  endTimeUnixNano: string | null;
+  untilUnixNano: string;
+  active: boolean;
+  incident: string | null;
+}
+
 export interface HotLine extends TimedLine {
   callee: string;
 }
@@ -484,6 +498,7 @@ export interface Incident {
   endTimeUnixNano: string | null;
   status: string;
   acknowledgement?: Acknowledgement;
+  hold?: Hold;
   effect: string;
   symptom?: string;
   episodes?: Episode[];
@@ -503,6 +518,7 @@ export interface Incident {
 
 export interface Incidents {
   incidents: Incident[];
+  holds?: Hold[];
   deployments: Deployment[];
   enoughData: boolean;
   sparseServices: string[];
@@ -1223,10 +1239,12 @@ export interface Silence {
   startsAt: string;
   /** when the silence expires */
   endsAt: string;
+  state?: "active" | "pending";
 }
 
 export interface SilenceList {
   silences: Silence[];
+  pending?: Silence[];
 }
 
 export interface SkewedClock {
@@ -1401,6 +1419,19 @@ export interface TraceFindings {
 
 export interface TracesData {
   resourceSpans: ResourceSpans[];
+}
+
+export interface Transition {
+  sequence: number;
+  kind: string;
+  timeUnixNano: string;
+  detail: string;
+}
+
+export interface Transitions {
+  id: string;
+  aliases: string[];
+  transitions: Transition[];
 }
 
 export interface Transmission {

@@ -206,10 +206,12 @@ class Silence(TypedDict):
     comment: str
     startsAt: str
     endsAt: str
+    state: NotRequired[Literal["active", "pending"]]
 
 
 class SilenceList(TypedDict):
     silences: list[Silence]
+    pending: NotRequired[list[Silence]]
 
 
 class AlertStatus(TypedDict):

@@ -13,8 +13,9 @@ from zerostate.stack.access.audit import record_triage
 from zerostate.stack.alerts.notifications import format_time
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.api.native.schemas import Silence, SilenceList
-from zerostate.stack.api.params import parse_duration_ns
+from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
+from zerostate.stack.api.time_range import parse_time_ns
 from zerostate.stack.triage.store import Entry
 from zerostate.units import NS_PER_S
 
@@ -43,8 +44,17 @@ class SilencesApi:
         ]
 
     async def _list(self, _request: Request) -> Response:
-        active = sorted(self._silences.active().items(), key=lambda e: e[1].until_ns)
-        return json_response(SilenceList(silences=[_json(*item) for item in active]))
+        active, body = self._silences.active(), SilenceList(silences=[])
+        entries = self._silences.unexpired().items()
+        for key, entry in sorted(entries, key=lambda e: e[1].until_ns):
+            if key in active:
+                body["silences"].append(_json(key, entry, is_pending=False))
+            else:
+                # Clients treat everything in `silences` as active.
+                body.setdefault("pending", []).append(
+                    _json(key, entry, is_pending=True)
+                )
+        return json_response(body)
 
     async def _add(self, request: Request) -> Response:
         params = request.query_params
@@ -57,13 +67,20 @@ class SilencesApi:
         duration_ns = parse_duration_ns("duration", params.get("duration", ""))
         if not NS_PER_S <= duration_ns <= MAX_DURATION_NS:
             raise InvalidQueryError("the duration must be between 1s and 365d")
+        start = get_param(params, "start")
+        start_ns = parse_time_ns(*start) if start else None
 
         def audit(key: str, entry: Entry) -> None:
-            until = format_time(entry.until_ns)
-            record_triage(request.scope, silence=key, state="active", until=until)
+            times = {
+                "start": format_time(entry.at_ns),
+                "until": format_time(entry.until_ns),
+            }
+            record_triage(request.scope, silence=key, state=entry.state, **times)
 
-        added = await self._silences.add(labels, duration_ns, text, audit)
-        return json_response(_json(*added))
+        key, entry = await self._silences.add(
+            labels, duration_ns, text, audit, start_ns
+        )
+        return json_response(_json(key, entry, is_pending=entry.state == "pending"))
 
     async def _expire(self, request: Request) -> Response:
         key = request.path_params["silence_id"]
@@ -86,11 +103,12 @@ def _parse_labels(text: str) -> dict[str, str]:
     return labels
 
 
-def _json(key: str, entry: Entry) -> Silence:
+def _json(key: str, entry: Entry, *, is_pending: bool) -> Silence:
     return {
         "id": key,
         "labels": json.loads(entry.text.get("labels", "{}")),
         "comment": entry.text.get("comment", ""),
         "startsAt": format_time(entry.at_ns),
         "endsAt": format_time(entry.until_ns),
+        "state": "pending" if is_pending else "active",
     }

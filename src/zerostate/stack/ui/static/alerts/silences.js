@@ -1,7 +1,7 @@
 // @ts-check
-// The active silences, and the form that adds one.
+// The active and pending silences, and the form that adds one.
 
-/** @import { Silence } from "../../responses.js" */
+/** @import { Silence, SilenceList } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson, postJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
@@ -21,13 +21,14 @@ const PATH = "/api/zs/triage/silences";
 export function silencesCard(page, onChange) {
   const list = h("ul", { class: "entries" });
   const message = h("p", { class: "field-error", role: "alert" });
-  const [labels, duration, comment] = [{ placeholder: "service=shop", required: true }, { value: "2h", required: true }, {}].map(
+  const [labels, start, duration, comment] = [{ placeholder: "service=shop", required: true }, { type: "datetime-local" }, { value: "2h", required: true }, {}].map(
     (props) => /** @type {HTMLInputElement} */ (h("input", { type: "text", ...props })),
   );
   const refresh = async () => {
-    /** @type {{silences: Silence[]}} */
-    const { silences } = await getJson(PATH, page.signal);
-    const ids = silences.map(({ id }) => id).join();
+    /** @type {SilenceList} */
+    const { silences: active, pending = [] } = await getJson(PATH, page.signal);
+    const silences = [...active, ...pending];
+    const ids = silences.map(({ id, state }) => `${id} ${state}`).join();
     if (list.dataset.ids !== ids) list.replaceChildren(...silences.map(item));
     list.dataset.ids = ids;
   };
@@ -45,13 +46,16 @@ export function silencesCard(page, onChange) {
     const expire = h("button", { type: "button", class: "link" }, "Expire");
     expire.addEventListener("click", () => attempt(() => postJson(`${PATH}/${silence.id}/expire`, page.signal).then(onChange)));
     const chips = labelChips(Object.entries(silence.labels));
-    const until = h("span", {}, `until ${dateMinute(BigInt(Date.parse(silence.endsAt)) * 1_000_000n)}`);
-    return h("li", {}, silence.comment && h("p", { class: "main" }, untrustedText(silence.comment)), h("p", {}, ...(chips.length ? chips : ["Labels erased by a deletion"]), until, expire));
+    const [from, to] = [silence.startsAt, silence.endsAt].map((time) => dateMinute(BigInt(Date.parse(time)) * 1_000_000n));
+    const isPending = silence.state === "pending";
+    const until = h("span", {}, isPending ? `from ${from} until ${to}` : `until ${to}`);
+    return h("li", {}, silence.comment && h("p", { class: "main" }, untrustedText(silence.comment)), h("p", {}, isPending && h("span", { class: "mark quiet" }, "Pending"), ...(chips.length ? chips : ["Labels erased by a deletion"]), until, expire));
   };
   const form = h(
     "form",
     { class: "silence-form" },
     h("label", {}, "Labels", labels),
+    h("label", {}, "Start (optional, local time)", start),
     h("label", {}, "Duration", duration),
     h("label", {}, "Comment", comment),
     h("button", { type: "submit" }, "Add silence"),
@@ -59,13 +63,13 @@ export function silencesCard(page, onChange) {
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     void attempt(async () => {
-      const params = { labels: JSON.stringify(parseMatchers(labels.value)), duration: duration.value.trim(), comment: comment.value };
+      const params = { labels: JSON.stringify(parseMatchers(labels.value)), start: start.value && new Date(start.value).toISOString(), duration: duration.value.trim(), comment: comment.value };
       await postJson(buildUrl(`${PATH}/add`, params), page.signal);
-      labels.value = comment.value = "";
+      labels.value = start.value = comment.value = "";
       await onChange();
     });
   });
   void attempt(refresh);
-  const hint = h("p", { class: "hint" }, "A silence holds back the notifications that have all of its labels, until it expires.");
+  const hint = h("p", { class: "hint" }, "A silence holds back the notifications that have all of its labels, from its start until it expires.");
   return { element: h("section", { class: "card rule", "data-testid": "silences" }, h("h2", {}, "Silences"), hint, list, form, message), refresh };
 }
