@@ -315,11 +315,14 @@ sections:
       query: start end since service environment maxAge
       returns: Incidents
     /api/zs/incidents/{incident_id}:
-      summary: One incident, whatever its time. 404 if it has expired or its spans were deleted.
+      summary: One incident, whatever its time. Its `status` is `withdrawn` if later telemetry no longer shows it. 404 if it has expired or its spans were deleted.
       returns: Incident
     /api/zs/incidents/{incident_id}/changes:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
       returns: ConcurrentChanges
+    /api/zs/incidents/{incident_id}/transitions:
+      summary: The stored `transitions` of an incident, oldest first, and the other ids that lead to it.
+      returns: Transitions
     /api/zs/triage/incidents/{incident_id}/acknowledge:
       summary: Sets the `acknowledgement` of an open incident to the requesting user or token, and returns the incident. 400 if it has ended. Needs the triage permission.
       returns: Incident
