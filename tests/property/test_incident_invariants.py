@@ -14,11 +14,20 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from hypothesis import Phase, assume, given, note, settings
+from hypothesis import Phase, assume, example, given, note, settings
 from hypothesis import strategies as st
 
 from kit.stack.incidents import briefs, causes, seconds, watched
 from kit.stack.notifier import notifier
+from kit.stack.scenario_variations import (
+    VARIATIONS,
+    shifted,
+    varied,
+    with_open_minor_fault,
+    with_simultaneous_fault,
+    with_unrelated_fault,
+    with_visit,
+)
 from kit.stack.scenarios import (
     DATABASE,
     DAY_S,
@@ -27,11 +36,9 @@ from kit.stack.scenarios import (
     MINUTES,
     PACES,
     SYSTEMS,
-    Fault,
     draw_fault,
     draw_overlapping_faults,
     draw_scenario,
-    draw_unrelated_fault,
 )
 from kit.stack.spans import T0_NS
 
@@ -41,13 +48,18 @@ _CHECK_S = 20
 _ALWAYS = T0_NS - 10**15, T0_NS + 10**16
 
 
-def _seeded(test):
-    # An example evaluates up to 20,000 spans several times.
+def _seeded(first=0):
+    """Return a decorator that draws seeds, of which Hypothesis tries `first` first.
+
+    An example evaluates up to 20,000 spans several times, so only one runs by default. Where
+    a test specifies its seed, release 0.4.0 violates the invariant in that scenario, or in
+    one of its variations.
+    """
     limits = settings(
-        max_examples=max(2, settings().max_examples // 12),
+        max_examples=max(1, settings().max_examples // 25),
         phases=(Phase.explicit, Phase.reuse, Phase.generate),
     )
-    return limits(given(seed=st.integers(0, 2**32))(test))
+    return lambda test: limits(given(seed=st.integers(first, 2**32))(test))
 
 
 def _system_of(name):
@@ -144,7 +156,7 @@ def _incident_alerts(stack):
     ]
 
 
-@_seeded
+@_seeded()
 def test_open_change_belongs_to_an_incident_or_has_a_hold(seed):
     async def inspect(stack, body):
         results = stack.listing.evaluator.results
@@ -163,7 +175,7 @@ def _assert_holds_lapse(body, now_s):
         assert not hold["active"] or seconds(hold["untilUnixNano"]) >= now_s, hold
 
 
-@_seeded
+@_seeded()
 def test_hold_is_not_active_after_it_lapses(seed):
     async def inspect(stack, body):
         _assert_holds_lapse(body, stack.clock.now_s)
@@ -171,7 +183,7 @@ def test_hold_is_not_active_after_it_lapses(seed):
     _live(draw_overlapping_faults(random.Random(seed)), inspect)
 
 
-@_seeded
+@_seeded()
 def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     rng = random.Random(seed)
     scenario = draw_scenario(rng, DAYS, ["blog", "billing"])
@@ -184,9 +196,9 @@ def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     days = range(1, int(pause.start_s // DAY_S) + 1)
     scenario = replace(scenario, faults=(outage,))
     if pause.kind == "stopped" and rng.random() < 0.5:
-        scenario = _with_visit(rng, scenario)
+        scenario = with_visit(rng, scenario)
     else:
-        scenario = scenario.plus(*(_shifted(pause, -each * DAY_S) for each in days))
+        scenario = scenario.plus(*(shifted(pause, -each * DAY_S) for each in days))
     early_s = round(pause.start_s + 0.8 * pause.length_s)
 
     body = _imported(scenario, early_s)
@@ -207,97 +219,11 @@ def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     assert "ongoing" in statuses, (body["holds"], later["holds"])
 
 
-def _shifted(fault, by_s):
-    return fault._replace(start_s=fault.start_s + by_s, end_s=fault.end_s + by_s)
-
-
-def _longer(rng, scenario):
-    [fault] = scenario.faults
-    end_s = rng.choice([fault.end_s + fault.length_s, math.inf])
-    return replace(scenario, faults=(fault._replace(end_s=end_s),))
-
-
-def _worse(rng, scenario):
-    [fault] = scenario.faults
-    if fault.kind == "slow":
-        # The delayed requests must still end before the horizon.
-        size = min(fault.size * rng.choice([5, 20]), scenario.length_s / 10)
-        return replace(scenario, faults=(fault._replace(size=size),))
-    return replace(scenario, faults=(fault._replace(size=1),))
-
-
-def _with_new_service(rng, scenario):
-    # A service that starts just as another one stops may really be that one, renamed.
-    start_s = rng.choice([0, 0.5, 0.9]) * scenario.faults[0].start_s
-    return replace(scenario, wiki_start_s=round(start_s))
-
-
-def _with_visit(rng, scenario):
-    fault = scenario.faults[0]
-    is_running = fault.kind != "dead" and fault.resource != DATABASE
-    service = fault.resource if is_running else rng.choice(["portal", "wiki"])
-    at_s = fault.start_s + rng.uniform(0, 3) * scenario.interval_s(fault.resource)
-    return replace(scenario, visits=((service, round(at_s)),))
-
-
-def _with_unrelated_fault(rng, scenario):
-    [fault] = scenario.faults
-    start_s = fault.start_s + rng.uniform(-1, 0.5) * fault.length_s
-    return scenario.plus(draw_unrelated_fault(rng, scenario, start_s))
-
-
-def _with_simultaneous_fault(rng, scenario):
-    return scenario.plus(
-        draw_unrelated_fault(rng, scenario, scenario.faults[0].start_s)
-    )
-
-
-def _with_earlier_fault(rng, scenario):
-    [fault] = scenario.faults
-    by_s = max(1.5 * fault.length_s, rng.uniform(0.1, 0.4) * fault.start_s)
-    return scenario.plus(_shifted(fault, -round(by_s)))
-
-
-def _with_fault_yesterday(_rng, scenario):
-    return scenario.plus(_shifted(scenario.faults[0], -DAY_S))
-
-
-def _with_open_minor_fault(_rng, scenario):
-    [fault] = scenario.faults
-    start_s = max(fault.start_s / 2, fault.start_s - 3 * fault.length_s)
-    usual_s = scenario.blog_s if fault.resource == "blog" else 0.1
-    kind, size = ("failing", 0.15) if fault.kind == "slow" else ("slow", 3 * usual_s)
-    return scenario.plus(Fault(fault.resource, kind, round(start_s), math.inf, size))
-
-
-_VARIATIONS = (
-    _longer,
-    _worse,
-    _with_new_service,
-    _with_visit,
-    _with_unrelated_fault,
-    _with_simultaneous_fault,
-    _with_earlier_fault,
-    _with_fault_yesterday,
-    _with_open_minor_fault,
-)
-
-
-def _varied(seed, variation):
-    """Return a scenario and its variant. Variations share scenarios where they can."""
-    rng = random.Random(seed)
-    while True:
-        scenario = draw_scenario(rng, PACES)
-        if variation is not _with_fault_yesterday or scenario.pace in DAYS:
-            variant = variation(random.Random(f"variant {seed}"), scenario)
-            if variant != scenario:
-                return scenario, variant
-
-
-@pytest.mark.parametrize("variation", _VARIATIONS, ids=lambda each: each.__name__[1:])
-@_seeded
+@pytest.mark.parametrize("variation", VARIATIONS, ids=lambda each: each.__name__)
+@_seeded(3)
+@example(seed=27)
 def test_reported_fault_is_still_reported(variation, seed):
-    scenario, variant = _varied(seed, variation)
+    scenario, variant = varied(seed, variation)
     [fault] = scenario.faults
     assume(_reports(_imported(scenario)["incidents"], fault))
 
@@ -305,7 +231,7 @@ def test_reported_fault_is_still_reported(variation, seed):
 
     reports = _reports(incidents, variant.faults[0])
     assert reports, f"not reported: {briefs(incidents)}"
-    if variation is _with_open_minor_fault and fault.kind != "slow":
+    if variation is with_open_minor_fault and fault.kind != "slow":
         # The slowdown overlaps the outage in any case, but does not report it.
         assert any(
             each["effect"] != "slow" or each["failedRequests"] for each in reports
@@ -328,23 +254,23 @@ def _events_during(scenario):
     ]
 
 
-@_seeded
+@_seeded()
 def test_notified_outage_is_still_notified_during_a_minor_incident(seed):
     rng = random.Random(seed)
     kind = rng.choice(["dead", "failing"])
     drawn = draw_scenario(rng, MINUTES[2:] + HOURS, ["shop", "orders", "blog"], kind)
     outage = drawn.faults[0]._replace(end_s=math.inf, size=1)
-    minor = _with_open_minor_fault(rng, drawn).faults[1]
+    minor = with_open_minor_fault(rng, drawn).faults[1]
     scenario = replace(drawn, faults=(outage,))
     assume(_events_during(scenario))
 
     assert _events_during(scenario.plus(minor)), "not notified"
 
 
-@_seeded
+@_seeded(27)
 def test_faults_of_unconnected_services_do_not_share_an_incident(seed):
     rng = random.Random(seed)
-    scenario = rng.choice([_with_unrelated_fault, _with_simultaneous_fault])(
+    scenario = rng.choice([with_unrelated_fault, with_simultaneous_fault])(
         rng, draw_scenario(rng)
     )
     first, second = scenario.faults
@@ -360,9 +286,15 @@ def test_faults_of_unconnected_services_do_not_share_an_incident(seed):
         assert len(systems) == 1 or (may_share and each["effect"] == "silent"), (
             f"shared by {sorted(systems)}: {each['summary']}"
         )
+        # An incident may also absorb a fault without naming it, and then lasts too long.
+        if systems == {SYSTEMS[second.resource]} and each["status"] == "ongoing":
+            recovery_s = 120 + second.length_s
+            assert second.end_s + recovery_s > scenario.length_s, (
+                f"outlasts its fault: {each['summary']}"
+            )
 
 
-@_seeded
+@_seeded(11)
 def test_change_that_outlasts_its_supposed_cause_has_an_ongoing_incident(seed):
     rng = random.Random(seed)
     drawn = draw_scenario(rng, PACES[1:], ["shop", "orders"])
@@ -391,7 +323,7 @@ def _kinds(history):
     return [each["kind"] for each in history["transitions"]] if history else []
 
 
-@_seeded
+@_seeded(16)
 def test_listed_id_is_stable_unless_it_is_merged_or_withdrawn(seed):
     rng, ids = random.Random(seed), set()
 
@@ -419,7 +351,7 @@ _TRANSITIONS_OF_EVENTS = {
 }
 
 
-@_seeded
+@_seeded()
 def test_notifications_correspond_to_stored_transitions_across_restarts(seed):
     rng, stored = random.Random(seed), {}
 
