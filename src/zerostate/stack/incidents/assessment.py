@@ -140,11 +140,11 @@ class Assessment:
 
     def _with_holds(self, incidents: Sequence[Incident]) -> list[Incident]:
         """Add the holds on notifications. An incident has one only if all its changes do."""
-        result, earlier = [], defaultdict[tuple[str, str], list[Incident]](list)
+        result, earlier = [], defaultdict[str, list[Incident]](list)
         for incident in incidents:
             holds = [self.judge.holds.get(each.key) for each in incident.changes]
             hold = holds[-1] if holds and all(holds) else None
-            own = earlier[incident.main.environment, incident.main.resource]
+            own = earlier[incident.main.environment]
             with self._problems.isolate("a rule against false alarms"):
                 hold = hold or stalls.judge(incident, own)
             due_s = max(map(self.judge.lapsed_s, incident.changes), default=0)

@@ -37,7 +37,10 @@ from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.sentences import describe
 from zerostate.trace_analysis.changes.symptoms import Symptom, label_of, measured
 from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
     BASELINE_S,
+    CERTAIN_SHARE,
+    LONG_WAIT_S,
     QUIET_S,
     STEP_S,
 )
@@ -153,6 +156,15 @@ class Episode:
     failed_share: float = 0
     delay_s: float = 0
     excuse: str = ""
+
+    def may_lead_to_silence(self, start_s: float) -> bool:
+        """Return whether it is early or severe enough to have stopped its service at a time."""
+        return (
+            start_s <= self.start_s + AFTERMATH_S
+            or self.effect in (Effect.SILENT, Effect.HANGING)
+            or self.failed_share >= CERTAIN_SHARE
+            or self.time_s >= LONG_WAIT_S
+        )
 
 
 def explain_symptoms(

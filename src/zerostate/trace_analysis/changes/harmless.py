@@ -24,6 +24,9 @@ from zerostate.trace_analysis.changes.tracks import Effect
 _MIN_YOUNG_SHARE: Final = 0.7
 """The other slow requests are the usual stalls."""
 
+_WARM_UP_REQUESTS: Final = 5
+"""The requests of each operation that load its code, however long after the start they come."""
+
 _MIN_MILD_SHARE: Final = 0.9
 """The very first requests of a process may take longer."""
 
@@ -87,22 +90,41 @@ def _is_warm_up(timeline: Timeline, own: Sequence[Symptom]) -> bool:
         if not (is_seen and is_mild):
             return False
     births_s = _births_s(timeline)
-    parts = [_ages_s(each.rows, births_s) for each in own]
+    ranks = [_ranks(timeline, each, births_s) for each in own]
+    # An age of 1 is the end of the warm-up, by time or, where those are rare, by requests.
+    parts = [
+        np.minimum(_ages_s(each.rows, births_s) / WARM_UP_S, rank / _WARM_UP_REQUESTS)
+        for each, rank in zip(own, ranks, strict=True)
+    ]
     # The warm-up of a busy operation must not outnumber the fault of a rare one.
-    for is_young in (each <= WARM_UP_S for each in parts):
+    for is_young in (each <= 1 for each in parts):
         if (~is_young).sum() >= MIN_BASELINE and is_young.mean() < _MIN_YOUNG_SHARE:
             return False
-    ages_s = np.concatenate(parts)
-    count = np.count_nonzero(ages_s <= WARM_UP_S)
-    if count < max(MIN_AFFECTED, _MIN_YOUNG_SHARE * len(ages_s)):
+    ages = np.concatenate(parts)
+    count = np.count_nonzero(ages <= 1)
+    if count < max(MIN_AFFECTED, _MIN_YOUNG_SHARE * len(ages)):
         return False
     added_s = np.concatenate([each.rows["time_s"] - each.usual_s for each in own])
-    by_age = np.argsort(ages_s, kind="stable")[:count]
+    by_age = np.argsort(ages, kind="stable")[:count]
     younger_s, older_s = map(median, np.array_split(added_s[by_age], 2))
+    # The very first requests of each operation cannot show yet whether the delay falls.
+    is_early = np.mean(np.concatenate(ranks) < MIN_AFFECTED) >= _MIN_YOUNG_SHARE
     long_count = np.count_nonzero(added_s >= MAX_WARM_UP_DELAY_S)
-    return younger_s >= _MIN_FADING_RATIO * older_s and bool(
-        long_count < max(MIN_AFFECTED, (1 - _MIN_MILD_SHARE) * len(added_s))
+    return bool(
+        (is_early or younger_s >= _MIN_FADING_RATIO * older_s)
+        and long_count < max(MIN_AFFECTED, (1 - _MIN_MILD_SHARE) * len(added_s))
     )
+
+
+def _ranks(timeline: Timeline, symptom: Symptom, births_s: Array) -> Array:
+    """Return how many requests of its operation a new process had served before each row."""
+    rows, served = symptom.rows, timeline.of(timeline.own(symptom.code))
+    ranks = np.full(len(rows), np.inf)
+    for origin in np.unique(rows["origin"][births_s[rows["origin"]] > -np.inf]):
+        starts_s = served["request_start_s"][served["origin"] == origin]
+        is_own = rows["origin"] == origin
+        ranks[is_own] = np.searchsorted(starts_s, rows["request_start_s"][is_own])
+    return ranks
 
 
 def _births_s(timeline: Timeline) -> Array:

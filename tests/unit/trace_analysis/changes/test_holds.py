@@ -103,11 +103,33 @@ def test_outage_of_yesterday_is_no_schedule():
     assert "hold" not in second
 
 
-def _sessions(count, idle_s):
-    """Return the response after sessions of half an hour, 20 minutes apart, and a pause."""
-    web_s = [3_000 * n + at for n in range(count) for at in range(0, 1_800, 5)]
+def _sessions(count, idle_s, probed_s=None):
+    """Return the response after sessions of half an hour, about 20 minutes apart, and a pause."""
+    web_s = [
+        3_000 * n + 200 * (n % 2) + at
+        for n in range(count)
+        for at in range(0, 1_800, 5)
+    ]
     now_s = web_s[-1] + idle_s
-    return _body(_beside_shop(web_s, 0, now_s), now_s)
+    spans = _beside_shop(web_s, 0, now_s)
+    if probed_s is not None:
+        spans.serve("web GET /healthz", range(0, web_s[-1] + probed_s, 10))
+    return _body(spans, now_s)
+
+
+def test_first_pause_of_a_new_service_that_still_runs_is_only_listed():
+    [incident] = _sessions(1, 600, 600)["incidents"]
+
+    assert incident["hold"]["reason"].startswith("It is still running, and so new")
+
+
+@pytest.mark.parametrize(("probed_s", "is_held"), [(600, True), (0, False)])
+def test_pause_in_which_health_checks_stop_for_the_first_time_is_an_outage(
+    probed_s, is_held
+):
+    body = _sessions(6, 600, probed_s)
+
+    assert (_ongoing(body), bool(_active(body))) == (["web"] * (not is_held), is_held)
 
 
 def test_first_pauses_are_listed_and_only_the_very_first_is_notified():
@@ -118,7 +140,14 @@ def test_first_pauses_are_listed_and_only_the_very_first_is_notified():
 
 
 def test_pause_that_outlasts_the_usual_ones_is_an_incident():
-    assert _ongoing(_sessions(6, 4_500)) == ["web"]
+    assert _ongoing(_sessions(6, 5_000)) == ["web"]
+
+
+def test_service_that_still_runs_may_have_a_day_without_sessions():
+    body = _sessions(6, 26 * _HOUR_S, 26 * _HOUR_S)
+
+    assert _ongoing(body) == ["web"]
+    assert body["incidents"][0]["hold"]["active"]
 
 
 @pytest.mark.parametrize("gap_s", [30, 300])
@@ -227,9 +256,32 @@ def test_long_slowdown_does_not_become_a_usual_stall():
     assert _stalls((300, 100), (1_500, 100)) == [None, None]
 
 
-@pytest.mark.parametrize("fault", [{"time_s": 8}, {"error": "refused"}])
-def test_brief_incident_with_failures_or_long_delays_is_notified(fault):
-    assert _stalls((300, 20), **fault) == [None]
+def test_brief_incident_with_failures_is_notified():
+    assert _stalls((300, 20), error="refused") == [None]
+
+
+@pytest.mark.parametrize(("length_s", "is_held"), [(45, True), (75, False)])
+def test_first_stall_of_few_requests_may_last_a_minute(length_s, is_held):
+    spans = Recording()
+    for at in range(0, 1_200, 5):
+        spans.add("web GET", at, max(0.01, (at >= 800) * (800 + length_s - at)))
+
+    assert ["hold" in each for each in spans.incidents(1_200)] == [is_held]
+
+
+@pytest.mark.parametrize(("factor", "count"), [(0.5, 0), (1, 1)])
+def test_warm_up_of_rare_routes_is_counted_in_requests(factor, count):
+    spans = Recording()
+    for number in range(280):
+        is_new = number >= 200
+        time_s = 0.02 + 0.8 * is_new * factor ** max(0, number // 4 - 50)
+        resource = {"service.version": str(is_new)}
+        spans.add(
+            f"web GET /{'abcd'[number % 4]}", 8 * number, time_s, resource=resource
+        )
+
+    assert spans.incidents(8 * 208) == []
+    assert len(spans.incidents(8 * 280)) == count
 
 
 def test_warm_up_is_listed_as_a_hold():

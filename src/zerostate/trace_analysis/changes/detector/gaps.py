@@ -20,6 +20,7 @@ from zerostate.trace_analysis.changes.measure.summaries import (
 from zerostate.trace_analysis.changes.thresholds import LOOKBACK_STEPS, STEP_S
 
 RECENT_STEPS: Final = 12
+_LATEST_STEPS: Final = 3
 """The rate before a gap is measured over this time, because it follows the hour of the day."""
 
 _MIN_QUIET_MISSED: Final = 60
@@ -98,10 +99,13 @@ def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | N
     seconds = np.minimum(cells["count"], np.floor(cells["length_s"]) + 1)
     seconds = np.minimum(np.bincount(groups, seconds), step_s)
     presence_s = last_s - first_s - gaps_s[is_silence].sum()
-    usual_s, recent_s = presence_s / seconds.sum(), RECENT_STEPS * step_s
-    if not is_silence.any():
-        recent = seconds[(steps + 1) * step_s > last_s - recent_s].sum()
-        usual_s = max(usual_s, min(presence_s, recent_s) / recent)
+    usual_s = presence_s / seconds.sum()
+    # In the evening, the rate can fall a long way within a few coarse steps.
+    for count in (RECENT_STEPS,) if step_s == STEP_S else (RECENT_STEPS, _LATEST_STEPS):
+        is_recent = (steps + 1) * step_s > last_s - count * step_s
+        if step_s > STEP_S or not is_silence.any():
+            length_s = min(presence_s, count * step_s)
+            usual_s = max(usual_s, length_s / seconds[is_recent].sum())
     wait_s = max(
         _shortest_wait_s(usual_s, step_s),
         thresholds.MIN_GAP_RATIO * gaps_s[~is_silence].max(initial=0),

@@ -15,7 +15,8 @@ from zerostate.trace_analysis.changes.thresholds import DAY_S, MIN_GAP_RATIO
 
 _REASON: Final = define(
     "held_as_usual_pause",
-    "It has paused {count} time{count:s} before, for up to {longest_s:length}. It is"
+    "{count:?It has paused {count} time{count:s} before, for up to {longest_s:length}}"
+    "{count:^It is still running, and so new that its usual pauses are unknown}. It is"
     " expected back within {limit_s:length}.",
 )
 
@@ -46,7 +47,8 @@ def habit_of(situation: Situation) -> Habit:
     change = situation.change
     first_s = change.start_s - _LEARNED_S
     cells = situation.requests(first_s, change.start_s + 1)
-    if change.track.series.operation or change.track.symptom or not len(cells):
+    is_service = not (change.track.series.operation or change.track.symptom)
+    if not (is_service and len(cells)) or situation.has_lost_probes:
         return Habit()
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
     gaps_s = cells["start_s"][1:] - lasts_s[:-1]
@@ -63,7 +65,8 @@ def habit_of(situation: Situation) -> Habit:
     pauses_s = [each for each in lengths_s if each < MIN_NIGHT_S]
     in_use_s = change.start_s - cells["start_s"][0] - sum(lengths_s) + sum(pauses_s)
     if not pauses_s or sum(pauses_s) < _MIN_PAUSED_SHARE * in_use_s:
-        return Habit()
+        is_unknown = in_use_s < _MAX_UNPROVEN_S and situation.is_alive
+        return Habit(limit_s=_MAX_UNPROVEN_S * is_unknown)
     most_s = MIN_NIGHT_S if len(pauses_s) >= _MIN_PAUSES else _MAX_UNPROVEN_S
     limit_s = min(MIN_GAP_RATIO * max(pauses_s), most_s)
     return Habit(len(pauses_s), max(pauses_s), limit_s)
@@ -71,11 +74,11 @@ def habit_of(situation: Situation) -> Habit:
 
 def judge(situation: Situation) -> Hold | None:
     count, longest_s, limit_s = habit_of(situation)
-    if not count:
+    if not limit_s:
         return None
     return Hold(
         "usual_pause",
         _REASON(count=count, longest_s=longest_s, limit_s=limit_s),
         situation.change.start_s + limit_s,
-        is_listed=count < _MIN_PAUSES and bool(situation.outages),
+        is_listed=not count or (count < _MIN_PAUSES and bool(situation.outages)),
     )

@@ -31,6 +31,7 @@ RULES: Final[
     (batch.judge, [Effect.SILENT]),
     (pauses.judge, [Effect.SILENT]),
     (schedule.judge, [Effect.SILENT]),
+    (schedule.judge_day_off, [Effect.SILENT]),
     (waits.judge, [Effect.SLOW]),
     (daily.judge, [*DELAYS, Effect.LOGGING]),
 )

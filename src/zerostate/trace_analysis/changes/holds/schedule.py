@@ -19,9 +19,15 @@ from zerostate.trace_analysis.changes.thresholds import DAY_S
 
 _REASON: Final = define(
     "held_by_schedule",
-    "{days:?It was also quiet at this time {days} day{days:s} earlier}{days:^It is used in"
-    " sessions, and this may be its first night}. It is expected back within"
+    "{days:?It was also quiet at this time {days} day{days:s} earlier}{days:^It may be used"
+    " in sessions, and this may be its first night}. It is expected back within"
     " {length_s:length}.",
+)
+
+_DAY_OFF: Final = define(
+    "held_for_day_off",
+    "It is still running, and is used in a few sessions, of which a day may have none. It"
+    " is expected back within {length_s:length}.",
 )
 
 _WEEK_DAYS: Final = 7
@@ -36,6 +42,8 @@ _STRAY_SHARE: Final = 0.05
 
 
 def judge(situation: Situation) -> Hold | None:
+    if situation.has_lost_probes:
+        return None
     start_s, pause_s = situation.change.start_s, habit_of(situation).limit_s
     # A service that pauses anyway ends its day, and begins the next, at irregular times.
     slack_s = max(_SLACK_S, pause_s)
@@ -63,11 +71,31 @@ def judge(situation: Situation) -> Hold | None:
     else:
         return None
     until_s = start_s + length_s
-    while length_s >= MIN_NIGHT_S and _is_day_off(situation, until_s):
-        until_s += DAY_S
+    if length_s >= MIN_NIGHT_S:
+        until_s = _working_morning_s(situation, until_s)
     until_s += max(slack_s, length_s / 8)
     reason = _REASON(days=days, length_s=until_s - start_s)
     return Hold("schedule", reason, until_s, is_listed=not days)
+
+
+def judge_day_off(situation: Situation) -> Hold | None:
+    """Delay the notification by a working day, if a service is used in sessions and runs."""
+    if not (habit_of(situation).pauses and situation.is_alive):
+        return None
+    start_s = situation.change.start_s
+    until_s = start_s + _MAX_NIGHT_S
+    until_s = _working_morning_s(
+        situation, _working_morning_s(situation, until_s) + DAY_S
+    )
+    until_s += DAY_S / 2
+    reason = _DAY_OFF(length_s=until_s - start_s)
+    return Hold("day_off", reason, until_s, is_listed=True)
+
+
+def _working_morning_s(situation: Situation, morning_s: float) -> float:
+    while _is_day_off(situation, morning_s):
+        morning_s += DAY_S
+    return morning_s
 
 
 def _is_weekend(time_s: float) -> bool:
@@ -80,23 +108,24 @@ def _is_day_off(situation: Situation, morning_s: float) -> bool:
     if not _is_weekend(morning_s + DAY_S / 4):
         return False
     earlier_s = morning_s - _WEEK_DAYS * DAY_S
-    times_s = np.array([earlier_s, earlier_s + DAY_S / 4])
-    return not _is_busy(situation, times_s).any()
+    return not _has_returned(situation, np.array([earlier_s, earlier_s + DAY_S / 4]))[0]
 
 
-def _is_busy(
+def _has_returned(
     situation: Situation, edges_s: Array, peak_rate: float = math.inf
 ) -> Array:
-    """Return for each interval whether it had clearly more requests than remain now.
+    """Return for each interval whether, by its end, enough requests for an alarm had come.
 
     `peak_rate` is the highest rate of that day, because a surge may precede an outage.
     """
     change = situation.change
     weights = totals(situation.requests(edges_s[0], edges_s[-1]), edges_s)
-    rate = _STRAY_SHARE * min(1 / change.usual_gap_s, peak_rate)
+    rate = min(1 / change.usual_gap_s, peak_rate)
+    usual_rate = _STRAY_SHARE * rate
     if remaining := 1 - change.share:
-        rate = min(2 * remaining, (1 + remaining) / 2) / change.usual_gap_s
-    return np.asarray(weights > rate * np.diff(edges_s))
+        usual_rate = min(2 * remaining, (1 + remaining) / 2) / change.usual_gap_s
+    excess = np.maximum(weights - usual_rate * np.diff(edges_s), 0)
+    return np.asarray(excess.cumsum() > change.share * rate * change.wait_s / 2)
 
 
 def _quiet_s(situation: Situation, days: int, slack_s: float) -> float | None:
@@ -108,10 +137,10 @@ def _quiet_s(situation: Situation, days: int, slack_s: float) -> float | None:
     edges_s = np.arange(first_s, at_s + DAY_S, _BLOCK_S)
     blocks = ((before["start_s"] - before["start_s"][0]) // _BLOCK_S).astype(int)
     peak_rate = np.bincount(blocks, before["weight"]).max() / _BLOCK_S
-    is_busy = _is_busy(situation, edges_s, float(peak_rate))
-    if is_busy[0]:
-        return 0
-    if is_busy.any():
-        return float(edges_s[is_busy.argmax() + 1] - at_s)
-    # The next day had no requests either, like a Saturday.
-    return _MAX_NIGHT_S
+    has_returned = _has_returned(situation, edges_s, float(peak_rate))
+    if not has_returned.any():
+        # The next day had no requests either, like a Saturday.
+        return _MAX_NIGHT_S
+    returned_s = float(edges_s[has_returned.argmax() + 1])
+    is_quiet = returned_s - first_s > max(_BLOCK_S, situation.change.wait_s)
+    return (returned_s - at_s) * is_quiet

@@ -1,6 +1,6 @@
 """Holds, and the facts about a change from which they are decided."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -10,12 +10,14 @@ import numpy as np
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.traffic import Traffic
 from zerostate.trace_analysis.changes.facts import Fact
-from zerostate.trace_analysis.changes.holds.surroundings import Surroundings
+from zerostate.trace_analysis.changes.holds.surroundings import Surroundings, cells_of
+from zerostate.trace_analysis.changes.measure.charges import Series
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.summaries import CELL, concatenate
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_STEPS,
     DAY_S,
+    MIN_AFFECTED,
     RESOLUTIONS_S,
 )
 from zerostate.trace_analysis.changes.tracks import Effect, Observer
@@ -119,10 +121,35 @@ class Situation:
             cells[(steps >= first_s // step_s) & (steps <= end_s // step_s)]
         )
 
-    def requests(self, first_s: float, end_s: float) -> Array:
-        """Return the cells of the track's requests that start in a range, in `PAST_STEP_S`."""
+    @cached_property
+    def is_alive(self) -> bool:
+        """Whether the health checks, metrics or logs of the service continue."""
+        around = self.surroundings
+        return self.signs.of_service or bool(around.rates(around.probes)[2])
+
+    @cached_property
+    def has_lost_probes(self) -> bool:
+        """Whether health checks stop now, although they went on through its earlier pauses."""
+        change, around = self.change, self.surroundings
+        usual, _, now = around.rates(around.probes)
+        if now or usual * change.wait_s / 2 < MIN_AFFECTED:
+            return False
+        probes = self.requests(
+            change.start_s - PAST_S / 2, change.start_s, around.probes
+        )
+        return bool(np.diff(probes["start_s"]).max(initial=0) < 2 * PAST_STEP_S)
+
+    def requests(
+        self, first_s: float, end_s: float, series: Container[Series] | None = None
+    ) -> Array:
+        """Return the cells of the track, or of series, that start in a range, in `PAST_STEP_S`."""
         days = range(int(first_s // DAY_S), int(end_s // DAY_S) + 1)
         parts = (self.traffic(PAST_STEP_S, n * DAY_S, (n + 1) * DAY_S) for n in days)
-        cells = concatenate([each.requests(self.change.track) for each in parts])
+        cells = concatenate(
+            [
+                e.requests(self.change.track) if series is None else cells_of(e, series)
+                for e in parts
+            ]
+        )
         starts_s = cells["start_s"]
         return np.asarray(cells[(starts_s >= first_s) & (starts_s < end_s)])

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zerostate.trace_analysis.changes.detector.traffic import is_probe
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
 from zerostate.trace_analysis.changes.holds.surroundings import Surroundings
@@ -34,7 +35,9 @@ def _still_calls(around: Surroundings, service: str) -> bool:
     own = {each for each in calls if each.service == service}
     callees = {each.resource for each in own}
     served = {
-        e for e in around.before if e.signal is Signal.REQUEST and e.service in callees
+        e
+        for e in around.before
+        if e.signal is Signal.REQUEST and e.service in callees and not is_probe(e)
     }
     recorded = {each for each in calls if each.resource in callees}
     unrecorded = around.rates(served) - around.rates(recorded)

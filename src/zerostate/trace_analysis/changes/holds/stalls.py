@@ -7,7 +7,6 @@ from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.thresholds import (
-    LONG_WAIT_S,
     MIN_AFFECTED,
     QUIET_S,
 )
@@ -16,18 +15,21 @@ from zerostate.trace_analysis.changes.tracks import DELAYS
 _REASON: Final = define(
     "held_as_brief_stall",
     "Nothing failed{count:?, and {count} earlier stalls ended by themselves}. It is"
-    " notified if it lasts more than {length_s:length}, or delays requests by"
-    " {delay_s:time}.",
+    " notified if it lasts more than {length_s:length}.",
 )
 
 _MAX_COMPARED: Final = 50
 
-_MAX_USUAL_S: Final = 60
+_MAX_USUAL_S: Final = 45
 """A longer slowdown does not become usual by recurring."""
+
+_FEW_REQUESTS: Final = 20
+_MAX_SMALL_S: Final = 60
+"""A stall of at most this many requests may last this long, even if it is the first."""
 
 
 def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
-    """Judge an incident, given the earlier ones of its resource."""
+    """Judge an incident, given the earlier ones of its environment."""
     if not _is_mild(incident):
         return None
     lengths_s = [
@@ -38,20 +40,19 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
         and (length_s := _longest_s(each)) <= _MAX_USUAL_S
     ]
     limit_s = QUIET_S + max(lengths_s, default=0)
+    if incident.requests[0] <= _FEW_REQUESTS:
+        limit_s = max(limit_s, _MAX_SMALL_S)
     total_s = sum(end_s - start_s for start_s, end_s in incident.periods_s)
     # Stalls in quick succession are one incident, and add up to an intermittent fault.
     if _longest_s(incident) > limit_s or total_s > MIN_AFFECTED * limit_s:
         return None
-    reason = _REASON(count=len(lengths_s), length_s=limit_s, delay_s=LONG_WAIT_S)
+    reason = _REASON(count=len(lengths_s), length_s=limit_s)
     until_s = incident.periods_s[-1][0] + limit_s
     return Hold("brief_stall", reason, until_s, is_listed=True)
 
 
 def _is_mild(incident: Incident) -> bool:
-    return all(
-        each.effect in DELAYS and not each.failed_requests and each.time_s < LONG_WAIT_S
-        for each in incident.episodes
-    )
+    return all(e.effect in DELAYS and not e.failed_requests for e in incident.episodes)
 
 
 def _longest_s(incident: Incident) -> float:

@@ -22,6 +22,7 @@ class Surroundings:
 
     Attributes:
         first_s: The first request of its baseline.
+        probes: The health checks of the service.
         calls: The calls and messages that the service received.
         others: For each other entry point and for health checks, the series of the requests.
     """
@@ -41,6 +42,12 @@ class Surroundings:
         )
         active = map(self.traffic.series.__getitem__, set(cells["series"][is_before]))
         self.before: Final = {e for e in active if e.environment == environment}
+        self.probes: Final = {
+            each
+            for each in self.before
+            if (each.service, each.signal) == (service, Signal.REQUEST)
+            and is_probe(each)
+        }
         edges = {e for e in self.before if e.signal in _EDGES}
         self.calls: Final = {e for e in edges if e.resource == service != e.service}
         own = self.traffic.requests(change.track)

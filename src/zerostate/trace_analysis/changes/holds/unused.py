@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from zerostate.trace_analysis.changes.detector.traffic import is_probe
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
 from zerostate.trace_analysis.changes.measure.charges import Signal
@@ -19,14 +18,13 @@ def judge(situation: Situation) -> Hold | None:
     change, around = situation.change, situation.surroundings
     if not around.calls:
         return None
-    _, service, operation, *_ = change.track.series
+    operation = change.track.series.operation
     # One operation follows its callers, and the queue shows a consumer that has stopped.
     if operation or all(each.signal is Signal.RECEIPT for each in around.calls):
         return Hold("unused", _REASON(), change.alarm_s, is_final=True)
     if around.rates(around.attempts)[1:].any() or not around.continues(around.demand):
         return None
-    probes = {e for e in around.before if e.service == service and is_probe(e)}
-    is_alive = situation.signs.of_service or around.continues(probes)
+    is_alive = situation.is_alive
     is_released = not is_alive and _has_released_caller(situation)
     reason = _REASON(is_alive=is_alive, is_released=is_released)
     # Its metrics and logs need some time to show whether it is running.

@@ -61,7 +61,12 @@ def up_to_date(
     for episode in episodes:
         own = [changes[key] for key in episode.changes if key in changes]
         later = [each for each in own if _outlasts(each, episode, own, witnessed_s)]
-        silences = [each for each in later if each.track.effect is Effect.SILENT]
+        silences = [
+            each
+            for each in own
+            if each.track.effect is Effect.SILENT
+            and (each in later or _is_separate(each, episode))
+        ]
         # Without the spans of its latest period, a change stays where it is.
         split = {each.key for each in silences} | {
             key
@@ -82,6 +87,12 @@ def up_to_date(
 
 def _is_substantial(episode: Episode) -> bool:
     return episode.requests >= (MIN_AFFECTED if episode.error else MIN_BASELINE)
+
+
+def _is_separate(silence: Change, episode: Episode) -> bool:
+    """Return whether a service fell silent during a minor fault of its own."""
+    is_own = silence.track.series.server == episode.resource
+    return is_own and not episode.may_lead_to_silence(silence.start_s)
 
 
 def _outlasts(

@@ -89,6 +89,8 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
         # A lasting fault must not absorb the later incidents of its resource.
         is_recent = episode.start_s - last.start_s <= _MAX_ESCALATION_S
         is_own_fault = is_deployment or Effect.LOGGING in (episode.effect, last.effect)
+        if episode.effect is Effect.SILENT:
+            is_own_fault |= not last.may_lead_to_silence(episode.start_s)
         return pause_s <= QUIET_S and is_recent and not is_own_fault
     if not is_deployment and pause_s <= QUIET_S:
         return True
