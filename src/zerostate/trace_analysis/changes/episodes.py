@@ -15,7 +15,12 @@ from zerostate.trace_analysis.changes.facts import (
     fact,
 )
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
-from zerostate.trace_analysis.changes.impact import Loss, from_onset, rare_routes
+from zerostate.trace_analysis.changes.impact import (
+    Loss,
+    from_onset,
+    per_request,
+    rare_routes,
+)
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.scales import WAIT
 from zerostate.trace_analysis.changes.measure.spans import (
@@ -44,7 +49,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.changes.tracks import DELAYS, FAILURES, Effect, Track
+from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Track
 
 MAX_CAUSES: Final = 5
 MAX_POINTS: Final = 120
@@ -226,8 +231,8 @@ def _episode(
     )
     return Episode(
         excuse=group.excuse,
-        failed_share=_per_request(timeline, main, timed, is_failure=True),
-        delay_s=_per_request(timeline, main, timed, is_failure=False),
+        failed_share=per_request(timeline, main, timed, is_failure=True),
+        delay_s=per_request(timeline, main, timed, is_failure=False),
         environment=main.series.environment,
         resource=group.server,
         start_s=start_s,
@@ -258,22 +263,6 @@ def _episode(
         healthy_example=_healthy_example(timeline, main, found),
         chart=_chart(timeline, main, start_s, end_s),
     )
-
-
-def _per_request(
-    timeline: Timeline, main: Symptom, symptoms: Sequence[Symptom], *, is_failure: bool
-) -> float:
-    """Return the failures or the lost time for each request of the main symptom's service."""
-    service, effects = main.series.service, FAILURES if is_failure else DELAYS
-    own = [e for e in symptoms if e.series.service == service and e.effect in effects]
-    if not own:
-        return 0
-    loss = Loss(own)
-    starts_s = loss.rows["request_start_s"]
-    served = timeline.served({service}, starts_s.min(), starts_s.max())
-    is_affected = np.isin(served["request"], loss.rows["request"])
-    impact = served["weight"][is_affected].sum() if is_failure else loss.lost_s
-    return float(impact / max(served["weight"].sum(), 1))
 
 
 def _healthy_example(

@@ -34,7 +34,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
+from zerostate.trace_analysis.changes.tracks import DELAYS, FAILURES, Effect
 from zerostate.trace_analysis.error_fingerprint import message_key
 
 MAX_SPARED: Final = 4
@@ -298,6 +298,22 @@ def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Sympt
         is_slow = rows["time_s"] >= max(TIME.limit(usual_s), usual_s + main.added_s / 2)
         if len(baseline) and len(rows) and is_slow.mean() >= CERTAIN_SHARE:
             yield Symptom(code, series, main.effect, rows[is_slow], baseline)
+
+
+def per_request(
+    timeline: Timeline, main: Symptom, symptoms: Sequence[Symptom], *, is_failure: bool
+) -> float:
+    """Return the failures or the lost time for each request of the main symptom's service."""
+    service, effects = main.series.service, FAILURES if is_failure else DELAYS
+    own = [e for e in symptoms if e.series.service == service and e.effect in effects]
+    if not own:
+        return 0
+    loss = Loss(own)
+    starts_s = loss.rows["request_start_s"]
+    served = timeline.served({service}, starts_s.min(), starts_s.max())
+    is_affected = np.isin(served["request"], loss.rows["request"])
+    impact = served["weight"][is_affected].sum() if is_failure else loss.lost_s
+    return float(impact / max(served["weight"].sum(), 1))
 
 
 class Demand(NamedTuple):
