@@ -18,11 +18,7 @@ from zerostate.trace_analysis.changes.holds import stalls
 from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.lifecycle.rounds import (
-    Kind,
-    Record,
-    Round,
-)
+from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record, Round
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

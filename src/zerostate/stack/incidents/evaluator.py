@@ -25,9 +25,7 @@ from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.trace_analysis.changes.detector.progress import with_acceptance
-from zerostate.trace_analysis.changes.detector.records import (
-    Change,
-)
+from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.replay import Replay
 from zerostate.trace_analysis.changes.incidents import clusters
 from zerostate.trace_analysis.changes.isolation import Problems

@@ -8,9 +8,7 @@ from typing import Final, final
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.trace_analysis.changes.detector.records import Change, Status, digest_of
 from zerostate.trace_analysis.changes.episodes import Cause, Chart, Episode, Example
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.incidents import digest
 from zerostate.trace_analysis.changes.measure.charges import Series
 from zerostate.trace_analysis.changes.mechanisms import STATES

@@ -30,11 +30,7 @@ from zerostate.trace_analysis.changes.lifecycle.remainders import (
 )
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.messages import CONTEXT_MINUTES
-from zerostate.trace_analysis.changes.outlines import (
-    chart_of,
-    chart_step_s,
-    outline,
-)
+from zerostate.trace_analysis.changes.outlines import chart_of, chart_step_s, outline
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, EXPORT_DELAY_S
 from zerostate.trace_analysis.changes.tracks import Effect
 

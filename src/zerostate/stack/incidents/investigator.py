@@ -14,10 +14,7 @@ from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.changes.detector.records import Change, Reason
 from zerostate.trace_analysis.changes.developments import is_timeless
-from zerostate.trace_analysis.changes.episodes import (
-    Episode,
-    explain_symptoms,
-)
+from zerostate.trace_analysis.changes.episodes import Episode, explain_symptoms
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.measure.charges import Charges
 from zerostate.trace_analysis.changes.measure.timeline import Timeline

@@ -14,11 +14,7 @@ from zerostate.stack.incidents.error_logs import error_counts, summarise_errors
 from zerostate.stack.incidents.hanging_requests import HangingRequests
 from zerostate.stack.incidents.presence import Presence
 from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.span_reader import (
-    MARGIN_S,
-    SpanReader,
-    batches,
-)
+from zerostate.stack.incidents.span_reader import MARGIN_S, SpanReader, batches
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery
 from zerostate.trace_analysis.changes.detector.replay import Position

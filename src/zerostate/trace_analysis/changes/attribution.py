@@ -9,9 +9,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.blame import blame, periods_of
 from zerostate.trace_analysis.changes.episodes import Cause, Example, kind_of
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.log_templates import (
     Deviation,

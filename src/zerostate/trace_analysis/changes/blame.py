@@ -17,11 +17,7 @@ from zerostate.trace_analysis.changes.contrast import (
     confinement,
     typical_values,
 )
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    fact,
-    listed,
-)
+from zerostate.trace_analysis.changes.facts import Fact, fact, listed
 from zerostate.trace_analysis.changes.impact import Loss, new_demand
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.scales import TIME

@@ -9,11 +9,7 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.blame import Mechanism, periods_of
 from zerostate.trace_analysis.changes.detector.records import Reason
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    Statement,
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import Fact, Statement, fact
 from zerostate.trace_analysis.changes.grouping import Group, consumers, groups_of
 from zerostate.trace_analysis.changes.impact import (
     Loss,
@@ -32,11 +28,7 @@ from zerostate.trace_analysis.changes.measure.spans import (
 from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.summaries import as_requests
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
-from zerostate.trace_analysis.changes.mechanisms import (
-    Explanation,
-    explain,
-    rows_of,
-)
+from zerostate.trace_analysis.changes.mechanisms import Explanation, explain, rows_of
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.sentences import describe

@@ -14,9 +14,7 @@ from zerostate.trace_analysis.changes.episodes import (
     Example,
     step_means,
 )
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import by_start
 from zerostate.trace_analysis.changes.measure.timeline import Timeline

@@ -13,11 +13,7 @@ from zerostate.trace_analysis.changes.symptoms import (
     label_of,
     makes_more_calls,
 )
-from zerostate.trace_analysis.changes.thresholds import (
-    MIN_AFFECTED,
-    ONSET_S,
-    QUIET_S,
-)
+from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED, ONSET_S, QUIET_S
 
 _IMMEDIATE_S: Final = 3
 """Two events within this time are hardly a coincidence."""

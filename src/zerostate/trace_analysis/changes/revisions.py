@@ -10,14 +10,9 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    without_secrets,
-)
+from zerostate.trace_analysis.changes.facts import Fact, without_secrets
 from zerostate.trace_analysis.changes.reasons.exceptions import is_response
-from zerostate.trace_analysis.changes.thresholds import (
-    ONSET_S,
-)
+from zerostate.trace_analysis.changes.thresholds import ONSET_S
 from zerostate.trace_analysis.error_fingerprint import message_key
 
 _COMPARED_CHARS: Final = 80

@@ -6,10 +6,7 @@ from typing import Final
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector.records import Status
 from zerostate.trace_analysis.changes.episodes import Episode
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import Fact, fact
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.tracks import DELAYS
 

@@ -269,6 +269,16 @@ def test_first_stall_of_few_requests_may_last_a_minute(length_s, is_held):
     assert ["hold" in each for each in spans.incidents(1_200)] == [is_held]
 
 
+@pytest.mark.parametrize(("count", "is_held"), [(8, True), (14, False)])
+def test_few_scattered_stalls_are_not_notified(count, is_held):
+    spans = Recording()
+    for at in range(1_500):
+        is_slow = at in range(1_000, 1_000 + 12 * count, 12)
+        spans.add("web GET", at, 8 if is_slow else 0.01)
+
+    assert ["hold" in each for each in spans.incidents(1_500)] == [is_held]
+
+
 @pytest.mark.parametrize(("factor", "count"), [(0.5, 0), (1, 1)])
 def test_warm_up_of_rare_routes_is_counted_in_requests(factor, count):
     spans = Recording()

@@ -77,6 +77,19 @@ def test_sampling_with_weights_is_no_loss():
     assert spans.incidents(9_600) == []
 
 
+@pytest.mark.parametrize(("every_s", "rules"), [(50, ["sampled"]), (10, [])])
+def test_loss_that_health_checks_share_is_a_change_of_sampling(every_s, rules):
+    spans = _web(_loss(0.8, _HOUR_S), 9_000)
+    spans.serve(
+        "web GET /healthz", [*range(0, 7_200, 10), *range(7_200, 9_000, every_s)]
+    )
+
+    body = body_of(spans.batch(), now_s=9_000)
+
+    assert [e["rule"] for e in body["holds"] if e["symptom"] == "traffic_loss"] == rules
+    assert len(body["incidents"]) == 1 - len(rules)
+
+
 def test_callee_follows_its_entry_point():
     spans = Recording()
     for at in _arrivals_s(_loss(0.8, _HOUR_S), 9_000):

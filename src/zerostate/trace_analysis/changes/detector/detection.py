@@ -21,11 +21,7 @@ from zerostate.trace_analysis.changes.detector.progress import (
     follow,
     open_change,
 )
-from zerostate.trace_analysis.changes.detector.records import (
-    IGNORED,
-    Change,
-    Status,
-)
+from zerostate.trace_analysis.changes.detector.records import IGNORED, Change, Status
 from zerostate.trace_analysis.changes.measure.scales import Scale
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import quantile

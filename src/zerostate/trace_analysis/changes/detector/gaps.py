@@ -7,10 +7,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.detector.records import (
-    Change,
-    Status,
-)
+from zerostate.trace_analysis.changes.detector.records import Change, Status
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.summaries import (
     Flag,

@@ -7,11 +7,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple, Protocol, Self
 
 from zerostate._base.caches import memoise
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    Statement,
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import Fact, Statement, fact
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.summaries import Summary
 from zerostate.trace_analysis.changes.tracks import Track

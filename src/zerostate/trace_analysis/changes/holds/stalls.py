@@ -7,7 +7,9 @@ from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.thresholds import (
+    EXPLAINED_S,
     MIN_AFFECTED,
+    MIN_BASELINE,
     QUIET_S,
 )
 from zerostate.trace_analysis.changes.tracks import DELAYS
@@ -17,6 +19,14 @@ _REASON: Final = define(
     "Nothing failed{count:?, and {count} earlier stalls ended by themselves}. It is"
     " notified if it lasts more than {length_s:length}.",
 )
+
+_SCATTERED: Final = define(
+    "held_as_scattered",
+    "Nothing failed, and only {count} of {total:,} requests were slow. It is notified if"
+    " more than {limit} are.",
+)
+
+_MAX_SCATTERED_SHARE: Final = 0.25
 
 _MAX_COMPARED: Final = 50
 
@@ -45,10 +55,19 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     total_s = sum(end_s - start_s for start_s, end_s in incident.periods_s)
     # Stalls in quick succession are one incident, and add up to an intermittent fault.
     if _longest_s(incident) > limit_s or total_s > MIN_AFFECTED * limit_s:
-        return None
+        return _scattered(incident)
     reason = _REASON(count=len(lengths_s), length_s=limit_s)
     until_s = incident.periods_s[-1][0] + limit_s
     return Hold("brief_stall", reason, until_s, is_listed=True)
+
+
+def _scattered(incident: Incident) -> Hold | None:
+    """Hold a few slow requests among many healthy ones, as separate stalls leave them."""
+    affected, total = incident.requests[0], sum(e.total for e in incident.operations)
+    if not 0 < affected <= min(MIN_BASELINE, _MAX_SCATTERED_SHARE * total):
+        return None
+    reason = _SCATTERED(count=affected, total=total, limit=MIN_BASELINE)
+    return Hold("brief_stall", reason, incident.end_s + EXPLAINED_S, is_listed=True)
 
 
 def _is_mild(incident: Incident) -> bool:

@@ -10,9 +10,7 @@ from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Episode
 from zerostate.trace_analysis.changes.incidents import IDLE_GAPS, Incident, is_similar
 from zerostate.trace_analysis.changes.network import tasks
-from zerostate.trace_analysis.changes.thresholds import (
-    QUIET_S,
-)
+from zerostate.trace_analysis.changes.thresholds import QUIET_S
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.trace_analysis.error_fingerprint import message_key
 

@@ -12,10 +12,7 @@ from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.detector.records import Change, History, Status
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.measure.charges import Signal
-from zerostate.trace_analysis.changes.thresholds import (
-    AFTERMATH_S,
-    QUIET_S,
-)
+from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, QUIET_S
 from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Observer
 
 _MIN_WEIGHTS: Final = {

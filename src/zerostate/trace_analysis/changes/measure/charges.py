@@ -7,13 +7,8 @@ from typing import Final, NamedTuple, Self
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.measure.arrays import (
-    encode,
-)
-from zerostate.trace_analysis.changes.measure.spans import (
-    Array,
-    Origin,
-)
+from zerostate.trace_analysis.changes.measure.arrays import encode
+from zerostate.trace_analysis.changes.measure.spans import Array, Origin
 
 
 class Signal(StrEnum):

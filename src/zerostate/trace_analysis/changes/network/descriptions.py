@@ -7,11 +7,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    fact,
-    shorten,
-)
+from zerostate.trace_analysis.changes.facts import Fact, fact, shorten
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import median

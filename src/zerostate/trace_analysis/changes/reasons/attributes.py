@@ -17,10 +17,7 @@ from zerostate.trace_analysis.changes.contrast import (
     typical_values,
 )
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import Fact, fact
 from zerostate.trace_analysis.changes.measure.arrays import encode
 from zerostate.trace_analysis.changes.measure.spans import (
     ID_IN_NAME,

@@ -8,9 +8,7 @@ from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.blame import PLACES, Mechanism
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.changes.measure.timeline import field_of
 from zerostate.trace_analysis.changes.reasons.case import Case, literal

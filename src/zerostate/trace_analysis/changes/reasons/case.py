@@ -12,10 +12,7 @@ import numpy as np
 from zerostate.trace_analysis.changes.blame import Blame
 from zerostate.trace_analysis.changes.contrast import Confinement
 from zerostate.trace_analysis.changes.detector.records import Query
-from zerostate.trace_analysis.changes.facts import (
-    Fact,
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import Fact, fact
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array, Origin
 from zerostate.trace_analysis.changes.measure.timeline import Timeline

@@ -7,10 +7,7 @@ from typing import Final
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.detector.records import Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-    shorten_error,
-)
+from zerostate.trace_analysis.changes.facts import fact, shorten_error
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
 from zerostate.trace_analysis.changes.symptoms import label_of
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_AFFECTED

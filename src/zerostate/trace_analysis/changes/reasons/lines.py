@@ -4,10 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from zerostate.trace_analysis.changes.detector.records import Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-    shorten,
-)
+from zerostate.trace_analysis.changes.facts import fact, shorten
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import median

@@ -10,10 +10,7 @@ import numpy as np
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector.records import Change, Query, Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-    shorten_error,
-)
+from zerostate.trace_analysis.changes.facts import fact, shorten_error
 from zerostate.trace_analysis.changes.reasons.case import Case, LogChange
 from zerostate.trace_analysis.changes.reasons.exceptions import (
     MAX_MESSAGE_CHARS,

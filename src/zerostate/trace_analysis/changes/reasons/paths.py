@@ -8,14 +8,9 @@ from typing import Final
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.contrast import MIN_CONFINEMENT_EVIDENCE
 from zerostate.trace_analysis.changes.detector.records import Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.measure.charges import Signal
-from zerostate.trace_analysis.changes.measure.spans import (
-    MAX_TEXT_CHARS,
-    Array,
-)
+from zerostate.trace_analysis.changes.measure.spans import MAX_TEXT_CHARS, Array
 from zerostate.trace_analysis.changes.measure.statistics import evidence
 from zerostate.trace_analysis.changes.reasons.case import Case, any_of, pattern_of
 from zerostate.trace_analysis.changes.thresholds import (

@@ -4,9 +4,7 @@ from collections.abc import Iterator
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.network.descriptions import failure_behind
 from zerostate.trace_analysis.changes.reasons.case import Case, literal
 

@@ -6,9 +6,7 @@ from typing import Final
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.detector.records import Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.reasons.attributes import plain_value
 from zerostate.trace_analysis.changes.reasons.case import Case, SpanDetail, literal
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE

@@ -8,9 +8,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.changes.reasons.case import (

@@ -6,9 +6,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.mechanisms import rows_of
 from zerostate.trace_analysis.changes.reasons.case import Case, any_of, of_service

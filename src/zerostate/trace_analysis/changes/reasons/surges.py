@@ -6,9 +6,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-)
+from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.impact import MAX_SPARED, new_demand
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import evidence

@@ -11,10 +11,7 @@ import numpy as np
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.contrast import MAX_VALUES
 from zerostate.trace_analysis.changes.detector.records import Reason
-from zerostate.trace_analysis.changes.facts import (
-    fact,
-    shorten,
-)
+from zerostate.trace_analysis.changes.facts import fact, shorten
 from zerostate.trace_analysis.changes.impact import Loss
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array
