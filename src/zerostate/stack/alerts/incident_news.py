@@ -21,7 +21,7 @@ from zerostate.stack.alerts.news import (
     identity,
     pending,
 )
-from zerostate.stack.alerts.no_data import NO_DATA, no_data_alerts
+from zerostate.stack.alerts.no_data import NO_DATA, has_requests, no_data_alerts
 from zerostate.stack.alerts.notifications import (
     INCIDENT,
     NAME_LABEL,
@@ -95,15 +95,18 @@ class IncidentNews:
         current = await self._current(before, check) if is_firing else {}
         after: dict[str, Alert] = {}
         for key, tracked in before.items():
-            if key.startswith(NO_DATA):
+            if key.startswith(NO_DATA) and await has_requests(tracked, self._finder):
                 after[key] = tracked
                 continue
-            alert = replace(tracked, annotations=erased(tracked.annotations))
+            text = erased(tracked.annotations)
+            # The query of a link may name an environment.
+            text |= {"link": text["link"].partition("?")[0]} if "link" in text else {}
+            alert = replace(tracked, annotations=text)
             if alert.state is State.FIRING:
                 _, incident = current.get(key, (None, None))
                 if incident and _has_labels(incident, alert):
-                    text = self._alert(key, incident, check.now_ns).annotations
-                    after[key] = replace(alert, annotations=text)
+                    new = self._alert(key, incident, check.now_ns)
+                    after[key] = replace(alert, annotations=new.annotations)
                     continue
                 alert = close(alert, "withdrawn", check)
             # The id remains, so that nothing is reported again.
@@ -140,11 +143,12 @@ class IncidentNews:
             e["id"]: e for e in self._finder.encode(found, check.now_ns / NS_PER_S)
         }
         # A service that stopped long before the stack started may be gone for good.
-        oldest_s = evaluator.started_s - _OLD_SILENCE_S
         retired = {
             each.id
             for each, _ in found
-            if each.main.effect is Effect.SILENT and each.due_s < oldest_s
+            if each.main.effect is Effect.SILENT
+            and (opened := results.records[each.id].last(Kind.OPENED))
+            and each.due_s < min(evaluator.started_s, opened.at_s) - _OLD_SILENCE_S
         }
         return {
             keys.get(each.id, each.id): (each, bodies.get(each.id))
@@ -193,10 +197,15 @@ class IncidentNews:
         text = {**self._alert(key, incident, now_ns).annotations}
         text |= {k: v for k, v in tracked.annotations.items() if k == "errors"}
         alert = replace(tracked, seen_ns=now_ns, annotations=text)
-        if record.state is Kind.CLOSED:
+        # An earlier release may have reported what now has a hold, and so never opens.
+        is_over = (
+            "hold" in incident and not record.is_open and incident["endTimeUnixNano"]
+        )
+        if record.state is Kind.CLOSED or is_over:
             alert = _up_to(await self._with_errors(alert, incident, now_ns), record)
             end_ns = int(incident["endTimeUnixNano"] or 0)
-            return close(alert, record.transitions[-1].detail, check, end_ns)
+            outcome = incident["status"] if is_over else record.transitions[-1].detail
+            return close(alert, outcome, check, end_ns)
         is_muted = "acknowledgement" in incident or self._is_silenced(alert, incident)
         if is_muted or not (kind := _unreported(record, alert, UPDATES)):
             return alert
@@ -247,7 +256,8 @@ def _unreported(record: Record, alert: Alert, kinds: Sequence[Kind]) -> Kind | N
 
 
 def _up_to(alert: Alert, record: Record) -> Alert:
-    return replace(alert, reported={"sequence": str(record.transitions[-1].sequence)})
+    sequence = max((each.sequence for each in record.transitions), default=0)
+    return replace(alert, reported={"sequence": str(sequence)})
 
 
 def _announce(alert: Alert, event: str, check: Check) -> None:

@@ -64,3 +64,11 @@ async def no_data_alerts(
             check.queue.append(Notification("firing", alert.labels, text, last_ns))
             after[key] = replace(alert, state=State.FIRING, fired_ns=last_ns)
     return after
+
+
+async def has_requests(alert: Alert, finder: IncidentListing) -> bool:
+    """Return whether any requests remain of the environment that an alert names."""
+    evaluator, environment = finder.evaluator, alert.labels.get("environment", "")
+    now_s = evaluator.clock.wall_ns() / NS_PER_S
+    last_request_s = evaluator.presence.last_request_s
+    return bool(await asyncio.to_thread(last_request_s, environment, 0, now_s))

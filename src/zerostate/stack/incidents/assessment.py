@@ -83,17 +83,16 @@ class Assessment:
         self.results, self.is_explained = replace(self.results, incidents=()), False
 
     def expire(self, oldest_s: float, keys: Collection[str]) -> bool:
-        """Drop the records of expired incidents, given the remaining changes. Blocks.
+        """Drop the records of expired incidents, given the expired changes. Blocks.
 
         Return whether there were any.
         """
         records = self.results.records
-        remaining = {
+        expired = {
             each.id
             for each, _ in self.results.incidents
-            if any(change.key in keys for change in each.changes)
+            if each.changes and all(change.key in keys for change in each.changes)
         }
-        expired = {each.id for each, _ in self.results.incidents} - remaining
         expired.update(
             key
             for key, each in records.items()

@@ -411,7 +411,8 @@ class Evaluator:
             else each
             for each in kept
         ]
+        expired = state.changes.keys() - {each.key for each in kept}
         has_changed |= self._save(state, kept)
-        has_changed |= state.assessment.expire(oldest_s, {e.key for e in kept})
+        has_changed |= state.assessment.expire(oldest_s, expired)
         state.needs_scrub |= has_changed
         return has_changed

@@ -283,6 +283,7 @@ class _Record(_Map):
     topics: tuple[str, ...]
     due: rounds.Kind | None
     due_s: float
+    relieved_s: float
     last_seen: _Episode | None
 
 

@@ -116,8 +116,8 @@ class Episode:
         requests: The affected requests at their entry points, or the delayed messages.
         abnormal: The weight of its abnormal observations: failures, then the others.
         origins: The processes that served the affected requests.
-        failed_share: The share of its service's requests that failed since `failing_s`.
-        delay_s: The time that it added to the average request of its service.
+        failed_share: The share of its service's requests that failed lately.
+        delay_s: The time that it lately added to the average request of its service.
         excuse: The rule by which it is no incident, if any.
     """
 

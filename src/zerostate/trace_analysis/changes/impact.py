@@ -25,6 +25,7 @@ from zerostate.trace_analysis.changes.symptoms import Symptom, label_of
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
+    EXPLAINED_REQUESTS,
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_PERIOD_EVIDENCE,
@@ -303,7 +304,7 @@ def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Sympt
 def per_request(
     timeline: Timeline, main: Symptom, symptoms: Sequence[Symptom], *, is_failure: bool
 ) -> float:
-    """Return the failures or the lost time for each request of the main symptom's service."""
+    """Return the failures or the lost time per request of a service, in their last minute or 60 requests."""
     service, effects = main.series.service, FAILURES if is_failure else DELAYS
     own = [e for e in symptoms if e.series.service == service and e.effect in effects]
     if not own:
@@ -311,9 +312,16 @@ def per_request(
     loss = Loss(own)
     starts_s = loss.rows["request_start_s"]
     served = timeline.served({service}, starts_s.min(), starts_s.max())
+    if not len(served):
+        return 0
+    first_s = min(
+        starts_s.max() - AFTERMATH_S, served["start_s"][-EXPLAINED_REQUESTS:][0]
+    )
+    served = served[served["start_s"] >= first_s]
+    loss = loss.where([each.rows["request_start_s"] >= first_s for each in own])
     is_affected = np.isin(served["request"], loss.rows["request"])
     impact = served["weight"][is_affected].sum() if is_failure else loss.lost_s
-    return float(impact / max(served["weight"].sum(), 1))
+    return float(impact / served["weight"].sum())
 
 
 class Demand(NamedTuple):

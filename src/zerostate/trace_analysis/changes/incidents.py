@@ -179,7 +179,10 @@ class Incident:
 
     @cached_property
     def severity(self) -> Severity:
-        latest = [self._latest_of(each) for each in self._present]
+        latest = [
+            max((each, self._latest_of(each)), key=lambda e: e.known_s)
+            for each in self._present
+        ]
         failed = sum(
             e.progress.weight for e in self._open if e.track.effect in FAILURES
         )

@@ -17,7 +17,7 @@ from zerostate.trace_analysis.changes.facts import (
 from zerostate.trace_analysis.changes.grouping import Group, consumers
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal, is_running
 from zerostate.trace_analysis.changes.measure.spans import Array, by_start
-from zerostate.trace_analysis.changes.measure.statistics import median
+from zerostate.trace_analysis.changes.measure.statistics import median, regression
 from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.changes.network.descriptions import describe_fault
 from zerostate.trace_analysis.changes.network.faults import is_of_network
@@ -274,9 +274,13 @@ def _waits(
     # In a sample, the calls in flight are unknown.
     is_complete = rows["weight"].max(initial=1) == 1
     if is_complete and np.count_nonzero(is_during) >= MIN_BASELINE:
-        slope_s, fit = _regression(others[is_main], rows["time_s"][is_main])
-        # Any slowdown raises the calls in flight, so the fit must also hold within it.
-        _, inner_fit = _regression(others[is_during], rows["time_s"][is_during])
+        slope_s, fit = regression(others[is_main], rows["time_s"][is_main])
+        # Any slowdown raises the calls in flight, and so does each step by which it grows.
+        # The fit must therefore also hold within each half of it.
+        inner_fit = min(
+            regression(others[at], rows["time_s"][at])[1]
+            for at in np.array_split(np.flatnonzero(is_during), 2)
+        )
         if fit >= _MIN_CORRELATION and inner_fit >= _MIN_CORRELATION / 2:
             yield (
                 Mechanism.CONTENTION,
@@ -304,14 +308,6 @@ def _waits(
         max(starts_s[-1], (start_s + main.end_s) / 2),
         "requests",
     )
-
-
-def _regression(xs: Array, ys: Array) -> tuple[float, float]:
-    """Return the slope and the correlation coefficient."""
-    covariance = float(np.mean((xs - xs.mean()) * (ys - ys.mean())))
-    if not covariance or not xs.std():
-        return 0, 0
-    return covariance / float(xs.var()), covariance / float(xs.std() * ys.std())
 
 
 def _limit(

@@ -1,9 +1,11 @@
 """The summary of an incident: its state, duration, circumstance and consequence."""
 
+from collections.abc import Sequence
 from functools import partial
+from itertools import accumulate
 
 from zerostate.trace_analysis.changes.blame import Mechanism
-from zerostate.trace_analysis.changes.detector.records import Status
+from zerostate.trace_analysis.changes.detector.records import Change, Status
 from zerostate.trace_analysis.changes.facts import Fact, Statement, fact, shorten_error
 from zerostate.trace_analysis.changes.incidents import (
     OF_THE_REQUESTS,
@@ -40,12 +42,18 @@ def narrate(incident: Incident, status: Status) -> str:
 def _lead(incident: Incident, status: Status) -> Fact:
     """Return the subject and its state, with the time for which it has had that state."""
     main, start_s, end_s, slow_s = incident.main, incident.start_s, incident.end_s, 0.0
+    has_paused = False
     if main.effect is Effect.SILENT and incident.episodes[0].effect is not main.effect:
         start_s = main.start_s
     elif main.effect in FAILURES:
         failures = [e for e in incident.changes if e.track.effect in FAILURES]
         delays = [e for e in incident.changes if e.track.effect in DELAYS]
         first_s = min(filter(None, (e.failing_s for e in incident.episodes)), default=0)
+        resumed_s = _resumed_s(failures) if delays else 0
+        if status is Status.ONGOING:
+            first_s = max(first_s, resumed_s)
+        else:
+            has_paused = bool(resumed_s)
         if first_s - start_s > QUIET_S:
             start_s, slow_s = first_s, first_s - start_s
         last_s = max((each.progress.end_s for each in failures), default=end_s)
@@ -60,9 +68,24 @@ def _lead(incident: Incident, status: Status) -> Fact:
         slow_s=slow_s,
         is_amid=end_s < incident.end_s,
         is_ongoing=status is Status.ONGOING,
-        is_intermittent=sum(a < end_s and b > start_s for a, b in incident.periods_s)
-        > 1,
+        is_intermittent=has_paused
+        or sum(a < end_s and b > start_s for a, b in incident.periods_s) > 1,
         is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
+    )
+
+
+def _resumed_s(changes: Sequence[Change]) -> float:
+    """Return when one of some changes last began well after all earlier ones had ended, or 0."""
+    ordered = sorted(changes, key=lambda each: each.start_s)
+    ends_s = accumulate((each.progress.end_s for each in ordered), max)
+    pairs = zip(ends_s, ordered[1:], strict=False)
+    return max(
+        (
+            later.start_s
+            for end_s, later in pairs
+            if later.start_s > end_s + AFTERMATH_S
+        ),
+        default=0,
     )
 
 

@@ -37,8 +37,13 @@ def _ongoing(body):
 
 @pytest.mark.parametrize(
     ("successor_s", "ongoing"),
-    [(range(480, 1_500, 60), []), ([480], ["web"]), ([480, 540], ["web"])],
-    ids=["renamed", "one request", "successor stops"],
+    [
+        (range(480, 1_500, 60), []),
+        ([480], ["web"]),
+        (range(480, 520, 5), ["web"]),
+        ([-3_000, *range(480, 1_500, 60)], ["web"]),
+    ],
+    ids=["renamed", "one request", "one visit", "not new"],
 )
 def test_successor_must_carry_the_runs_of_a_stopped_job(successor_s, ongoing):
     spans = Recording().serve("web GET /cart", range(0, 1_500, 5))
@@ -60,14 +65,18 @@ def _office(days, last_s):
 
 @pytest.mark.parametrize(("hour", "is_held"), [(20, True), (32, True), (37, False)])
 def test_nightly_pause_is_held_until_the_usual_time_of_return(hour, is_held):
-    now_s = _MONDAY_S + _DAY_S + hour * _HOUR_S
+    now_s = _MONDAY_S + 2 * _DAY_S + hour * _HOUR_S
 
-    body = _body(_office([0, 1], now_s), now_s)
+    body = _body(_office([0, 1, 2], now_s), now_s)
 
     assert _ongoing(body) == ["web"] * (not is_held)
     assert _active(body) == [("web", "schedule")] * is_held
     for hold in (each for each in body["holds"] if each["active"]):
-        assert 33 < (seconds(hold["untilUnixNano"]) - _MONDAY_S - _DAY_S) / _HOUR_S < 36
+        assert (
+            33
+            < (seconds(hold["untilUnixNano"]) - _MONDAY_S - 2 * _DAY_S) / _HOUR_S
+            < 36
+        )
 
 
 @pytest.mark.parametrize(("day", "is_held"), [(6, True), (7, False)])
@@ -76,7 +85,24 @@ def test_service_that_closes_at_night_may_also_close_for_its_first_weekend(
 ):
     now_s = _MONDAY_S + day * _DAY_S + 14 * _HOUR_S
 
-    assert _ongoing(_body(_office([3, 4], now_s), now_s)) == ["web"] * (not is_held)
+    assert _ongoing(_body(_office([2, 3, 4], now_s), now_s)) == ["web"] * (not is_held)
+
+
+@pytest.mark.parametrize("days", [[0, 1], [6, 7]])
+def test_second_night_is_listed_because_the_first_may_have_been_an_outage(days):
+    now_s = _MONDAY_S + days[1] * _DAY_S + 20 * _HOUR_S
+
+    first, second = by_start(_body(_office(days, now_s), now_s))
+
+    assert ("hold" in first, second["hold"]["rule"]) == (False, "schedule")
+
+
+def test_service_that_crashes_soon_after_opening_is_no_finished_program():
+    opening_s = _MONDAY_S + 2 * _DAY_S + 9 * _HOUR_S
+    spans = _office([0, 1], opening_s + _HOUR_S)
+    spans.serve("web GET /cart", range(opening_s, opening_s + 600, 15))
+
+    assert _ongoing(_body(spans, opening_s + _HOUR_S)) == ["web"]
 
 
 def test_weekend_does_not_excuse_an_outage_on_monday():
@@ -101,6 +127,26 @@ def test_outage_of_yesterday_is_no_schedule():
 
     assert (first["status"], second["status"]) == ("recovered", "ongoing")
     assert "hold" not in second
+
+
+def test_outage_does_not_become_usual_by_recurring_daily():
+    first_s = -2 * _DAY_S - 4 * _HOUR_S
+    web_s = [at for at in range(first_s, 0, 15) if at % _DAY_S >= _HOUR_S]
+
+    found = by_start(_body(_beside_shop(web_s, first_s, 1_200, 60), 1_200))
+
+    assert ["hold" in each for each in found] == [False] * 3
+
+
+@pytest.mark.parametrize(("count", "limit_s"), [(2, 2 * _HOUR_S), (4, 4 * _HOUR_S)])
+def test_long_pauses_do_not_excuse_an_unlimited_one(count, limit_s):
+    starts_s = [10_000 * n + 900 * (n % 2) for n in range(count)]
+    web_s = [first + at for first in starts_s for at in range(0, 3_000, 10)]
+    now_s = web_s[-1] + 1_200
+
+    holds = _body(_beside_shop(web_s, 0, now_s, 60), now_s)["holds"]
+
+    assert seconds(holds[0]["untilUnixNano"]) == web_s[-1] + limit_s
 
 
 def _sessions(count, idle_s, probed_s=None):
@@ -250,6 +296,11 @@ def test_notification_of_a_stall_is_held_up_to_the_usual_length():
 
     assert found == ["brief_stall", "brief_stall", None]
     assert _stalls((300, 45)) == [None]
+
+
+def test_stalls_in_quick_succession_add_up():
+    assert _stalls(*((300 + 200 * n, 25) for n in range(2))) == ["brief_stall"]
+    assert _stalls(*((300 + 200 * n, 25) for n in range(5))) == [None]
 
 
 def test_long_slowdown_does_not_become_a_usual_stall():

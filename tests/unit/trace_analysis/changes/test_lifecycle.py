@@ -87,7 +87,10 @@ def test_id_stays_when_the_alarm_moves_or_the_cause_is_revised():
 
 def test_reported_incident_survives_a_merge_and_the_other_returns_after_a_split():
     lifecycle, key = _opened()
-    _, other = lifecycle.play(10, lambda at: [_incident(at), _incident(at, "db")])
+    # The other one began earlier, which would otherwise make it survive.
+    _, other = lifecycle.play(
+        10, lambda at: [_incident(at), _incident(at, "db", start_s=-5)]
+    )
 
     assert lifecycle.play(30, lambda at: [_incident(at, "db", "web")]) == [key]
     assert lifecycle.records[other].transitions[-1][1::2] == ("merged", key)
@@ -151,6 +154,27 @@ def test_closed_incident_opens_again_only_after_confirmation(length_s, again):
 
 
 _FAILING = {"effect": Effect.FAILING}
+
+
+@pytest.mark.parametrize(("relief_s", "count"), [(40, 1), (80, 2)])
+def test_outage_is_news_again_after_a_lasting_relief(relief_s, count):
+    lifecycle, key = _opened(delay_s=0.1)
+
+    for _ in range(2):
+        lifecycle.play(100, lambda at: [_incident(at, failed_share=1, **_FAILING)])
+        lifecycle.play(relief_s, lambda at: [_incident(at, delay_s=0.1)])
+
+    assert lifecycle.kinds(key) == ["opened", *["escalated"] * count]
+
+
+def test_frequent_relapses_do_not_flap():
+    lifecycle, key = _opened(delay_s=0.1)
+
+    for _ in range(15):
+        lifecycle.play(100, lambda at: [_incident(at, failed_share=1, **_FAILING)])
+        lifecycle.play(80, lambda at: [_incident(at, delay_s=0.1)])
+
+    assert lifecycle.kinds(key).count("escalated") == 3
 
 
 @pytest.mark.parametrize(

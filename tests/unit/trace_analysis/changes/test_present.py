@@ -113,6 +113,34 @@ def test_service_that_dies_during_a_minor_incident_is_silent(failing_s):
     assert found[0]["summary"].startswith("web has been silent for 10 min")
 
 
+def test_brief_death_during_a_mild_slowdown_is_an_incident_of_its_own():
+    spans = Recording().serve("shop GET /item", range(0, 1_500, 2))
+    spans.serve("web GET", range(600)).serve(
+        "web GET", [*range(600, 900), *range(960, 1_500)], 0.3
+    )
+
+    assert [each["effect"] for each in spans.incidents(1_500)] == ["slow", "silent"]
+
+
+def test_failures_that_recur_in_a_slowdown_have_their_own_duration():
+    def fields_at(at):
+        return {"error": "refused"} if at >= 1_900 else _interrupted(1_300, 3_000)(at)
+
+    [incident] = _queries(fields_at, 2_200).incidents(2_200)
+
+    assert "has been failing for 5 min, following 22 min" in incident["summary"]
+
+
+def test_delay_that_grows_by_a_step_is_no_contention():
+    spans = _queries(
+        lambda at: {"time_s": 0.02 if at < 300 else 0.3 if at < 500 else 8}, 600, 1
+    )
+
+    [incident] = spans.incidents(610)
+
+    assert "contention" not in incident["summary"]
+
+
 def test_service_that_stays_down_is_split_from_one_that_returns():
     spans = Recording().serve("shop GET /item", range(0, 3_000, 5))
     spans.serve("web GET /cart", [*range(600), *range(1_800, 3_000)])

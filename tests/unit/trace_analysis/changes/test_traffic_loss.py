@@ -70,6 +70,15 @@ def test_other_changes_of_the_rate_are_no_loss(rate_at):
     assert _web(rate_at, 4 * _HOUR_S).incidents(4 * _HOUR_S) == []
 
 
+def test_second_loss_is_found_like_the_first():
+    def rate_at(at_s):
+        return 0.2 if 7_200 <= at_s < 9_000 or at_s >= 11_130 else 1
+
+    found = _web(rate_at, 12_600).incidents(12_600)
+
+    assert [each["status"] for each in found] == ["recovered", "ongoing"]
+
+
 def test_sampling_with_weights_is_no_loss():
     spans = Recording().serve("web GET /cart", range(0, 7_200, 2))
     spans.serve("web GET /cart", range(7_200, 9_600, 16), weight=8)
@@ -108,7 +117,7 @@ def test_daily_drop_is_held_from_the_second_day():
     now_s = 86_400 + 3 * _HOUR_S
     body = body_of(_web(rate_at, now_s).batch(), now_s=now_s)
 
-    assert [each["status"] for each in body["incidents"]] == ["recovered"]
+    assert ["hold" in each for each in body["incidents"]] == [True, False]
     assert [(e["rule"], e["symptom"]) for e in body["holds"] if e["active"]] == [
         ("schedule", "traffic_loss")
     ]

@@ -90,13 +90,15 @@ def _scan(
     for at in (np.flatnonzero(is_drop) + 2).tolist():
         is_new = edges_s[at + _LOW_BLOCKS] > period.since_s
         is_free = not found or found[-1].closed_s <= edges_s[at]
-        loss = _loss(track, cells, blocks, at) if is_new and is_free else None
+        loss = _loss(track, cells, blocks, at, found) if is_new and is_free else None
         if loss and not _is_called(track, edges_s[at], period):
             found.append(_followed(loss, weights, edges_s, period))
     return found
 
 
-def _loss(track: Track, cells: Array, blocks: _Blocks, at: int) -> Change | None:
+def _loss(
+    track: Track, cells: Array, blocks: _Blocks, at: int, losses: Sequence[Change]
+) -> Change | None:
     """Return the loss whose first low block has an index, if it is certain."""
     edges_s, weights, recorded, silent_s = blocks
     own, earlier = (
@@ -104,27 +106,40 @@ def _loss(track: Track, cells: Array, blocks: _Blocks, at: int) -> Change | None
         slice(max(0, at - 1 - _BASELINE_BLOCKS[1]), at - 1),
     )
     low, end_s = weights[own], float(edges_s[at + _LOW_BLOCKS])
-    # The baseline excludes silences, and the time before the service's first request.
+    # The baseline excludes earlier changes, and the time before the service's first request.
+    is_usual = silent_s == 0
+    for each in losses:
+        is_usual &= (edges_s[1:] <= each.start_s) | (
+            edges_s[:-1] >= each.progress.end_s
+        )
     has_begun = np.cumsum(weights[earlier]) > 0
-    baseline = weights[earlier][has_begun & (silent_s[earlier] == 0)]
+    baseline = weights[earlier][has_begun & is_usual[earlier]]
     # A long silence is a change of its own.
-    if len(baseline) < _BASELINE_BLOCKS[0] or silent_s[own].sum() >= _BLOCK_S:
+    is_silence = silent_s[own].sum() >= _BLOCK_S
+    if (
+        is_silence
+        or has_begun.sum() < _BASELINE_BLOCKS[0]
+        or len(baseline) < _LOW_BLOCKS
+    ):
         return None
     weak, usual = np.sort(baseline)[1], float(np.median(baseline[-_LOW_BLOCKS:]))
     # With sampling, the recorded requests are the evidence.
     unit = low.sum() / recorded[own].sum()
     counts = low.sum() / unit, weak * len(baseline) / unit
     if (
-        low.mean() > _REMAINING_SHARE * weak
+        not low[1:].any()
+        or low.mean() > _REMAINING_SHARE * weak
         or low.max() > _RESUMED_SHARE * weak
         or rate_evidence(counts, (len(low), len(baseline))) < thresholds.MIN_EVIDENCE
     ):
         return None
     minutes_s = np.arange(edges_s[at - 1], edges_s[at + 1] + 1, _STEP_S)
-    middle = (usual + low.mean()) / 2 * _STEP_S / _BLOCK_S
+    # The first low block may still have some of the earlier requests.
+    remaining = float(low[1:].mean())
+    middle = (usual + remaining) / 2 * _STEP_S / _BLOCK_S
     excess = np.append(0, np.cumsum(totals(cells, minutes_s) - middle))
     start_s = float(minutes_s[excess.argmax()])
-    rates = np.array([usual, low.mean()]) * 60 / _BLOCK_S
+    rates = np.array([usual, remaining]) * 60 / _BLOCK_S
     return Change(
         track=track,
         step_s=_STEP_S,
@@ -134,7 +149,7 @@ def _loss(track: Track, cells: Array, blocks: _Blocks, at: int) -> Change | None
         usual_gap_s=_BLOCK_S / usual,
         baseline_s=float(len(baseline) * _BLOCK_S),
         wait_s=end_s - start_s,
-        share=float(1 - low.mean() / usual),
+        share=1 - remaining / usual,
         is_sampled=bool(unit > 1),
         state=_STATE,
         description=_DESCRIPTION(usual=rates[0], rate=rates[1]),

@@ -7,7 +7,11 @@ import numpy as np
 from zerostate.trace_analysis.changes.detector.traffic import Traffic, totals
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
-from zerostate.trace_analysis.changes.thresholds import BASELINE_S, EXPORT_DELAY_S
+from zerostate.trace_analysis.changes.thresholds import (
+    BASELINE_S,
+    DAY_S,
+    EXPORT_DELAY_S,
+)
 from zerostate.trace_analysis.changes.tracks import Track
 
 _REASON: Final = define(
@@ -31,12 +35,23 @@ def judge(situation: Situation) -> Hold | None:
     earliest_s = max(start_s - BASELINE_S, around.first_s + change.wait_s)
     for other in traffic.members:
         if _may_succeed(traffic, other, change.track):
-            edges_s = np.array([around.first_s, earliest_s, end_s])
-            before, since = totals(traffic.requests(other), edges_s)
-            if not before and 2 * since >= missing:
+            # A burst of requests to a rare page has as many requests, but does not go on.
+            latest_s = max(earliest_s, end_s - change.wait_s)
+            edges_s = np.array([around.first_s, earliest_s, latest_s, end_s])
+            before, early, late = totals(traffic.requests(other), edges_s)
+            is_carried = not before and late and 2 * (early + late) >= missing
+            if is_carried and _is_new(situation, traffic, other, earliest_s):
                 reason = _REASON(is_operation=bool(other.series.operation))
                 return Hold("renamed", reason, until_s, is_final=True)
     return None
+
+
+def _is_new(
+    situation: Situation, traffic: Traffic, track: Track, since_s: float
+) -> bool:
+    """Return whether a track had no requests in the day before a time."""
+    series = {traffic.series[code] for code in traffic.members[track]}
+    return not len(situation.requests(since_s - DAY_S, since_s, series))
 
 
 def _may_succeed(traffic: Traffic, other: Track, track: Track) -> bool:

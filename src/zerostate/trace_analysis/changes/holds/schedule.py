@@ -47,27 +47,20 @@ def judge(situation: Situation) -> Hold | None:
     start_s, pause_s = situation.change.start_s, habit_of(situation).limit_s
     # A service that pauses anyway ends its day, and begins the next, at irregular times.
     slack_s = max(_SLACK_S, pause_s)
-    is_weekend = _is_weekend(start_s)
-    alike = [
-        days
-        for days in range(1, _WEEK_DAYS)
-        if (days == 1 and (is_weekend or not _is_weekend(start_s - DAY_S)))
-        or _is_weekend(start_s - days * DAY_S) is is_weekend
-    ]
-    known = {
-        days: length_s
-        for days in (*alike[:2], _WEEK_DAYS)
-        if (length_s := _quiet_s(situation, days, slack_s)) is not None
-    }
-    daily_s = [known[days] for days in alike[:2] if days in known]
-    # One short pause on an earlier day may have been an outage, and proves no schedule.
-    is_daily = all(daily_s) and (len(daily_s) > 1 or sum(daily_s) >= MIN_NIGHT_S)
-    if is_daily:
-        days, length_s = min(known), max(daily_s)
-    elif known.get(_WEEK_DAYS, 0) >= MIN_NIGHT_S:
-        days, length_s = _WEEK_DAYS, known[_WEEK_DAYS]
-    elif pause_s and not known:
-        days, length_s = 0, _MAX_NIGHT_S
+    daily_s = _comparable_days(situation, slack_s)
+    weekly_s = _quiet_s(situation, _WEEK_DAYS, slack_s)
+    # Earlier pauses that were incidents may have been outages, unless they were nights.
+    is_doubted = not situation.is_alive and any(
+        each.start_s > start_s - _WEEK_DAYS * DAY_S for each in situation.outages
+    )
+    is_night = max(daily_s.values(), default=0) >= MIN_NIGHT_S
+    is_repeated = len(daily_s) > 1
+    if all(daily_s.values()) and (is_night or (is_repeated and not is_doubted)):
+        days, length_s = min(daily_s), max(daily_s.values())
+    elif weekly_s and weekly_s >= MIN_NIGHT_S:
+        days, length_s, is_repeated = _WEEK_DAYS, weekly_s, False
+    elif pause_s and not daily_s and weekly_s is None:
+        days, length_s, is_doubted = 0, _MAX_NIGHT_S, True
     else:
         return None
     until_s = start_s + length_s
@@ -75,7 +68,23 @@ def judge(situation: Situation) -> Hold | None:
         until_s = _working_morning_s(situation, until_s)
     until_s += max(slack_s, length_s / 8)
     reason = _REASON(days=days, length_s=until_s - start_s)
-    return Hold("schedule", reason, until_s, is_listed=not days)
+    return Hold("schedule", reason, until_s, is_listed=is_doubted and not is_repeated)
+
+
+def _comparable_days(situation: Situation, slack_s: float) -> dict[int, float]:
+    """Return `_quiet_s` for the last two working days, or days of a weekend, that have data."""
+    start_s = situation.change.start_s
+    alike = [
+        days
+        for days in range(1, _WEEK_DAYS)
+        if _is_weekend(start_s - days * DAY_S) is _is_weekend(start_s)
+    ][:2]
+    # Any yesterday will do if it was in use shortly before this time.
+    yesterday_s = start_s - DAY_S
+    if len(situation.requests(yesterday_s - MIN_NIGHT_S, yesterday_s)):
+        alike = sorted({1, *alike})[:2]
+    found = {days: _quiet_s(situation, days, slack_s) for days in alike}
+    return {days: each for days, each in found.items() if each is not None}
 
 
 def judge_day_off(situation: Situation) -> Hold | None:

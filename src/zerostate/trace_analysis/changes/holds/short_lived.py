@@ -2,8 +2,15 @@
 
 from typing import Final
 
+import numpy as np
+
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.situation import (
+    PAST_S,
+    PAST_STEP_S,
+    Hold,
+    Situation,
+)
 from zerostate.trace_analysis.changes.holds.surroundings import cells_of
 from zerostate.trace_analysis.changes.thresholds import BASELINE_STEPS, STEP_S
 
@@ -12,6 +19,9 @@ _REASON: Final = define(
     "It had been running for only {length_s:length}, so it is taken for a program that"
     " has finished.",
 )
+
+_ESTABLISHED_S: Final = 2 * 3_600
+"""A program that has run for this long in the last days is a service, which may have crashed."""
 
 
 def judge(situation: Situation) -> Hold | None:
@@ -23,6 +33,9 @@ def judge(situation: Situation) -> Hold | None:
     oldest_s = (change.start_s // STEP_S - BASELINE_STEPS + 1) * STEP_S
     is_earlier = (starts_s >= oldest_s) & (starts_s < around.first_s - change.wait_s)
     if around.calls or not is_earlier.any():
+        return None
+    past = situation.requests(change.start_s - PAST_S / 2, around.first_s)
+    if len(np.unique(past["start_s"] // PAST_STEP_S)) * PAST_STEP_S >= _ESTABLISHED_S:
         return None
     reason = _REASON(length_s=change.baseline_s)
     return Hold("short_lived", reason, change.alarm_s, is_final=True)

@@ -16,6 +16,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     DAY_S,
     EXPLAINED_REQUESTS,
+    EXPORT_DELAY_S,
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_GAP_RATIO,
@@ -36,7 +37,8 @@ def latest_period(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, i
     ]
     last_s = max((each.progress.last_s for each in timed), default=0)
     grid_s = 60 if last_s - cluster[0].start_s < 12 * _MAX_AGE_S else _MAX_AGE_S
-    end_s = int(last_s // grid_s) * grid_s
+    # By then, the spans of these minutes have arrived, so they are explained only once.
+    end_s = int((last_s - 2 * EXPORT_DELAY_S - 1) // grid_s) * grid_s
     timed = [e for e in timed if e.start_s < end_s <= e.progress.last_s + _MIN_LATEST_S]
     gap_s = min((each.usual_gap_s for each in timed), default=0)
     length_s = (

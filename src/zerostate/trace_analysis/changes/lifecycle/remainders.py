@@ -132,9 +132,16 @@ def unexplained(
     for incident in incidents:
         for service, cover in _covers(incident):
             covers[incident.main.environment, service.rpartition("/")[2]].append(cover)
+    times_s = {key: np.array([e[:2] for e in own]).T for key, own in covers.items()}
     for change in changes:
         series = change.track.series
-        own = covers[series.environment, series.server.rpartition("/")[2]]
+        key = series.environment, series.server.rpartition("/")[2]
+        # A service may have thousands of incidents, of which few are near in time.
+        starts_s, ends_s = times_s.get(key, np.empty((2, 0)))
+        is_near = (starts_s <= change.progress.end_s + thresholds.RECURRENCE_S) & (
+            ends_s >= change.start_s - thresholds.RECURRENCE_S
+        )
+        own = [covers[key][at] for at in np.flatnonzero(is_near)]
         if change.track.symptom:
             # Clients that wait or give up send fewer requests, but only while a fault lasts.
             if not any(each.coincides(change) for each in own):

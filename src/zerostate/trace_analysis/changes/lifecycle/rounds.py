@@ -30,6 +30,8 @@ _WORSE_RATIO: Final = 4
 _MIN_WORSE_SHARE: Final = 0.2
 """A share of failed requests below this is not much worse than any other."""
 
+_RELAPSE_MEMORY_S: Final = 3_600
+
 _MAX_TOPICS: Final = 4
 _MAX_ALIASES: Final = 100
 _MAX_TRANSITIONS: Final = 200
@@ -84,6 +86,7 @@ class Record:
         reported: Its severity at the last transition.
         topics: Digests of the causes and reasons that its transitions have announced.
         due: The transition that is due, since `due_s`.
+        relieved_s: Since when it has been far less severe than reported, or 0.
         last_seen: Its description, if it is no longer found.
     """
 
@@ -98,6 +101,7 @@ class Record:
     topics: tuple[str, ...] = ()
     due: Kind | None = None
     due_s: float = 0
+    relieved_s: float = 0
     last_seen: Episode | None = None
 
     @property
@@ -233,7 +237,8 @@ class Round:
             is_young or not any(reported[1:])
         ):
             reported = reported.at_least(now)
-        record = replace(record, reported=reported)
+        record = self._relieved(replace(record, reported=reported), now)
+        reported = record.reported
         kind = _worsening(reported, now)
         is_new_topic = incident.topic not in record.topics
         if not kind and is_new_topic and len(record.topics) < _MAX_TOPICS:
@@ -246,6 +251,21 @@ class Round:
             reported=reported.at_least(now),
             topics=tuple(dict.fromkeys([*record.topics, incident.topic])),
         )
+
+    def _relieved(self, record: Record, now: Severity) -> Record:
+        """Lower the reported severity after a lasting relief, so that a relapse is news."""
+        if not _worsening(now, record.reported):
+            return replace(record, relieved_s=0)
+        since_s = record.relieved_s or self._now_s
+        # The wait doubles with each recent relapse, so that an intermittent fault does not flap.
+        relapses = sum(
+            each.kind in (Kind.ESCALATED, Kind.WORSENED)
+            and each.at_s > self._now_s - _RELAPSE_MEMORY_S
+            for each in record.transitions
+        )
+        if self._now_s - since_s < SETTLE_S * 2 ** max(0, relapses - 2):
+            return replace(record, relieved_s=since_s)
+        return replace(record, reported=now, relieved_s=0)
 
     def _missing(self, record: Record, incident: Incident | None) -> Record:
         if incident:

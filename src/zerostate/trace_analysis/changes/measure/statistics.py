@@ -91,3 +91,11 @@ def quantile(values: Array, weights: Array, share: float = 0.5) -> float:
     totals = np.cumsum(weights[order], dtype=float)
     at = np.searchsorted(totals, share * totals[-1], "right")
     return float(values[order[min(at, len(order) - 1)]])
+
+
+def regression(xs: Array, ys: Array) -> tuple[float, float]:
+    """Return the slope and the correlation coefficient."""
+    covariance = float(np.mean((xs - xs.mean()) * (ys - ys.mean())))
+    if not covariance or not xs.std():
+        return 0, 0
+    return covariance / float(xs.var()), covariance / float(xs.std() * ys.std())
