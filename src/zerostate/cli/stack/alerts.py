@@ -200,7 +200,7 @@ def alert_table(status: AlertStatus) -> Iterator[str]:
                     format_time(int(since) * NS_PER_S),
                     "" if alert["state"] == "resolved" else _value(alert),
                     rule["alert"],
-                    alert_text(alert),
+                    _listed_text(alert),
                 )
             )
         if not rule["alerts"] or rule["lastError"]:
@@ -209,6 +209,14 @@ def alert_table(status: AlertStatus) -> Iterator[str]:
                 ("error" if problem else "inactive", "", "", rule["alert"], problem)
             )
     return columns(rows)
+
+
+def _listed_text(alert: AlertInstance) -> str:
+    has_text = any(map(alert["annotations"].get, ("summary", "description")))
+    if alert["state"] != "resolved" or not has_text or not (at := alert.get("firedAt")):
+        return alert_text(alert)
+    fired_ns = int(dt.datetime.fromisoformat(at).timestamp()) * NS_PER_S
+    return f"when it fired at {format_time(fired_ns)}: {alert_text(alert)}"
 
 
 def _value(alert: AlertInstance) -> str:

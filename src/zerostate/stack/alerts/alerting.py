@@ -18,6 +18,7 @@ from zerostate.stack.alerts.evaluation import (
     state_changes,
     update_alerts,
 )
+from zerostate.stack.alerts.identity import other_alerts, without_early_resolutions
 from zerostate.stack.alerts.measurement import Measurement
 from zerostate.stack.alerts.news import RECENT_NS, Check, without_text
 from zerostate.stack.alerts.notifications import INCIDENT, Notification, log_line
@@ -365,6 +366,7 @@ class Alerting:
             # them.
             may_resolve=measurement.is_complete(window) and TRUNCATED not in omissions,
             estimated=window.estimated,
+            others=other_alerts(self.state_store.alerts, rule.id),
         )
         is_pending = any(alert.state is State.PENDING for alert in after.values())
         # `keep_firing_for` counts from `seen_ns`, also after a restart.
@@ -404,6 +406,8 @@ class Alerting:
         after: Alerts,
         notifications: tuple[Notification, ...] | list[Notification],
     ) -> None:
+        others = other_alerts(self.state_store.alerts, rule_id)
+        notifications = without_early_resolutions(notifications, after.values(), others)
         for notification in notifications:
             _log.warning("%s", log_line(notification))
         last_number, now_ns = self.state_store.last_number, self._clock.wall_ns()

@@ -222,16 +222,16 @@ class Channel:
         receiver knows that an alert is firing, it is told about the end regardless.
         """
         ready, dropped = {}, []
-        held: dict[str, int] = {}
+        held: dict[str, list[int]] = {}
         for number, each in self._outbox.waiting(self.destination).items():
             if each.status == "resolved" and each.key in held:
-                dropped += [held.pop(each.key), number]
+                dropped += [*held.pop(each.key), number]
             elif each.status == "resolved" or not self._outbox.is_silenced(each.labels):
                 ready[number] = each
             elif each.is_transient:
                 dropped.append(number)
             else:
-                held[each.key] = number
+                held.setdefault(each.key, []).append(number)
         if dropped:
             await self._outbox.settle(self.destination, dropped, "silenced")
         return ready

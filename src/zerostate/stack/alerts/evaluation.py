@@ -1,10 +1,11 @@
 """Pure functions that update a rule's alerts from an evaluation result."""
 
 import json
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, TypeAlias
 
 from zerostate.stack.alerts.expression import label_strings
+from zerostate.stack.alerts.identity import distinguished
 from zerostate.stack.alerts.notifications import NAME_LABEL, Notification
 from zerostate.stack.alerts.rules import Rule
 from zerostate.stack.alerts.states import (
@@ -37,11 +38,13 @@ def update_alerts(
     interval_ns: int,
     may_resolve: bool = True,
     estimated: Collection[Labels] = (),
+    others: Iterable[Alert] = (),
 ) -> dict[str, Alert]:
     """Return the alerts of `rule` after an evaluation that measured `values`.
 
     `may_resolve` is false if spans may be missing; active alerts then remain active.
     `estimated` holds the groups whose values include sampled spans.
+    `others` are the alerts of other rules, whose labels a new alert must not have.
     """
     after = {}
     for series, value in values.items():
@@ -95,7 +98,7 @@ def update_alerts(
         for number, entry in enumerate(ended)
         if number < _MAX_RESOLVED or entry[1].since_ns == now_ns
     ]
-    return after | dict(visible)
+    return after | distinguished(rule, before, after, others) | dict(visible)
 
 
 def state_changes(before: Alerts, after: Alerts) -> Iterator[Notification]:

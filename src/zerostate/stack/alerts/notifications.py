@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import Final, Literal, NamedTuple
 from urllib.parse import urlencode
 
+from zerostate.stack.alerts.templates import humanize_duration
 from zerostate.units import NS_PER_S
 
 NAME_LABEL: Final = "alertname"
@@ -95,12 +96,20 @@ def page_path(path: str, first_ns: int, last_ns: int, **parameters: str) -> str:
     return f"{path}?{urlencode(query, errors='replace')}"
 
 
+def when_fired(resolution: Notification) -> str:
+    """Return the phrase that dates the annotations of a rule's resolution."""
+    elapsed_s = max(0, resolution.ends_ns - resolution.starts_ns) // NS_PER_S
+    earlier = f" ({humanize_duration(elapsed_s)} earlier)" if elapsed_s else ""
+    return f"fired at {format_time(resolution.starts_ns)}{earlier}"
+
+
 def log_line(notification: Notification) -> str:
     # JSON encoding prevents log injection through span data.
     summary = notification.annotations.get("summary") or notification.annotations.get(
         "description"
     )
     labels = json.dumps(dict(notification.labels))
-    return f"alert {notification.status}: {labels}" + (
-        f" {json.dumps(summary)}" if summary else ""
-    )
+    line = f"alert {notification.status}: {labels}"
+    if summary and notification.status == "resolved" and not notification.is_news:
+        line += f" when it {when_fired(notification)}:"
+    return f"{line} {json.dumps(summary)}" if summary else line

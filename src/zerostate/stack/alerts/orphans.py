@@ -8,6 +8,7 @@ from typing import TypeVar
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.expression import grouping, label_name, label_strings
+from zerostate.stack.alerts.identity import restored_labels
 from zerostate.stack.alerts.measurement import SILENCE_NS
 from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.alerts.rules import Group, Rule
@@ -38,7 +39,7 @@ async def unaffected_notifications(
         QueryDeadlineError: A query timed out.
     """
     sources = {
-        number: (notification.starts_ns, dict(notification.labels))
+        number: (notification.starts_ns, restored_labels(rule, notification.labels))
         for number, notification in notifications.items()
         if notification.name == rule.name
     }

@@ -2,11 +2,11 @@
 
 import html
 import json
-import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zerostate.stack.alerts.destinations import Kind
+from zerostate.stack.alerts.identity import with_classic_names
 from zerostate.stack.alerts.news import in_environment
 from zerostate.stack.alerts.notifications import (
     INCIDENT,
@@ -14,6 +14,7 @@ from zerostate.stack.alerts.notifications import (
     UPDATES,
     Notification,
     format_time,
+    when_fired,
 )
 from zerostate.units import NS_PER_S
 
@@ -96,8 +97,8 @@ def alertmanager_payload(
 ) -> list[dict[str, object]]:
     return [
         {
-            "labels": _with_classic_names(each.labels),
-            "annotations": _with_classic_names(each.annotations),
+            "labels": with_classic_names(each.labels),
+            "annotations": with_classic_names(each.annotations),
             "startsAt": format_time(each.starts_ns),
             "endsAt": format_time(each.ends_ns or now_ns + LEASE_NS),
             "generatorURL": link_of(each, page_url),
@@ -139,6 +140,8 @@ def _slack_text(notification: Notification) -> str:
     elif not notification.is_news:
         pairs = ", ".join(f"{key}={value}" for key, value in labels.items())
         title = f"{notification.status.capitalize()}: {name}"
+        if notification.status == "resolved":
+            text = text and f"When it {when_fired(notification)}: {text}"
         text = "\n".join(filter(None, (title, text, pairs)))
     return _slack_section(text)
 
@@ -161,11 +164,3 @@ def _slack_section(text: str) -> str:
 def _escape(text: str) -> str:
     """Escape Slack's control characters, which would otherwise make links and mentions."""
     return html.escape(text, quote=False).encode(errors="replace").decode()
-
-
-def _with_classic_names(pairs: Mapping[str, str]) -> dict[str, str]:
-    """Replace the characters that Alertmanager before 0.27 rejects in names, such as dots."""
-    return {
-        re.sub(r"^(?=\d)|\W", "_", name, flags=re.ASCII): text
-        for name, text in pairs.items()
-    }

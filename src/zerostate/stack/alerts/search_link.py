@@ -7,6 +7,7 @@ from typing import Final
 from urllib.parse import quote_plus
 
 from zerostate.stack.alerts.expression import Expression, label_name
+from zerostate.stack.alerts.identity import restored_labels
 from zerostate.stack.alerts.notifications import Notification, page_path
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
@@ -42,7 +43,8 @@ def search_query(
 def alert_path(group: Group, rule: Rule, alert: Notification) -> str:
     """Return the page of a rule, with the query and the period of one of its alerts."""
     first_ns = alert.starts_ns - group.offset_ns - rule.hold_ns - rule.range_ns
-    query = "" if rule.state else search_query(rule.expression, alert.labels)
+    labels = restored_labels(rule, alert.labels)
+    query = "" if rule.state else search_query(rule.expression, labels)
     if len(quote_plus(query, errors="replace")) > _MAX_QUERY_CHARACTERS:
         query = ""
     last_ns = alert.ends_ns or alert.starts_ns

@@ -22,7 +22,7 @@ def _percentage(value: float) -> str:
     return f"{value * 100:.4g}%"
 
 
-def _duration(value: float) -> str:
+def humanize_duration(value: float) -> str:
     if abs(value) < _MINUTE_S:
         return f"{value * 1000:.4g}ms" if abs(value) < 1 else f"{value:.4g}s"
     hours, rest = divmod(round(value), _HOUR_S)
@@ -32,7 +32,7 @@ def _duration(value: float) -> str:
 _FORMATS: Final[dict[str | None, Callable[[float], str]]] = {
     None: format_number,
     "humanizePercentage": _percentage,
-    "humanizeDuration": _duration,
+    "humanizeDuration": humanize_duration,
 }
 """Formatting functions, named as in Prometheus."""
 

@@ -68,15 +68,15 @@ class Unrouted:
         never_routed = {number for number, key in outcomes if not key}
         never_routed -= {number for number, key in outcomes if key}
         obsolete: list[int] = []
-        firing: dict[str, int] = {}
+        firing: dict[str, list[int]] = {}
         for number, each in unrouted.items():
             is_expired = (each.queued_ns or each.starts_ns) < oldest_ns
             if each.status == "resolved":
-                first = firing.pop(each.key, None)
-                if is_expired or first in never_routed:
-                    obsolete += [number] if first is None else [first, number]
+                starts = firing.pop(each.key, [])
+                if is_expired or (starts and never_routed.issuperset(starts)):
+                    obsolete += [*starts, number]
             elif not each.is_transient:
-                firing[each.key] = number
+                firing.setdefault(each.key, []).append(number)
             elif is_expired or number in never_routed:
                 obsolete.append(number)
         if obsolete:

@@ -13,7 +13,6 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError, InvalidQueryError, QueryError
 from zerostate.stack.alerts.alerting import Alerting, Evaluation
 from zerostate.stack.alerts.evaluation import Alerts
-from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.history import (
     BacktestRange,
     FiringPeriod,
@@ -21,6 +20,7 @@ from zerostate.stack.alerts.history import (
     firing_periods,
     value_history,
 )
+from zerostate.stack.alerts.identity import restored_labels
 from zerostate.stack.alerts.notifications import (
     ERROR_GROUP,
     INCIDENT,
@@ -255,11 +255,11 @@ def _status_json(
         "value": last.value if last else None,
         "lastEvaluation": format_time(last.time_ns) if last else None,
         "lastError": (last.error if last else None) or None,
-        "alerts": [_alert_json(rule.expression, alert) for alert in shown],
+        "alerts": [_alert_json(rule, alert) for alert in shown],
     }
 
 
-def _alert_json(expression: Expression, alert: Alert) -> AlertInstance:
+def _alert_json(rule: Rule, alert: Alert) -> AlertInstance:
     return {
         "firedAt": format_time(alert.fired_ns) if alert.fired_ns else None,
         "state": alert.state.value,
@@ -267,7 +267,7 @@ def _alert_json(expression: Expression, alert: Alert) -> AlertInstance:
         "value": alert.value,
         "labels": dict(alert.labels),
         "annotations": dict(alert.annotations),
-        "traceql": search_query(expression, alert.labels),
+        "traceql": search_query(rule.expression, restored_labels(rule, alert.labels)),
     }
 
 

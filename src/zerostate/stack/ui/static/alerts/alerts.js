@@ -144,13 +144,14 @@ function ruleCard(rule, details, nowMs) {
 function alertItem(rule, alert, nowMs) {
   const { mark, label, title } = STATES[alert.state];
   const text = alert.annotations.summary ?? alert.annotations.description;
+  const dated = alert.state === "resolved" && alert.firedAt ? `When it fired ${stateAge("resolved", alert.firedAt, nowMs)}: ` : "";
   const traces = rule.spans === "running" || rule.spans === "abandoned"
     ? buildUrl("/running", { state: rule.spans, service: alert.labels["resource.service.name"] })
     : buildUrl("/search", { traceql: alert.traceql, ...rangeParams(alertRange(rule, alert, nowMs)) });
   return h(
     "li",
     {},
-    text !== undefined && h("p", { class: "main" }, untrustedText(text)),
+    text !== undefined && h("p", { class: "main" }, dated, untrustedText(text)),
     h(
       "p",
       {},

@@ -1,0 +1,137 @@
+"""The labels that keep the alerts of different series apart at their receivers.
+
+A receiver identifies an alert by its labels. Labels are added only to an alert that would
+be confused with another, and never while it fires.
+"""
+
+import hashlib
+import json
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from typing import Final
+
+from zerostate.stack.alerts.notifications import NAME_LABEL, Notification
+from zerostate.stack.alerts.rules import Rule
+from zerostate.stack.alerts.states import Alert, State
+
+_PREFIX: Final = "exported_"
+"""Prometheus's prefix for a label whose name is taken."""
+
+_ID_LABEL: Final = "series_id"
+
+
+def with_classic_names(pairs: Mapping[str, str]) -> dict[str, str]:
+    """Replace the characters that Alertmanager before 0.27 rejects in names, such as dots."""
+    return {_classic(name): text for name, text in pairs.items()}
+
+
+def distinguished(
+    rule: Rule,
+    before: Mapping[str, Alert],
+    after: Mapping[str, Alert],
+    others: Iterable[Alert],
+) -> dict[str, Alert]:
+    """Return the alerts in `after` that need other labels to be unique, with those labels.
+
+    An alert that fires in `before` occupies its labels even if it resolves in `after`,
+    because its resolution may be sent last. So do the firing alerts of `others`, which
+    belong to other rules.
+    """
+    firing = {key: each for key, each in before.items() if each.state is State.FIRING}
+    new = [key for key, each in after.items() if each.is_active and key not in firing]
+    if not new:
+        return {}
+    exported, id_label = _added_names(rule)
+    added = {*exported.values(), id_label}
+
+    def plain(labels: Mapping[str, str]) -> dict[str, str]:
+        return {name: text for name, text in labels.items() if name not in added}
+
+    taken = [
+        each.labels
+        for each in (*firing.values(), *others)
+        if each.state is State.FIRING and each.labels.get(NAME_LABEL) == rule.name
+    ]
+    labels = {key: plain(after[key].labels) for key in new}
+    for key in _colliding(labels, map(plain, taken)):
+        series = json.loads(key)
+        labels[key] |= {to: series[n] for n, to in exported.items() if n in series}
+    for key in _colliding(labels, taken):
+        digest = hashlib.sha256(f"{rule.id}{key}".encode())
+        labels[key][id_label] = digest.hexdigest()[:16]
+    return {
+        key: replace(after[key], labels=own)
+        for key, own in labels.items()
+        if own != after[key].labels
+    }
+
+
+def restored_labels(rule: Rule, labels: Mapping[str, str]) -> dict[str, str]:
+    """Return an alert's labels with the exported values under their original names."""
+    exported, _ = _added_names(rule)
+    return {**labels, **{n: labels[to] for n, to in exported.items() if to in labels}}
+
+
+def other_alerts(
+    alerts: Mapping[str, Mapping[str, Alert]], rule_id: str
+) -> Iterable[Alert]:
+    """Return the alerts of all rules but one, given the alerts by rule id."""
+    rules = [own for key, own in list(alerts.items()) if key != rule_id]
+    return (alert for own in rules for alert in own.values())
+
+
+def without_early_resolutions(
+    notifications: Iterable[Notification], *alerts: Iterable[Alert]
+) -> list[Notification]:
+    """Omit the resolutions that would also end one of `alerts` at a receiver.
+
+    Alerts that fired under release 0.4.0 or earlier may share their labels.
+    """
+    firing = {
+        frozenset(each.labels.items())
+        for own in alerts
+        for each in own
+        if each.state is State.FIRING
+    }
+    return [
+        each
+        for each in notifications
+        if each.status == "firing"
+        or each.is_news
+        or frozenset(each.labels.items()) not in firing
+    ]
+
+
+def _added_names(rule: Rule) -> tuple[dict[str, str], str]:
+    """Return a free name for each series label that can be overwritten, and for the id."""
+    grouped = sorted(rule.expression.label_names)
+    uses = Counter(map(_classic, (*grouped, *dict(rule.labels), NAME_LABEL)))
+
+    def free(name: str) -> str:
+        while _classic(name) in uses:
+            name = _PREFIX + name
+        uses[_classic(name)] = 1
+        return name
+
+    exported = {name: free(name) for name in grouped if uses[_classic(name)] > 1}
+    return exported, free(_ID_LABEL)
+
+
+def _colliding(
+    labels: Mapping[str, Mapping[str, str]], taken: Iterable[Mapping[str, str]]
+) -> list[str]:
+    """Return the keys whose labels occur twice, as they are or as Alertmanager gets them."""
+    colliding: set[str] = set()
+    everything = [*labels.values(), *taken]
+    for convert in (dict, with_classic_names):
+        identities = [frozenset(convert(each).items()) for each in everything]
+        counts = Counter(identities)
+        pairs = zip(labels, identities, strict=False)
+        colliding |= {key for key, identity in pairs if counts[identity] > 1}
+    return sorted(colliding)
+
+
+def _classic(name: str) -> str:
+    return re.sub(r"^(?=\d)|\W", "_", name, flags=re.ASCII)
