@@ -311,7 +311,7 @@ def test_brief_incident_with_failures_is_notified():
     assert _stalls((300, 20), error="refused") == [None]
 
 
-@pytest.mark.parametrize(("length_s", "is_held"), [(45, True), (75, False)])
+@pytest.mark.parametrize(("length_s", "is_held"), [(45, True), (100, False)])
 def test_first_stall_of_few_requests_may_last_a_minute(length_s, is_held):
     spans = Recording()
     for at in range(0, 1_200, 5):

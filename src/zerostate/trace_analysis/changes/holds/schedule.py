@@ -140,12 +140,13 @@ def _has_returned(
 def _quiet_s(situation: Situation, days: int, slack_s: float) -> float | None:
     """Return for how long after this time an earlier day was quiet, or None without data."""
     at_s = situation.change.start_s - days * DAY_S
-    if not len(before := situation.requests(at_s - DAY_S, at_s + slack_s)):
+    cells = situation.requests(at_s - DAY_S, at_s + DAY_S / 2)
+    if not len(cells) or cells["start_s"][0] > at_s + slack_s:
         return None
     first_s = -(-(at_s + slack_s) // PAST_STEP_S) * PAST_STEP_S
     edges_s = np.arange(first_s, at_s + DAY_S, _BLOCK_S)
-    blocks = ((before["start_s"] - before["start_s"][0]) // _BLOCK_S).astype(int)
-    peak_rate = np.bincount(blocks, before["weight"]).max() / _BLOCK_S
+    blocks = ((cells["start_s"] - cells["start_s"][0]) // _BLOCK_S).astype(int)
+    peak_rate = np.bincount(blocks, cells["weight"]).max() / _BLOCK_S
     has_returned = _has_returned(situation, edges_s, float(peak_rate))
     if not has_returned.any():
         # The next day had no requests either, like a Saturday.

@@ -51,7 +51,8 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     ]
     limit_s = QUIET_S + max(lengths_s, default=0)
     if incident.requests[0] <= _FEW_REQUESTS:
-        limit_s = max(limit_s, _MAX_SMALL_S)
+        # The period also includes the wait of its last request.
+        limit_s = max(limit_s, _MAX_SMALL_S + min(incident.main.time_s, QUIET_S))
     total_s = sum(end_s - start_s for start_s, end_s in incident.periods_s)
     # Stalls in quick succession are one incident, and add up to an intermittent fault.
     if _longest_s(incident) > limit_s or total_s > MIN_AFFECTED * limit_s:
