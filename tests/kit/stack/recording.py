@@ -13,6 +13,7 @@ MYSQL = {"db.system": "mysql", "db.statement": "UPDATE stock SET n = 1"}
 JOBS = {"messaging.system": "rq", "messaging.destination.name": "jobs"}
 
 _TRACE_STATES = {1: "", 2: "ot=th:8", 4: "ot=th:c", 8: "ot=th:e"}
+_TRACE_STATES[2**56] = "ot=th:ffffffffffffff"
 _ERROR = 17
 
 

@@ -93,3 +93,20 @@ def test_rule_that_fails_holds_nothing(monkeypatch):
 
     assert len(body["incidents"]) == 2
     assert "a rule against false alarms" in body["notice"]
+
+
+def test_extreme_sampling_weight_does_not_hide_the_failures_of_another_service():
+    spans = Recording().serve("api GET", range(0, 300, 2), error="boom", weight=2**56)
+    spans.serve("web GET", range(0, 200, 2))
+    spans.serve("web GET", range(200, 300, 2), error="refused")
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            return await stack.body(300)
+
+    body = asyncio.run(run())
+
+    assert ([causes(each) for each in body["incidents"]], body["notice"]) == (
+        [["web"]],
+        "",
+    )

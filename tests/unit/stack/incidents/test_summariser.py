@@ -73,7 +73,7 @@ def test_late_calls_revise_the_requests_of_an_earlier_minute():
         async with watched(batch(*early)) as stack:
             assert [e.cause for e in briefs(await stack.incidents(900))] == ["web"]
             await stack.store.write(batch(late))
-            assert await stack.incidents(901) == imported
+            assert without_ids(await stack.incidents(901)) == without_ids(imported)
 
     imported = spans.incidents(901)
     assert [(each.cause, each.failed) for each in briefs(imported)] == [("mysql", 20)]

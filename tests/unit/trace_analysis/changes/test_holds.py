@@ -56,6 +56,15 @@ def test_successor_must_carry_the_runs_of_a_stopped_job(successor_s, ongoing):
     assert [each["rule"] for each in body["holds"]] == ["renamed"] * (not ongoing)
 
 
+@pytest.mark.parametrize(("runs", "ongoing"), [(1, []), (4, ["web"])])
+def test_stray_run_of_a_job_after_a_drop_of_the_sampling_rate_is_held(runs, ongoing):
+    spans = Recording().serve("web GET /cart", [*range(430), *range(430, 1_500, 5)])
+    runs_s = [*range(0, 480, 60), *range(720, 720 + 60 * runs, 60)]
+    spans.serve("web cleanup", runs_s, kind=SpanKind.INTERNAL)
+
+    assert _ongoing(_body(spans, 1_500)) == ongoing
+
+
 def _office(days, last_s):
     """Return a service that is used from 09:00 to 17:00 on some days after `_MONDAY_S`."""
     openings_s = [_MONDAY_S + day * _DAY_S + 9 * _HOUR_S for day in days]

@@ -28,6 +28,7 @@ RULES: Final[
     (short_lived.judge, [Effect.SILENT]),
     (spans_missing.judge, [Effect.SILENT]),
     (sampled.judge, [Effect.SILENT]),
+    (sampled.judge_job, [Effect.SILENT]),
     (idle.judge, [Effect.SILENT]),
     (unused.judge, [Effect.SILENT]),
     (batch.judge, [Effect.SILENT]),

@@ -58,6 +58,9 @@ SPAN: Final = np.dtype(
 """``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight."""
 
 _MAX_DEPTH_BITS: Final = 14
+_MAX_WEIGHT: Final = 2**30
+"""Beside a larger sampling weight, the requests of all other series would vanish in a sum."""
+
 _MAX_TIME_S: Final = 86_400
 _SERVER_SALT: Final = np.uint64(0x5851F42D4C957F2D)
 
@@ -282,6 +285,7 @@ class Spans(NamedTuple):
         order = order[~is_repeated | is_shared]
         rows = rows.take(order[np.argsort(rows["start_s"][order], kind="stable")])
         rows["time_s"] = np.clip(rows["time_s"], 0, _MAX_TIME_S)
+        rows["weight"] = np.minimum(rows["weight"], _MAX_WEIGHT)
         can_fail = np.array([not each.rejection for each in shapes], bool)
         rows["failed"] &= can_fail[rows["shape"]]
         index = np.arange(len(rows))
