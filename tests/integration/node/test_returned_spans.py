@@ -1,11 +1,14 @@
 """The requester's trace of a task whose other peers export elsewhere."""
 
 import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
 
 from kit.node.printing_modules import PRINTS_AND_TRAPS
 from kit.node.returned_spans import open_separate_world
 from kit.node.task_world import IDENTITIES, TASKS
 from zerostate.cli.report import Report
+from zerostate.node.spans.collector import Collector
 from zerostate.verification.claims import read_claims
 from zerostate.verification.evidence import extract_evidence
 from zerostate.verification.verdict import judge
@@ -96,3 +99,33 @@ async def test_peers_return_nothing_unless_requested(tmp_path):
         assert trace.services() == ["requester"]
         assert "spans.returned" not in world.layers["executor"].peers.stats()
         assert violations(world) == {}
+
+
+async def test_flush_waits_for_the_spans_that_are_in_flight(tmp_path, monkeypatch):
+    arrived, released = trio.Event(), trio.Event()
+    on_message = Collector.on_message
+
+    async def delayed(collector, message):
+        arrived.set()
+        await released.wait()
+        return await on_message(collector, message)
+
+    async def flush(spans):
+        await spans.flush()
+        flushed.append(released.is_set())
+
+    flushed = []
+    monkeypatch.setattr(Collector, "on_message", delayed)
+    async with open_separate_world(tmp_path) as world:
+        await world.run(WORD_COUNT)
+        await wait_all_tasks_blocked(0.01)
+        spans = world.layers["member"].spans
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(flush, spans)
+            await arrived.wait()
+            await wait_all_tasks_blocked()
+            nursery.start_soon(flush, spans)
+            await wait_all_tasks_blocked()
+            released.set()
+
+    assert flushed == [True, True]

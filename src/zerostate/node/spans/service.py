@@ -203,7 +203,8 @@ class SpanReturns(SpanExchange):
     async def flush(self) -> None:
         """Send all finished spans to connected requesters now. Never raises."""
         async with trio.open_nursery() as nursery:
-            for requester in self._captures.requesters():
+            # The spans of a message that is still in flight have left their captures.
+            for requester in {*self._captures.requesters(), *self._locks}:
                 start_clean(nursery, self._send, requester, 0.0)
 
     async def _run(self) -> None:
