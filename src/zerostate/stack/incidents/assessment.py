@@ -12,10 +12,9 @@ from zerostate.stack.incidents.explainer import Explainer
 from zerostate.stack.incidents.judge import Judge
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import Summariser
-from zerostate.trace_analysis.changes.detector.records import Change
+from zerostate.trace_analysis.changes.detector.records import Change, Hold
 from zerostate.trace_analysis.changes.episodes import Chart
 from zerostate.trace_analysis.changes.holds import stalls
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record, Round

@@ -4,9 +4,8 @@ from typing import Final
 
 from zerostate.stack.diagnosis import incident_schemas as schemas
 from zerostate.stack.diagnosis.evidence import reason_json
-from zerostate.trace_analysis.changes.detector.records import Change, Status
+from zerostate.trace_analysis.changes.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.changes.episodes import Chart, Example
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.lifecycle.rounds import Record
 from zerostate.trace_analysis.changes.narration import narrate

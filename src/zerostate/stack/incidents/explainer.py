@@ -16,10 +16,9 @@ from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.investigator import Inquiry, Investigator
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, SLICE_S, Summariser
-from zerostate.trace_analysis.changes.detector.records import Change
+from zerostate.trace_analysis.changes.detector.records import Change, Hold
 from zerostate.trace_analysis.changes.episodes import Chart, Episode
 from zerostate.trace_analysis.changes.holds.excuses import excused
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident, clusters, window_s
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.lifecycle.present import latest_period, up_to_date

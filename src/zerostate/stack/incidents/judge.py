@@ -15,13 +15,12 @@ from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.incidents.witnesses import Witnesses
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.trace_analysis.changes.detector.records import Change, Status
+from zerostate.trace_analysis.changes.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.changes.detector.traffic import Traffic
 from zerostate.trace_analysis.changes.holds.rules import applicable, holds_of
 from zerostate.trace_analysis.changes.holds.situation import (
     PAST_S,
     PAST_STEP_S,
-    Hold,
     Signs,
     Situation,
 )

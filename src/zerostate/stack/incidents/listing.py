@@ -24,11 +24,10 @@ from zerostate.stack.incidents.encoding import (
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis.changes.detector.records import Change, Status
+from zerostate.trace_analysis.changes.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.changes.episodes import Chart
 from zerostate.trace_analysis.changes.facts import format_length, listed
 from zerostate.trace_analysis.changes.holds import batch, spans_missing
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident, digest
 from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
@@ -187,7 +186,7 @@ class IncidentListing:
         """Return the history of an incident, or None like `incident`."""
         await self.evaluator.catch_up()
         record = self.record(incident_id)
-        return record and transitions_json(record)
+        return transitions_json(record) if record else None
 
     async def aliases(self, incident_id: str, ids: Iterable[str]) -> set[str]:
         """Return those of `ids` that lead to the same incident as `incident_id`."""

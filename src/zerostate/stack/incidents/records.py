@@ -25,8 +25,9 @@ from zerostate.stack.diagnosis.schemas import ConcurrentChanges
 from zerostate.trace_analysis.changes import episodes
 from zerostate.trace_analysis.changes.blame import Mechanism
 from zerostate.trace_analysis.changes.detector import records as detector
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import Fact
-from zerostate.trace_analysis.changes.holds.situation import Hold, Signs
+from zerostate.trace_analysis.changes.holds.situation import Signs
 from zerostate.trace_analysis.changes.incidents import Severity
 from zerostate.trace_analysis.changes.lifecycle import rounds
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal

@@ -7,9 +7,9 @@ from typing import Final, NamedTuple, final
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import RECENT_S, Summariser
 from zerostate.stack.store import LogQuery
-from zerostate.trace_analysis.changes.detector.records import Change
+from zerostate.trace_analysis.changes.detector.records import Change, Hold
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold, Signs
+from zerostate.trace_analysis.changes.holds.situation import Signs
 from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S, QUIET_S, SIGNS_S
 from zerostate.units import NS_PER_S
 

@@ -11,11 +11,15 @@ from typing import Final, NamedTuple, Self
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.detector.records import Change, Reason, Status
+from zerostate.trace_analysis.changes.detector.records import (
+    Change,
+    Hold,
+    Reason,
+    Status,
+)
 from zerostate.trace_analysis.changes.developments import differs, subject_of
 from zerostate.trace_analysis.changes.episodes import MAX_CAUSES, Cause, Episode, Impact
 from zerostate.trace_analysis.changes.facts import Fact
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,

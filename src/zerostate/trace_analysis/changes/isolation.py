@@ -1,8 +1,10 @@
 """The containment of bugs, so that one series or explanation cannot stop the others."""
 
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from functools import partial
 from typing import Final, final
 
 from zerostate.errors import ZeroStateError
@@ -14,6 +16,23 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
+@dataclass(frozen=True)
+class _Isolation:
+    """Unlike with `contextlib.contextmanager`, type checkers see that it swallows exceptions."""
+
+    report: Callable[[Exception], None]
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> bool:
+        if not isinstance(error, Exception) or isinstance(error, ZeroStateError):
+            return False
+        self.report(error)
+        return True
+
+
+@final
 class Problems:
     """The parts of the evaluation that have recently raised an unexpected exception."""
 
@@ -21,17 +40,14 @@ class Problems:
         self.now_s = 0.0
         self._failed_s: dict[str, float] = {}
 
-    @contextmanager
-    def isolate(self, part: str) -> Iterator[None]:
+    def isolate(self, part: str) -> AbstractContextManager[None, bool]:
         """Record and swallow a bug. `part` is shown to users, and has no text from telemetry."""
-        try:
-            yield
-        except ZeroStateError:
-            raise
-        except Exception:  # noqa: BLE001  # the other parts must continue
-            if part not in self.recent():
-                _log.exception("%s failed", part)
-            self._failed_s[part] = self.now_s
+        return _Isolation(partial(self._record, part))
+
+    def _record(self, part: str, error: Exception) -> None:
+        if part not in self.recent():
+            _log.error("%s failed", part, exc_info=error)
+        self._failed_s[part] = self.now_s
 
     def recent(self) -> list[str]:
         oldest_s = self.now_s - _REPORTED_S

@@ -7,9 +7,9 @@ import pytest
 from kit.stack.incidents import body_of, briefs, by_start, causes, seconds
 from kit.stack.recording import Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds import rules
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.tracks import Effect
 from zerostate.trace_analysis.changes.wording import TEMPLATES
 
@@ -192,6 +192,18 @@ def test_first_pauses_are_listed_and_only_the_very_first_is_notified():
 
     assert ["hold" in each for each in by_start(body)] == [False, True, True]
     assert _active(body) == [("web", "usual_pause")]
+
+
+def test_quieter_session_is_no_loss_of_traffic():
+    web_s = [
+        3_000 * n + 200 * (n % 2) + at for n in range(5) for at in range(0, 1_800, 5)
+    ]
+    web_s += [*range(15_000, 21_000, 2), *range(21_000, 23_000, 12)]
+
+    body = _body(_beside_shop(web_s, 0, 23_000), 23_000)
+
+    assert _ongoing(body) == []
+    assert body["holds"][0]["symptom"] == "traffic_loss"
 
 
 def test_pause_that_outlasts_the_usual_ones_is_an_incident():

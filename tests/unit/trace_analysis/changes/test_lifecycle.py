@@ -4,9 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from zerostate.trace_analysis.changes.detector.records import Change, Progress, Status
+from zerostate.trace_analysis.changes.detector.records import (
+    Change,
+    Hold,
+    Progress,
+    Status,
+)
 from zerostate.trace_analysis.changes.facts import fact
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.lifecycle.rounds import Round
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal

@@ -45,6 +45,22 @@ class Query(NamedTuple):
     statistic: str = ""
 
 
+class Hold(NamedTuple):
+    """The prediction that a change is harmless.
+
+    Attributes:
+        until_s: The change becomes an incident if it lasts longer.
+        is_final: Whether it becomes normal at that time instead, if the rule still applies.
+        is_listed: Whether it is listed as an incident meanwhile, without a notification.
+    """
+
+    rule: str
+    reason: Fact
+    until_s: float
+    is_final: bool = False
+    is_listed: bool = False
+
+
 class Reason(NamedTuple):
     """Why requests were affected.
 

@@ -82,7 +82,7 @@ def _scan(
     silent_s = np.zeros(len(weights))
     for each in silences:
         end_s = math.inf if each.is_open else each.progress.end_s
-        silent_s += np.diff(np.clip(edges_s, each.start_s, end_s))
+        silent_s += np.diff(np.clip(edges_s, each.start_s, end_s)).astype(float)
     blocks = _Blocks(edges_s, weights, totals(cells, edges_s, "count"), silent_s)
     lows = np.lib.stride_tricks.sliding_window_view(weights, _LOW_BLOCKS).mean(1)
     # The block before the low ones may have the start of the loss.

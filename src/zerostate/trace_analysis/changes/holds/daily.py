@@ -4,8 +4,9 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.situation import Situation
 from zerostate.trace_analysis.changes.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.changes.measure.statistics import quantile
 from zerostate.trace_analysis.changes.thresholds import DAY_S

@@ -3,10 +3,9 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from zerostate.trace_analysis.changes.detector.records import Change
+from zerostate.trace_analysis.changes.detector.records import Change, Hold
 from zerostate.trace_analysis.changes.episodes import Episode
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.thresholds import EXPLAINED_S
 

@@ -11,13 +11,10 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.detector.traffic import totals
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import (
-    PAST_STEP_S,
-    Hold,
-    Situation,
-)
+from zerostate.trace_analysis.changes.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.changes.holds.surroundings import cells_of
 from zerostate.trace_analysis.changes.measure.charges import Series
 

@@ -4,12 +4,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import (
-    PAST_STEP_S,
-    Hold,
-    Situation,
-)
+from zerostate.trace_analysis.changes.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.changes.measure.summaries import last_starts_s
 from zerostate.trace_analysis.changes.thresholds import DAY_S, MIN_GAP_RATIO
 
@@ -18,6 +15,11 @@ _REASON: Final = define(
     "{count:?It has paused {count} time{count:s} before, for up to {longest_s:length}}"
     "{count:^It is still running, and so new that its usual pauses are unknown}. It is"
     " expected back within {limit_s:length}.",
+)
+
+_SESSIONS: Final = define(
+    "held_as_session",
+    "It has paused {count} times before, so its rate follows the sessions of a few users.",
 )
 
 MIN_NIGHT_S: Final = 4 * 3_600
@@ -47,8 +49,7 @@ def habit_of(situation: Situation) -> Habit:
     change = situation.change
     first_s = change.start_s - _LEARNED_S
     cells = situation.requests(first_s, change.start_s + 1)
-    is_service = not (change.track.series.operation or change.track.symptom)
-    if not (is_service and len(cells)) or situation.has_lost_probes:
+    if change.track.series.operation or not len(cells) or situation.has_lost_probes:
         return Habit()
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
     gaps_s = cells["start_s"][1:] - lasts_s[:-1]
@@ -66,7 +67,7 @@ def habit_of(situation: Situation) -> Habit:
     in_use_s = change.start_s - cells["start_s"][0] - sum(lengths_s) + sum(pauses_s)
     if not pauses_s or sum(pauses_s) < _MIN_PAUSED_SHARE * in_use_s:
         is_unknown = in_use_s < _MAX_UNPROVEN_S and situation.is_alive
-        return Habit(limit_s=_MAX_UNPROVEN_S * is_unknown)
+        return Habit(limit_s=_MAX_UNPROVEN_S * (is_unknown and change.share == 1))
     most_s = MIN_NIGHT_S if len(pauses_s) >= _MIN_PAUSES else _MAX_UNPROVEN_S
     limit_s = min(MIN_GAP_RATIO * max(pauses_s), most_s)
     return Habit(len(pauses_s), max(pauses_s), limit_s)
@@ -76,6 +77,12 @@ def judge(situation: Situation) -> Hold | None:
     count, longest_s, limit_s = habit_of(situation)
     if not limit_s:
         return None
+    if situation.change.share < 1:
+        reason, until_s = _SESSIONS(count=count), situation.change.alarm_s
+        is_proven = count >= _MIN_PAUSES
+        return (
+            Hold("usual_pause", reason, until_s, is_final=True) if is_proven else None
+        )
     return Hold(
         "usual_pause",
         _REASON(count=count, longest_s=longest_s, limit_s=limit_s),

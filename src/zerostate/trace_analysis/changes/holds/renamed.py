@@ -4,9 +4,10 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.detector.traffic import Traffic, totals
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.situation import Situation
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     DAY_S,

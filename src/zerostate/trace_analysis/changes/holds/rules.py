@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds import (
     batch,
@@ -17,7 +18,7 @@ from zerostate.trace_analysis.changes.holds import (
     unused,
     waits,
 )
-from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.situation import Situation
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
 

@@ -6,14 +6,11 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.detector.traffic import totals
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.pauses import MIN_NIGHT_S, habit_of
-from zerostate.trace_analysis.changes.holds.situation import (
-    PAST_STEP_S,
-    Hold,
-    Situation,
-)
+from zerostate.trace_analysis.changes.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.thresholds import DAY_S
 

@@ -4,11 +4,11 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.situation import (
     PAST_S,
     PAST_STEP_S,
-    Hold,
     Situation,
 )
 from zerostate.trace_analysis.changes.holds.surroundings import cells_of

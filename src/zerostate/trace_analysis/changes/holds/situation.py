@@ -1,4 +1,4 @@
-"""Holds, and the facts about a change from which they are decided."""
+"""The facts about a change from which its holds are decided."""
 
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
@@ -9,7 +9,6 @@ import numpy as np
 
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.traffic import Traffic
-from zerostate.trace_analysis.changes.facts import Fact
 from zerostate.trace_analysis.changes.holds.surroundings import Surroundings, cells_of
 from zerostate.trace_analysis.changes.measure.charges import Series
 from zerostate.trace_analysis.changes.measure.spans import Array
@@ -27,22 +26,6 @@ PAST_STEP_S: Final = 600
 
 PAST_S: Final = 8 * DAY_S
 """No hold depends on telemetry from longer before its change."""
-
-
-class Hold(NamedTuple):
-    """The prediction that a change is harmless.
-
-    Attributes:
-        until_s: The change becomes an incident if it lasts longer.
-        is_final: Whether it becomes normal at that time instead, if the rule still applies.
-        is_listed: Whether it is listed as an incident meanwhile, without a notification.
-    """
-
-    rule: str
-    reason: Fact
-    until_s: float
-    is_final: bool = False
-    is_listed: bool = False
 
 
 class Signs(NamedTuple):

@@ -2,9 +2,10 @@
 
 from typing import Final
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.detector.traffic import is_probe
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.situation import Situation
 from zerostate.trace_analysis.changes.holds.surroundings import Surroundings
 from zerostate.trace_analysis.changes.measure.charges import Signal
 

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Final
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.thresholds import (
     EXPLAINED_S,

@@ -2,8 +2,9 @@
 
 from typing import Final
 
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.situation import Situation
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.thresholds import BASELINE_S, SIGNS_S
 

@@ -5,8 +5,9 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Hold, Situation
+from zerostate.trace_analysis.changes.holds.situation import Situation
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.statistics import quantile
 from zerostate.trace_analysis.changes.measure.summaries import Flag, has_flag
