@@ -351,6 +351,18 @@ def test_few_scattered_stalls_are_not_notified(count, is_held):
     assert ["hold" in each for each in spans.incidents(1_500)] == [is_held]
 
 
+@pytest.mark.parametrize(
+    ("count", "time_s", "is_held"), [(9, 0.7, True), (12, 0.7, False), (9, 3, False)]
+)
+def test_few_slightly_slow_requests_are_not_notified(count, time_s, is_held):
+    spans = Recording()
+    for number in range(120):
+        is_slow = 80 <= number < 80 + count
+        spans.add("web GET", 15 * number, time_s if is_slow else 0.01)
+
+    assert ["hold" in each for each in spans.incidents(1_800)] == [is_held]
+
+
 @pytest.mark.parametrize(("factor", "count"), [(0.5, 0), (1, 1)])
 def test_warm_up_of_rare_routes_is_counted_in_requests(factor, count):
     spans = Recording()

@@ -11,6 +11,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
     QUIET_S,
+    STALL_S,
 )
 from zerostate.trace_analysis.changes.tracks import DELAYS
 
@@ -63,9 +64,11 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
 
 
 def _scattered(incident: Incident) -> Hold | None:
-    """Hold a few slow requests among many healthy ones, as separate stalls leave them."""
+    """Hold a few slow requests that were only slightly late, or were among many healthy ones."""
     affected, total = incident.requests[0], sum(e.total for e in incident.operations)
-    if not 0 < affected <= min(MIN_BASELINE, _MAX_SCATTERED_SHARE * total):
+    is_slight = all(each.time_s < STALL_S for each in incident.episodes)
+    is_scattered = affected <= _MAX_SCATTERED_SHARE * total
+    if not (0 < affected <= MIN_BASELINE and (is_slight or is_scattered)):
         return None
     reason = _SCATTERED(count=affected, total=total, limit=MIN_BASELINE)
     return Hold("brief_stall", reason, incident.end_s + EXPLAINED_S, is_listed=True)
