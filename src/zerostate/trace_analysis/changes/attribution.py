@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.blame import blame, periods_of
+from zerostate.trace_analysis.changes.blame import Blame, periods_of
 from zerostate.trace_analysis.changes.episodes import Cause, Example, kind_of
 from zerostate.trace_analysis.changes.facts import fact
 from zerostate.trace_analysis.changes.impact import Loss
@@ -25,6 +25,7 @@ from zerostate.trace_analysis.changes.measure.statistics import evidence, median
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
+from zerostate.trace_analysis.changes.search.cover import search
 from zerostate.trace_analysis.changes.sentences import describe
 from zerostate.trace_analysis.changes.symptoms import Symptom, label_of, measured
 from zerostate.trace_analysis.changes.thresholds import MIN_SHARE
@@ -92,7 +93,11 @@ def attribute(
     )
     found = list(_symptoms(now, before))
     losses = [Loss([symptom]) for symptom, _, _ in found]
-    candidates = [_of_symptom(now, before, losses, *each) for each in found]
+    blames = search(now, losses, Meters())
+    candidates = [
+        _of_symptom(now, before, blames[loss], *each)
+        for loss, each in zip(losses, found, strict=True)
+    ]
     if all(logs):
         templates = list(map(templates_by_request, (selection, baseline), logs))
         candidates += _of_logs(now, list(deviations((now, before), templates)))
@@ -203,12 +208,12 @@ def _evidence(tests: Sequence[_Test]) -> float:
 def _of_symptom(  # noqa: PLR0917  # private
     now: Timeline,
     before: Timeline,
-    others: Sequence[Loss],
+    blamed: Blame,
     symptom: Symptom,
     score: float,
     strength: float,
 ) -> Attribution:
-    blamed = blame(now, Loss([symptom]), others)
+    blamed = blamed._replace(symptom=symptom)
     series, server = symptom.series, blamed.server
     name = series.resource if server == series.server else server
     clause = describe(now.labels, symptom)

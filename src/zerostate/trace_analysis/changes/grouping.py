@@ -6,15 +6,14 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
-from zerostate.trace_analysis.changes.blame import Blame, Mechanism, blame
+from zerostate.trace_analysis.changes.blame import Blame, Mechanism
 from zerostate.trace_analysis.changes.harmless import excuse_of
 from zerostate.trace_analysis.changes.impact import Loss, losses_of, stages_of
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network.faults import is_of_network, is_ordinary
-from zerostate.trace_analysis.changes.places import blame_places
 from zerostate.trace_analysis.changes.saturation import Meters
-from zerostate.trace_analysis.changes.shared_causes import with_shared_causes
+from zerostate.trace_analysis.changes.search.cover import search
 from zerostate.trace_analysis.changes.symptoms import Symptom, makes_more_calls
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
@@ -126,7 +125,7 @@ def groups_of(
             by_environment[symptom.series.environment].append(symptom)
     tops = []
     for environment, found in by_environment.items():
-        blames = with_shared_causes(timeline, _blames(timeline, found, meters))
+        blames = _blames(timeline, found, meters)
         groups = _nest(timeline, environment, _merge(timeline, blames))
         parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
         for group, own in zip(groups, parts, strict=True):
@@ -141,26 +140,28 @@ def _blames(
     """Attribute each loss as a whole, and return the blames of its symptoms by start."""
     losses = losses_of(timeline, found)
     stages = {each: stages_of(timeline, each, losses) for each in losses}
-
-    def blame_of(loss: Loss) -> Blame:
-        others = (each for own in stages.values() for each in own)
-        concurrent = [e.core for e in others if e.core.begins_with(timeline, loss.core)]
-        return blame(timeline, loss.core, concurrent, meters)
-
-    blamed: dict[Loss, Blame] = {}
-    for loss, parts in stages.items():
-        own = {each: blame_of(each) for each in parts if each is not loss}
-        blamed |= (
-            own if own and _are_two_faults(*own.values()) else {loss: blame_of(loss)}
-        )
-    blamed |= dict(blame_places(timeline, blamed, meters))
-    blames = [
-        blamed[loss]._replace(symptom=e) for loss in blamed for e in loss.symptoms
+    blamed = search(timeline, [e for own in stages.values() for e in own], meters)
+    faults = [
+        each
+        for loss, own in stages.items()
+        for each in (own if _are_two_faults([blamed[e] for e in own]) else [loss])
     ]
+    if not all(each in blamed for each in faults):
+        blamed = search(timeline, faults, meters)
+    blames = [_of_symptom(blamed[loss], e) for loss in faults for e in loss.symptoms]
     return sorted(blames, key=lambda e: (e.symptom.start_s, e.symptom.code))
 
 
-def _are_two_faults(first: Blame, second: Blame) -> bool:
+def _of_symptom(blame: Blame, symptom: Symptom) -> Blame:
+    """The misses of a cache are counted for one operation, and prove nothing for the others."""
+    is_other = (
+        blame.mechanism is Mechanism.CACHE_MISSES and blame.symptom is not symptom
+    )
+    return blame._replace(symptom=symptom, proof=None if is_other else blame.proof)
+
+
+def _are_two_faults(stages: Sequence[Blame]) -> bool:
+    first, second = stages[0], stages[-1]
     if first.mechanism is Mechanism.DEPLOYMENT:
         return False
     return first.server != second.server or second.mechanism is Mechanism.DEPLOYMENT

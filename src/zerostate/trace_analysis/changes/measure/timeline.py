@@ -55,6 +55,7 @@ class Timeline:
 
     def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
         """`is_continuous` means that the rows cover a period, at whose end spans are missing."""
+        self.is_continuous = is_continuous
         shown = _display_names(charges)
         self.origins = [o._replace(service=shown[o.service]) for o in charges.origins]
         self.services = frozenset(shown.values())
@@ -109,7 +110,7 @@ class Timeline:
             rows["caller"][running] = np.append(
                 rows["request"][unanswered], np.uint64(0)
             )[at]
-        self._join_messages(is_continuous=is_continuous)
+        self._join_messages()
 
     def indexes(self, code: int) -> Array:
         return np.arange(*self._bounds[code : code + 2])
@@ -161,7 +162,7 @@ class Timeline:
         found: Array = self.requests[at[self._request_keys[at] == keys]]
         return self.rows.take(found)
 
-    def _join_messages(self, *, is_continuous: bool) -> None:
+    def _join_messages(self) -> None:
         rows, receipts = self.rows, self.of_signal(Signal.RECEIPT)
         # Of several deliveries of a message, the first ends its wait.
         receipts = receipts[np.argsort(rows["start_s"][receipts], kind="stable")]
@@ -176,7 +177,7 @@ class Timeline:
             waits_s = consumers["start_s"] - sent["start_s"][consumed]
             sent["time_s"][consumed] = np.maximum(waits_s, 0)
             sent["callee"][consumed] = consumers["origin"]
-            if is_continuous and len(consumed):
+            if self.is_continuous and len(consumed):
                 waiting = sent[consumed[-1] + 1 :]
                 share = len(consumed) / (consumed[-1] + 1)
                 if len(waiting) * share >= _MIN_UNCONSUMED:

@@ -1,4 +1,4 @@
-"""The evidence by which `blame` and `shared_causes` chose a version, a place or a cache."""
+"""The evidence by which the search chose a version, a place or a cache."""
 
 from collections.abc import Iterator
 

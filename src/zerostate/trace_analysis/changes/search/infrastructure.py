@@ -1,6 +1,7 @@
-"""The causes that several resources have in common: name resolution or a cache."""
+"""The causes that lie between services and their callees: relays, name resolution and caches."""
 
 from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import Final
 
 import numpy as np
@@ -18,16 +19,18 @@ from zerostate.trace_analysis.changes.measure.statistics import (
     median,
 )
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
+from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import host_of
+from zerostate.trace_analysis.changes.search.scene import Scene
 from zerostate.trace_analysis.changes.symptoms import Symptom, fails_with
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
     MIN_EVIDENCE,
 )
+from zerostate.trace_analysis.changes.tracks import Effect
 
 NAME_RESOLUTION: Final = "name resolution"
-
 
 _MIN_LOOKUP_SHARE: Final = 0.9
 """An operation reads through a cache if this share of its requests calls it."""
@@ -35,48 +38,63 @@ _MIN_LOOKUP_SHARE: Final = 0.9
 _MIN_MISS_RISE: Final = 0.3
 
 
-def with_shared_causes(timeline: Timeline, blames: Sequence[Blame]) -> list[Blame]:
-    """Replace the blames of the symptoms that a shared cause explains."""
-    found = (*_name_resolution(timeline, blames), *_cache_misses(timeline, blames))
-    shared = {id(each.symptom): each for each in found}
-    return [shared.get(id(each.symptom), each) for each in blames]
+def slow_relay(scene: Scene, loss: Loss) -> Blame | None:
+    symptom = loss.core.main
+    is_slow = _is_relay_slow(scene.timeline, symptom, scene.symptoms_beside(loss))
+    return Blame(symptom, symptom.series.relay) if is_slow else None
 
 
-def _overlap(one: Symptom, other: Symptom) -> bool:
-    return Loss([one]).coincides(Loss([other]))
+def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
+    """The names of several hosts cannot be resolved. A single name may just be wrong."""
+
+    def is_unresolved(symptom: Symptom) -> bool:
+        return fails_with(scene.timeline, symptom, conventions.NAME_RESOLUTION_ERRORS)
+
+    if not is_unresolved(symptom := loss.core.main):
+        return None
+    failed = (e for e in scene.losses if e.coincides(loss) and is_unresolved(e.main))
+    if len({host_of(each.series.server) for each in failed}) <= 1:
+        return None
+    return Blame(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
 
 
-def _name_resolution(timeline: Timeline, blames: Sequence[Blame]) -> Iterator[Blame]:
-    """Calls to several hosts fail because their names cannot be resolved."""
-    found = [
-        each.symptom
-        for each in blames
-        if fails_with(timeline, each.symptom, conventions.NAME_RESOLUTION_ERRORS)
-    ]
-    for symptom in found:
-        hosts = {host_of(e.series.server) for e in found if _overlap(e, symptom)}
-        if len(hosts) > 1:
-            yield Blame(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
-
-
-def _cache_misses(timeline: Timeline, blames: Sequence[Blame]) -> Iterator[Blame]:
+def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
     """Requests that read a cache now query a database as well, which they seldom did."""
     calls = [
-        each.symptom
-        for each in blames
-        if each.mechanism is not Mechanism.DEPLOYMENT
-        and each.symptom.series.signal in (Signal.CALL, Signal.CONNECTION)
+        each
+        for each in scene.losses
+        if each.series.signal in (Signal.CALL, Signal.CONNECTION)
     ]
-    found = [
-        (each, *missed) for each in calls if (missed := _missed_cache(timeline, each))
-    ]
-    # The other users of the database suffer too. A symptom's own proof comes last, and wins.
-    for symptom, cache, _ in found:
-        for each in calls:
-            if each.series.server == symptom.series.server and _overlap(each, symptom):
-                yield Blame(each, cache, Mechanism.CACHE_MISSES)
-    for symptom, cache, proof in found:
-        yield Blame(symptom, cache, Mechanism.CACHE_MISSES, proof=proof)
+    proven: dict[Loss, Blame] = {}
+    for loss in calls:
+        for symptom in sorted(loss.symptoms, key=lambda each: -each.impact):
+            if missed := _missed_cache(scene.timeline, symptom):
+                cache, proof = missed
+                proven[loss] = Blame(symptom, cache, Mechanism.CACHE_MISSES, (), proof)
+                break
+    yield from proven.items()
+    # The other users of the database suffer too.
+    for (loss, blame), other in product(proven.items(), calls):
+        if other.series.server == loss.series.server and other.coincides(loss):
+            yield other, Blame(other.main, blame.server, Mechanism.CACHE_MISSES)
+
+
+def _is_relay_slow(
+    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
+) -> bool:
+    """Return whether relayed calls are slow in transit, while nothing else at either end is."""
+    series = symptom.series
+    ends = {series.service, series.server}
+    if not series.relay or symptom.effect is not Effect.SLOW:
+        return False
+    if faults.is_of_network(timeline, symptom):
+        return faults.is_relay_slow(timeline, symptom, others)
+    return series.signal is Signal.TRANSIT and not any(
+        each.series.signal is Signal.TRANSIT
+        and each.series.relay != series.relay
+        and each.series.server in ends
+        for each in others
+    )
 
 
 def _missed_cache(

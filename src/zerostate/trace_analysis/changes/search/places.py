@@ -1,14 +1,14 @@
-"""The search for the hosts or the zone in which several services suffer, and not elsewhere."""
+"""The instances, hosts or zones in which requests suffer, while they are healthy elsewhere."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from zerostate.trace_analysis.changes.blame import (
+    PLACES,
     Blame,
     Mechanism,
-    confined,
     periods_of,
     saturations,
 )
@@ -20,7 +20,9 @@ from zerostate.trace_analysis.changes.measure.scales import TIME
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
-from zerostate.trace_analysis.changes.saturation import Meters
+from zerostate.trace_analysis.changes.search.origins import confined
+from zerostate.trace_analysis.changes.search.releases import release
+from zerostate.trace_analysis.changes.search.scene import Scene
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import CERTAIN_SHARE, MIN_BASELINE
 from zerostate.trace_analysis.changes.tracks import Effect
@@ -44,13 +46,34 @@ class _Place(NamedTuple):
     losses: list[Loss]
 
 
-def blame_places(
-    timeline: Timeline, blames: Mapping[Loss, Blame], meters: Meters
-) -> Iterator[tuple[Loss, Blame]]:
-    """Find the place that explains the largest loss and most others, and repeat on the rest."""
+def place_of_callee(scene: Scene, loss: Loss) -> Blame | None:
+    is_traced = loss.series.signal is Signal.TRANSIT
+    return _place_of(scene.timeline, loss.core, "callee") if is_traced else None
+
+
+def place_of_caller(scene: Scene, loss: Loss) -> Blame | None:
+    return _place_of(scene.timeline, loss.core, "origin")
+
+
+def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:
+    """Find the fewest instances, hosts or zones of one side to which a loss is confined."""
+    service = loss.series.service if side == "origin" else loss.series.server
+    found = [
+        Blame(loss.main, service, mechanism, proof.values, proof)
+        for mechanism in PLACES
+        if (proof := confined(timeline, loss, side, mechanism.value))
+        # Every restart replaces the only instance of a service.
+        and not proof.is_against_past
+    ]
+    return min(found, key=lambda each: len(each.values), default=None)
+
+
+def shared_places(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+    """Several services suffer on the same hosts, or in one zone."""
+    timeline = scene.timeline
     remainder = [
         each
-        for each in sorted(blames, key=lambda each: -each.impact)
+        for each in scene.losses
         if each.effect is not Effect.SILENT and each.series.signal is not Signal.QUEUE
     ]
     sides = {
@@ -58,30 +81,28 @@ def blame_places(
         for mechanism in (Mechanism.HOST, Mechanism.ZONE)
         # If everything runs in one place, naming it hides which service is at fault.
         if len({getattr(each, mechanism) for each in timeline.origins} - {""}) > 1
+        and timeline.is_continuous
     }
-    releases = {e for e in remainder if blames[e].mechanism is Mechanism.DEPLOYMENT}
     for leader in list(remainder):
-        if leader not in remainder or leader in releases:
+        if leader not in remainder:
             continue
         others = [each for each in remainder if each.coincides(leader)]
         found = (
-            _place(
-                timeline, meters, mechanism, side, [s for e in others for s in own[e]]
-            )
+            _place(scene, mechanism, side, [s for e in others for s in own[e]])
             for mechanism, own in sides.items()
             for side in own[leader]
         )
-        if places := list(filter(None, found)):
-            best = max(places, key=lambda each: (len(each.losses), -len(each.values)))
-            name = listed(best.values)
-            for loss in best.losses:
-                # A release is at fault if its predecessor was healthy there meanwhile.
-                if not (
-                    loss in releases
-                    and _was_spared(timeline, loss, best, leader.start_s)
-                ):
-                    remainder.remove(loss)
-                    yield loss, Blame(loss.main, name, best.mechanism, best.values)
+        places = list(filter(None, found))
+        if not places or release(scene, leader):
+            continue
+        best = max(places, key=lambda each: (len(each.losses), -len(each.values)))
+        name = listed(best.values)
+        for loss in best.losses:
+            # A release is at fault if its predecessor was healthy there meanwhile.
+            was_spared = _was_spared(timeline, loss, best, leader.start_s)
+            if not (was_spared and release(scene, loss)):
+                remainder.remove(loss)
+                yield loss, Blame(loss.main, name, best.mechanism, best.values)
 
 
 def _was_spared(timeline: Timeline, loss: Loss, place: _Place, since_s: float) -> bool:
@@ -101,13 +122,10 @@ def _sides(timeline: Timeline, loss: Loss, field: str) -> Iterator[_Side]:
 
 
 def _place(
-    timeline: Timeline,
-    meters: Meters,
-    field: Mechanism,
-    leader: _Side,
-    sides: Sequence[_Side],
+    scene: Scene, field: Mechanism, leader: _Side, sides: Sequence[_Side]
 ) -> _Place | None:
     """Return the place of a loss, if two services are healthy elsewhere or its metrics prove it."""
+    timeline, meters = scene.timeline, scene.meters
 
     def values_of(side: _Side) -> Array:
         return field_of(timeline, field, side.loss.core.rows[side.name])

@@ -1,4 +1,4 @@
-"""The test of whether the impact of a service starts with its release."""
+"""The evidence that a release is at fault."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -6,8 +6,11 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.changes.blame import Blame, Mechanism
 from zerostate.trace_analysis.changes.impact import MAX_SPARED, Loss
 from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.changes.search.origins import confined
+from zerostate.trace_analysis.changes.search.scene import Scene
 from zerostate.trace_analysis.changes.symptoms import (
     fails_with,
     label_of,
@@ -19,7 +22,25 @@ _IMMEDIATE_S: Final = 3
 """Two events within this time are hardly a coincidence."""
 
 
-def starts_with_release(
+def release(scene: Scene, loss: Loss) -> Blame | None:
+    """The loss is confined to a new version, and is no side effect of a larger one."""
+    core, service = loss.core, loss.series.service
+    if any(
+        each.series.service == service and core.is_minor(each.core)
+        for each in scene.concurrent(loss)
+    ):
+        return None
+    proof = confined(scene.timeline, core, "origin", "version")
+    if not (proof and proof.is_new):
+        return None
+    if proof.is_against_past and not _starts_with_release(
+        scene.timeline, core, proof.values
+    ):
+        return None
+    return Blame(core.main, service, Mechanism.DEPLOYMENT, proof.values, proof)
+
+
+def _starts_with_release(
     timeline: Timeline, loss: Loss, versions: Sequence[str]
 ) -> bool:
     """Return whether a loss began with a release, judging by all routes of its service."""

@@ -1,0 +1,1 @@
+"""The search for the causes that explain the impact."""

@@ -1,0 +1,70 @@
+"""The search for the fewest causes that cover the impact.
+
+Each loss has suspects, which the evidence confines to little healthy work. The largest loss
+takes the suspect that covers most of the concurrent impact, and of several such the most
+specific. The search then repeats on the remainder. A database that is slow for two callers
+therefore outweighs the release of one, but not a release of both.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from zerostate.trace_analysis.changes.blame import Blame, Mechanism
+from zerostate.trace_analysis.changes.impact import Loss
+from zerostate.trace_analysis.changes.measure.timeline import Timeline
+from zerostate.trace_analysis.changes.saturation import Meters
+from zerostate.trace_analysis.changes.search.scene import Scene
+from zerostate.trace_analysis.changes.search.suspects import suspects_of
+
+_Cause = tuple[str, Mechanism | None]
+_Suspects = dict[_Cause, Blame]
+
+
+def search(
+    timeline: Timeline, losses: Sequence[Loss], meters: Meters
+) -> dict[Loss, Blame]:
+    """Return the blame of each loss of an environment."""
+    scene = Scene(timeline, losses, meters)
+    suspects = {loss: _by_cause(loss, own) for loss, own in suspects_of(scene).items()}
+    blames: dict[Loss, Blame] = {}
+    for loss in scene.losses:
+        others = [e for e in scene.concurrent(loss) if not e.core.is_minor(loss.core)]
+        covered = partial(_covered_impact, {each: suspects[each] for each in others})
+        cause = max(suspects[loss], key=covered)
+        # In the remainder, this loss supports no other cause.
+        suspects[loss] = {cause: suspects[loss][cause]}
+        leader = next(each for each in others if cause in suspects[each])
+        blames[loss] = suspects[loss][cause]
+        if leader in blames and blames[leader].server != blames[loss].server:
+            blames[loss] = blames[leader]
+    return blames
+
+
+def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
+    """Key the suspects of a loss such that those of several losses can be compared."""
+    suspects: _Suspects = {}
+    charged = loss.series.server
+    for blame in blames:
+        cause = blame.server, blame.mechanism
+        if blame.server == charged:
+            # The mechanism only says more about the same resource.
+            cause = charged, None
+        elif blame.mechanism is Mechanism.DEPLOYMENT:
+            # The callers of a resource may have been released together.
+            cause = charged, blame.mechanism
+        suspects.setdefault(cause, blame)
+    return suspects
+
+
+def _covered_impact(suspects: Mapping[Loss, _Suspects], cause: _Cause) -> float:
+    """Return the impact of the uses of resources in which a cause is suspected.
+
+    The delays and the failures of one use count together, although only one of them may
+    have enough requests for the evidence.
+    """
+    uses = {_use(loss) for loss, own in suspects.items() if cause in own}
+    return sum(loss.impact for loss in suspects if _use(loss) in uses)
+
+
+def _use(loss: Loss) -> tuple[str, str]:
+    return loss.series.service, loss.series.server
