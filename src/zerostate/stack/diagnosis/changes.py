@@ -13,6 +13,7 @@ from zerostate.stack.diagnosis.schemas import (
     OperationChanges,
 )
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery
+from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import (
     NAMESPACE_KEY,
@@ -21,7 +22,6 @@ from zerostate.stack.store.model.service_identity import (
 )
 from zerostate.stack.traceql.syntax import (
     Attribute,
-    Binary,
     Expression,
     Field,
     Filter,
@@ -31,7 +31,6 @@ from zerostate.stack.traceql.syntax import (
     Series,
     SpansetExpression,
     SpansetOr,
-    Type,
 )
 from zerostate.trace_analysis.changes.measure.scales import Scale
 from zerostate.trace_analysis.changes.measure.statistics import is_increase
@@ -168,10 +167,8 @@ def restricted(
 ) -> SpansetExpression | None:
     """Return `spans` limited to `condition`; None unless it is a union of span filters."""
     match spans:
-        case Filter(condition=None):
-            return Filter(condition)
-        case Filter(condition=own) if own is not None:
-            return Filter(Binary("&&", own, condition, Type.BOOLEAN))
+        case Filter(condition=own):
+            return Filter(all_of(own, condition))
         case SpansetOr(left=left, right=right):
             first, second = restricted(left, condition), restricted(right, condition)
             return SpansetOr(first, second) if first and second else None

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Sequence
-from functools import reduce
 from typing import Final, final
 
 from zerostate.clock import Clock
@@ -50,6 +49,7 @@ from zerostate.stack.traceql.syntax import (
     Type,
     Unary,
 )
+from zerostate.stack.traceql.tree import join
 
 MAX_VALUES: Final = 500
 """Maximum values compared per attribute: the most frequent in each set."""
@@ -261,7 +261,7 @@ class Comparer:
 
 def _picks_version(selection: Filter) -> bool:
     """Return whether `selection` picks a version and nothing but a service."""
-    fields = set(field_names(selection.condition))
+    fields = field_names(selection.condition)
     return fields - {"service.name", "service.namespace"} == {"service.version"}
 
 
@@ -357,7 +357,7 @@ def _same_operations(selected: Counts, others: Counts) -> Filter | None:
     ]
     if not conditions or others.values.get("name", {}).keys() <= names.keys():
         return None
-    return Filter(reduce(lambda a, b: Binary("||", a, b, Type.BOOLEAN), conditions))
+    return Filter(join("||", conditions))
 
 
 def _difference_json(

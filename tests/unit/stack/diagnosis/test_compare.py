@@ -11,6 +11,8 @@ from kit.stack.spans import batch, of_service, span
 from zerostate.cli.main import main
 from zerostate.cli.stack.comparison import compare, table
 from zerostate.errors import InvalidQueryError
+from zerostate.stack.diagnosis.attributes.redundancy import scopes
+from zerostate.stack.diagnosis.trace_sample import condition_of
 
 _HEADERS = ("SELECTED", "OTHERS")
 _HOUR_MS = 3_600_000
@@ -235,3 +237,13 @@ def test_shares_are_weighted_for_sampling():
         "share": 0.2,
     }
     assert "Figures are estimated from sampled spans." in table(result, _HEADERS)
+
+
+def test_conditions_on_one_exception_event_are_not_part_of_the_scope():
+    error = 'event.exception.type = "A" && event.exception.message = "b"'
+    selection = condition_of(f'name = "pay" && span.tier = "free" && {error}')
+
+    narrowest, _ = scopes(selection)
+
+    assert narrowest[0] == condition_of('name = "pay" && span.tier = "free"')
+    assert narrowest[1] == condition_of(error)

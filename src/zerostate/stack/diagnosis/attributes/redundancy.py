@@ -1,19 +1,12 @@
 """Detection of attributes that are redundant with a span selection, and of its scope."""
 
 from collections.abc import Callable, Iterator
-from functools import reduce
 from typing import Final
 
 from zerostate.stack.diagnosis.attributes.attribute_comparison import Counts
 from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS, NAMESPACE_KEY
-from zerostate.stack.traceql.syntax import (
-    Attribute,
-    Binary,
-    Expression,
-    Field,
-    Type,
-    Unary,
-)
+from zerostate.stack.traceql.syntax import Attribute, Expression, operands
+from zerostate.stack.traceql.tree import fields_in, join
 from zerostate.trace_analysis.conventions import EPHEMERAL, ROUTE, is_outcome
 
 _SERVICE: Final = frozenset(("service.name", NAMESPACE_KEY, *ENVIRONMENT_KEYS))
@@ -26,8 +19,8 @@ def scopes(condition: Expression | None) -> Iterator[tuple[Expression, Expressio
 
     The baseline must satisfy the scope too, or the comparison only describes the scope.
     """
-    terms = list(_conjuncts(condition))
-    fields = [set(field_names(term)) for term in terms]
+    terms = list(operands(condition, "&&"))
+    fields = list(map(field_names, terms))
     context = [
         not any(name == "duration" or is_outcome(name) for name in names)
         for names in fields
@@ -37,35 +30,20 @@ def scopes(condition: Expression | None) -> Iterator[tuple[Expression, Expressio
         scope = [term for term, shared in zip(terms, mask, strict=True) if shared]
         rest = [term for term, shared in zip(terms, mask, strict=True) if not shared]
         if scope and rest:
-            yield _conjunction(scope), _conjunction(rest)
+            yield join("&&", scope), join("&&", rest)
 
 
 def selects_only_services(condition: Expression | None) -> bool:
     """Return whether `condition` refers to nothing but the identity of services."""
-    fields = set(field_names(condition))
+    fields = field_names(condition)
     return "service.name" in fields and fields <= _SERVICE
-
-
-def _conjuncts(condition: Expression | None) -> Iterator[Expression]:
-    match condition:
-        case Binary("&&", left, right):
-            yield from _conjuncts(left)
-            yield from _conjuncts(right)
-        case None:
-            return
-        case _:
-            yield condition
-
-
-def _conjunction(terms: list[Expression]) -> Expression:
-    return reduce(lambda a, b: Binary("&&", a, b, Type.BOOLEAN), terms)
 
 
 def redundancy_test(
     condition: Expression | None, selected: Counts, others: Counts
 ) -> Callable[[str], bool]:
     """Return a predicate for the scoped attribute names that are redundant with `condition`."""
-    fields = set(field_names(condition))
+    fields = field_names(condition)
     is_by_outcome = any(map(is_outcome, fields))
 
     def separates_resources(label: str) -> bool:
@@ -94,15 +72,9 @@ def redundancy_test(
     return is_redundant
 
 
-def field_names(condition: Expression | None) -> Iterator[str]:
-    """Yield the unscoped names of the fields that a condition references."""
-    match condition:
-        case Attribute(name=name):
-            yield name
-        case Field():
-            yield str(condition)
-        case Unary(operand=operand):
-            yield from field_names(operand)
-        case Binary(left=left, right=right):
-            yield from field_names(left)
-            yield from field_names(right)
+def field_names(condition: Expression | None) -> set[str]:
+    """Return the unscoped names of the fields that a condition references."""
+    return {
+        each.name if isinstance(each, Attribute) else str(each)
+        for each in fields_in(condition)
+    }
