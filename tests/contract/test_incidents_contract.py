@@ -9,7 +9,8 @@ import pytest
 from kit.stack.incidents import Clock
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import DATABASE, during, traffic
-from zerostate.stack.diagnosis.causes import SpanSet, find_causes
+from zerostate.stack.diagnosis.causes import find_causes
+from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.incidents.sources import Sources

@@ -10,16 +10,17 @@ from zerostate.stack.diagnosis.changes import Pairs
 from zerostate.stack.diagnosis.evidence import EvidenceReader, reason_json
 from zerostate.stack.diagnosis.fitting import fitting_records
 from zerostate.stack.diagnosis.incident_schemas import ComparedCause
+from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.diagnosis.trace_sample import within_budget
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import LogQuery, LogReader, Reader, TraceQuery
+from zerostate.stack.store import LogQuery, LogReader, Reader
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.reader_adapter import adapt_reader
-from zerostate.stack.traceql.syntax import Filter, SpansetExpression, is_span_level
+from zerostate.stack.traceql.syntax import Filter, is_span_level
 from zerostate.trace_analysis.changes.attribution import Attribution, attribute
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import seconds
@@ -37,14 +38,6 @@ _MAX_TRACES: Final = 500
 
 _MIN_SUMMARY_EVIDENCE: Final = 8.0
 """A sentence needs more evidence than a place in the list."""
-
-
-class SpanSet(NamedTuple):
-    """A query, the range in which its spans started, and their number, if it is known."""
-
-    spans: SpansetExpression
-    times: tuple[int, int]
-    size: int = 0
 
 
 class Causes(NamedTuple):
@@ -75,26 +68,19 @@ async def find_causes(
         with CPU_LIMITER:
             return attribute(now, before, both)
 
-    def describe() -> Causes:
-        with CPU_LIMITER:
-            if worse and worse[0].evidence >= _MIN_SUMMARY_EVIDENCE:
-                return Causes(
-                    list(map(_json, worse)), _regression(_exact(worse[0], pairs))
-                )
-            swapped = {key: (new, old) for key, (old, new) in pairs.items()}
-            better = attribute(before, now)
-            is_better = better and better[0].evidence >= _MIN_SUMMARY_EVIDENCE
-            summary = _improvement(_exact(better[0], swapped)) if is_better else ""
-            return Causes(list(map(_json, worse)), summary)
-
     worse = await asyncio.to_thread(rank)
-    result = await asyncio.to_thread(describe)
-    if worse and worse[0].evidence >= _MIN_SUMMARY_EVIDENCE:
-        evidence = EvidenceReader(adapt_reader(reader).analysis, *stores)
-        with suppress(StoreUnavailableError, QueryDeadlineError):
-            reasons = await _reasons(evidence, worse[0], sets)
-            result.causes[0]["reasons"] = list(map(reason_json, reasons))
-    return result
+    causes = list(map(_json, worse))
+    if not _is_certain(worse):
+        return Causes(causes, await asyncio.to_thread(_improvement, now, before, pairs))
+    evidence = EvidenceReader(adapt_reader(reader).analysis, *stores)
+    with suppress(StoreUnavailableError, QueryDeadlineError):
+        reasons = await _reasons(evidence, worse[0], sets)
+        causes[0]["reasons"] = list(map(reason_json, reasons))
+    return Causes(causes, _regression(_exact(worse[0], pairs)))
+
+
+def _is_certain(ranked: list[Attribution]) -> bool:
+    return bool(ranked) and ranked[0].evidence >= _MIN_SUMMARY_EVIDENCE
 
 
 async def _reasons(
@@ -125,14 +111,7 @@ async def _sample(reader: Reader, spans: SpanSet) -> Spans:
         selected = SpanRange(query.condition, first_ns, last_ns)
         ids = await samples.matches(selected, _MAX_MATCHES)
     else:
-        page = await reader.find_spans(
-            TraceQuery(
-                traceql=query,
-                start_min_ns=first_ns,
-                start_max_ns=last_ns,
-                limit=_MAX_TRACES,
-            )
-        )
+        page = await reader.find_spans(spans.newest(_MAX_TRACES))
         ids = [(row.span.trace_id, row.span.span_id) for row in page.spans]
     trace_ids = list(dict.fromkeys(trace_id for trace_id, _ in ids))[:_MAX_TRACES]
     sizes = await adapt_reader(reader).analysis.sizes(trace_ids)
@@ -204,7 +183,12 @@ def _regression(each: Attribution) -> str:
     return f"{text}; its median self time is about {own}{inner}."
 
 
-def _improvement(each: Attribution) -> str:
+def _improvement(now: Spans, before: Spans, pairs: Pairs) -> str:
+    with CPU_LIMITER:
+        better = attribute(before, now)
+    if not _is_certain(better):
+        return ""
+    each = _exact(better[0], {key: (new, old) for key, (old, new) in pairs.items()})
     if each.after <= each.before:
         return ""
     verb = "fails less often" if each.effect is Effect.FAILING else "is faster"

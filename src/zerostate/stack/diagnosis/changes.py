@@ -4,15 +4,16 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, TypeAlias
 
-from zerostate.errors import QueryDeadlineError
 from zerostate.stack.diagnosis.schemas import (
     CallMetrics,
     OperationChange,
     OperationChanges,
 )
-from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery
+from zerostate.stack.diagnosis.span_set import SpanSet
+from zerostate.stack.store import Labels, Reader
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import (
@@ -28,7 +29,6 @@ from zerostate.stack.traceql.syntax import (
     Intrinsic,
     MetricsFunction,
     Scope,
-    Series,
     SpansetExpression,
     SpansetOr,
 )
@@ -41,9 +41,6 @@ MAX_OPERATIONS: Final = 100
 
 Operation: TypeAlias = tuple[Service, str, str]
 """Service, name and kind."""
-
-SpanSet: TypeAlias = tuple[SpansetExpression, tuple[int, int]]
-"""A query and the range in which its spans started."""
 
 _OPERATION: Final[tuple[Attribute | Field, ...]] = (
     Attribute(Scope.RESOURCE, "service.name"),
@@ -100,31 +97,9 @@ Pairs: TypeAlias = Mapping[tuple[str, str], tuple[Calls, Calls]]
 """The calls of the baseline and of the selection, by service and operation."""
 
 
-async def calls_of(
-    reader: Reader, spans: SpansetExpression, times: tuple[int, int]
-) -> Mapping[Operation, Calls]:
-    """Return per-operation metrics of the spans that started in the range `times`.
-
-    Raises:
-        QueryDeadlineError: The query timed out.
-    """
-
-    async def fetch(
-        measure: MetricsFunction, *, extrapolate: bool = True
-    ) -> SeriesPage:
-        start_ns, end_ns = times
-        query = SeriesQuery(
-            metrics=Series(spans, measure),
-            start_ns=start_ns,
-            end_ns=end_ns,
-            step_ns=end_ns - start_ns,
-            extrapolate=extrapolate,
-        )
-        page = await reader.series(query)
-        if page.is_partial:
-            raise QueryDeadlineError("query timed out; narrow the time range")
-        return page
-
+async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]:
+    """Return the metrics of each operation. Raises like `SpanSet.totals`."""
+    fetch = partial(spans.totals, reader, extrapolate=True)
     counts: Counter[Operation] = Counter()
     errors: Counter[Operation] = Counter()
     for series in (await fetch(_COUNTS)).series:
@@ -202,15 +177,15 @@ async def compare_operations(
     reader: Reader, selection: SpanSet, baseline: SpanSet, now_ns: int
 ) -> tuple[OperationChanges, Pairs]:
     """Return the metrics of each operation in both sets, for the response and by name."""
-    now, before = await calls_of(reader, *selection), await calls_of(reader, *baseline)
+    now, before = await _calls_of(reader, selection), await _calls_of(reader, baseline)
     lengths_s = None
-    if selection[1] == baseline[1]:
+    if selection.times == baseline.times:
         # Versions: other services are irrelevant, and each ran for an unknown time.
         services = {service for service, _, _ in now}
         before = {key: calls for key, calls in before.items() if key[0] in services}
     else:
         coverage = Coverage.of(await reader.start_range(), now_ns, now_ns)
-        lengths_s = [coverage.seconds(*times) for _, times in (selection, baseline)]
+        lengths_s = [coverage.seconds(*each.times) for each in (selection, baseline)]
     body: OperationChanges = {"operations": changes(now, before, lengths_s)}
     if any(calls.weight > 1 for calls in (*now.values(), *before.values())):
         body["estimated"] = True

@@ -2,10 +2,10 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Final, final
 
 from zerostate.clock import Clock
-from zerostate.errors import QueryDeadlineError
 from zerostate.stack.diagnosis.attributes.attribute_comparison import (
     MIN_SPANS,
     Counts,
@@ -19,7 +19,7 @@ from zerostate.stack.diagnosis.attributes.redundancy import (
     scopes,
     selects_only_services,
 )
-from zerostate.stack.diagnosis.causes import Causes, SpanSet, find_causes
+from zerostate.stack.diagnosis.causes import Causes, find_causes
 from zerostate.stack.diagnosis.changes import Pairs, compare_operations, restricted
 from zerostate.stack.diagnosis.failure_summary import summarise_failures
 from zerostate.stack.diagnosis.schemas import (
@@ -29,9 +29,10 @@ from zerostate.stack.diagnosis.schemas import (
     OperationChanges,
     Share,
 )
+from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import LogReader, Reader, SeriesPage, SeriesQuery
+from zerostate.stack.store import LogReader, Reader, SeriesPage
 from zerostate.stack.store.evaluation.series import BASELINE, SELECTION, TOTAL
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.traceql.syntax import (
@@ -43,7 +44,6 @@ from zerostate.stack.traceql.syntax import (
     Intrinsic,
     Literal,
     MetricsFunction,
-    Series,
     SpansetExpression,
     SpansetOr,
     Type,
@@ -110,15 +110,17 @@ class Comparer:
         operations: OperationChanges = {}
         pairs: Pairs = {}
         scope = None
+        start_ns, end_ns = within or times
+        period = max(start_ns, times[0]), min(end_ns, times[1])
         selection = split if isinstance(split, Filter) else None
         if isinstance(split, Filter):
             scope, rest, (selected, others) = await self._count_in_scope(
                 base_query, split, times, within
             )
-            sets = _sides(scope or base_query, rest, times, within)
+            sets = _sides(scope or base_query, rest, times, period)
             if sets and within is None and _picks_version(rest):
                 operations, pairs = await compare_operations(
-                    self._reader, sets[0][:2], sets[1][:2], self._clock.wall_ns()
+                    self._reader, *sets, self._clock.wall_ns()
                 )
         else:
             selected, _ = await self._count(base_query, ALL_SPANS, times)
@@ -128,10 +130,7 @@ class Comparer:
                 SpanSet(base_query, split, others.spans),
             )
             operations, pairs = await compare_operations(
-                self._reader,
-                (base_query, times),
-                (base_query, split),
-                self._clock.wall_ns(),
+                self._reader, *sets, self._clock.wall_ns()
             )
         is_whole_service = bool(
             selection
@@ -173,8 +172,6 @@ class Comparer:
         body |= {"estimated": True} if max(selected.weight, others.weight) > 1 else {}
         has_failed = selected.values.get("status", {}).keys() == {"error"}
         if selection and not operations and (has_failed or is_whole_service):
-            start_ns, end_ns = within or times
-            period = max(start_ns, times[0]), min(end_ns, times[1])
             text = await self._origins(base_query, selection, period, ranked)
             if is_whole_service:
                 text = f"{text} {_WHOLE_SERVICE}".strip()
@@ -202,7 +199,9 @@ class Comparer:
         failed = spans and restricted(spans, _FAILED)
         if failed is None or score >= _STRONG_SCORE:
             return ""
-        summary = await summarise_failures(self._reader, self._logs, failed, times)
+        summary = await summarise_failures(
+            self._reader, self._logs, SpanSet(failed, times)
+        )
         return summary.text if summary and summary.share > score else ""
 
     async def _count_in_scope(
@@ -229,24 +228,7 @@ class Comparer:
         times: tuple[int, int],
         within: tuple[int, int] | None = None,
     ) -> tuple[Counts, Counts]:
-        start_ns, end_ns = times
-
-        async def fetch(
-            measure: Compare | MetricsFunction, *, extrapolate: bool
-        ) -> SeriesPage:
-            page = await self._reader.series(
-                SeriesQuery(
-                    metrics=Series(base_query, measure),
-                    start_ns=start_ns,
-                    end_ns=end_ns,
-                    step_ns=end_ns - start_ns,
-                    extrapolate=extrapolate,
-                )
-            )
-            if page.is_partial:
-                raise QueryDeadlineError("query timed out; narrow the time range")
-            return page
-
+        fetch = partial(SpanSet(base_query, times).totals, self._reader)
         selected = Compare(selection, MAX_VALUES, *(within or (None, None)))
         page = await fetch(selected, extrapolate=False)
         stored = _counts(page, SELECTION), _counts(page, BASELINE)
@@ -269,17 +251,15 @@ def _sides(
     spans: SpansetExpression,
     selection: Filter,
     times: tuple[int, int],
-    within: tuple[int, int] | None,
+    period: tuple[int, int],
 ) -> tuple[SpanSet, SpanSet] | None:
-    """Return the selected spans and the others, if filters can express them."""
+    """Return the selected spans in `period` and the others, if filters can express them."""
     if (condition := selection.condition) is None:
         return None
     selected = restricted(spans, condition)
     others = restricted(spans, Unary("!", condition, Type.BOOLEAN))
     if selected is None or others is None:
         return None
-    start_ns, end_ns = within or times
-    period = max(start_ns, times[0]), min(end_ns, times[1])
     return SpanSet(selected, period), SpanSet(others, times)
 
 

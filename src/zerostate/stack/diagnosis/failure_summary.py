@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser, TraceError
+from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.diagnosis.trace_sample import sample_traces
-from zerostate.stack.store import LogReader, Reader, TraceQuery
+from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.reader_adapter import adapt_reader
-from zerostate.stack.traceql.syntax import SpansetExpression
 
 MAX_DIAGNOSED_TRACES: Final = 60
 """Sample size; a trace may cost one log query."""
@@ -28,19 +28,10 @@ class FailureSummary(NamedTuple):
 
 
 async def summarise_failures(
-    reader: Reader,
-    logs: LogReader | None,
-    failed: SpansetExpression,
-    times: tuple[int, int],
+    reader: Reader, logs: LogReader | None, failed: SpanSet
 ) -> FailureSummary | None:
-    """Describe the most frequent causes among the traces of the `failed` spans in `times`."""
-    query = TraceQuery(
-        traceql=failed,
-        start_min_ns=times[0],
-        start_max_ns=times[1] - 1,
-        limit=_MAX_CANDIDATES,
-    )
-    page = await reader.find_spans(query)
+    """Describe the most frequent causes among the traces of the `failed` spans."""
+    page = await reader.find_spans(failed.newest(_MAX_CANDIDATES))
     ids = list(dict.fromkeys(row.span.trace_id for row in page.spans))
     size = min(len(ids), MAX_DIAGNOSED_TRACES)
     sample = [ids[index * len(ids) // size] for index in range(size)]

@@ -7,10 +7,10 @@ from typing import Final
 import pyarrow as pa
 
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.otlp import Span
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import Reader, TraceQuery, outlines_in
-from zerostate.stack.traceql.syntax import SpansetExpression
+from zerostate.stack.store import Reader, outlines_in
 from zerostate.trace_analysis.self_time import self_times_ns
 
 MAX_SAMPLED_SPANS: Final = 30
@@ -23,23 +23,13 @@ _MAX_READ_SPANS: Final = 50_000
 """Maximum total number of spans to load; sampling stops at this limit."""
 
 
-async def sample_self_times_ns(
-    reader: Reader, spans: SpansetExpression, times: tuple[int, int]
-) -> list[int]:
-    """Return the self times of a sample of the spans that started in the range `times`.
+async def sample_self_times_ns(reader: Reader, spans: SpanSet) -> list[int]:
+    """Return the self times of a sample of the spans.
 
     Raises:
         QueryDeadlineError: The query timed out.
     """
-    start_ns, end_ns = times
-    page = await reader.find_spans(
-        TraceQuery(
-            traceql=spans,
-            start_min_ns=start_ns,
-            start_max_ns=end_ns - 1,
-            limit=_MAX_CANDIDATES,
-        )
-    )
+    page = await reader.find_spans(spans.newest(_MAX_CANDIDATES))
     if page.is_partial:
         raise QueryDeadlineError("query timed out; narrow the time range")
     sample: list[int] = []

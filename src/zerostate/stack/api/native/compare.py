@@ -16,6 +16,7 @@ from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.diagnosis.compare import ALL_SPANS, Comparer
 from zerostate.stack.diagnosis.self_time import sample_self_times_ns
+from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.traceql import parse
@@ -76,11 +77,9 @@ class CompareApi:
 
     async def _self_time(self, request: Request) -> Response:
         params = request.query_params
-        sample = await sample_self_times_ns(
-            self._reader,
-            _spans(params, "q") or ALL_SPANS,
-            range_ns(params, self._clock.wall_ns()),
-        )
+        query = _spans(params, "q") or ALL_SPANS
+        times = range_ns(params, self._clock.wall_ns())
+        sample = await sample_self_times_ns(self._reader, SpanSet(query, times))
         mean_us = statistics.fmean(sample) / NS_PER_US if sample else None
         return json_response(SelfTime(sampledSpans=len(sample), mean=mean_us))
 

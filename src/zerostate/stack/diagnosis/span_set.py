@@ -1,0 +1,49 @@
+"""The spans that match a query in a time range, and the queries about them."""
+
+from typing import NamedTuple
+
+from zerostate.errors import QueryDeadlineError
+from zerostate.stack.store import Reader, SeriesPage, SeriesQuery, TraceQuery
+from zerostate.stack.traceql.syntax import (
+    Compare,
+    MetricsFunction,
+    Series,
+    SpansetExpression,
+)
+
+
+class SpanSet(NamedTuple):
+    """A query, the range in which its spans started, and their number, if it is known."""
+
+    spans: SpansetExpression
+    times: tuple[int, int]
+    size: int = 0
+
+    def newest(self, limit: int) -> TraceQuery:
+        return TraceQuery(
+            traceql=self.spans,
+            start_min_ns=self.times[0],
+            start_max_ns=self.times[1] - 1,
+            limit=limit,
+        )
+
+    async def totals(
+        self, reader: Reader, measure: Compare | MetricsFunction, *, extrapolate: bool
+    ) -> SeriesPage:
+        """Return series with one step for the whole range.
+
+        Raises:
+            QueryDeadlineError: The query timed out.
+        """
+        start_ns, end_ns = self.times
+        query = SeriesQuery(
+            metrics=Series(self.spans, measure),
+            start_ns=start_ns,
+            end_ns=end_ns,
+            step_ns=end_ns - start_ns,
+            extrapolate=extrapolate,
+        )
+        page = await reader.series(query)
+        if page.is_partial:
+            raise QueryDeadlineError("query timed out; narrow the time range")
+        return page
