@@ -7,7 +7,6 @@ of each shape are loaded, so a burst neither hides other errors nor takes longer
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Final, NamedTuple, final
 
 import numpy as np
@@ -16,9 +15,7 @@ import pyarrow.compute as pc
 
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
-from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser, TraceError
 from zerostate.stack.diagnosis.error_signature import Failure
-from zerostate.stack.diagnosis.fitting import fitting_traces
 from zerostate.stack.diagnosis.logged_errors import (
     MAX_LOADED_SHAPES,
     Listing,
@@ -33,12 +30,10 @@ from zerostate.stack.diagnosis.trace_sample import (
     condition_of,
     within_budget,
 )
-from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS, SCHEMA
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.capabilities.analysis import TraceSize
-from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.conventions import first_text
@@ -62,9 +57,6 @@ _MAX_LOADED_SPANS: Final = 5 * MAX_READ_SPANS
 
 _MAX_LARGE_TRACES: Final = 10
 """Maximum number of traces that are too large to load and are diagnosed by outline."""
-
-_REUSE_NS: Final = 10 * MINUTE_NS
-"""Maximum age of a diagnosis, which also depends on log records and on other traces."""
 
 MAX_CUT_NS: Final = 10 * MINUTE_NS
 """The longest time between a log record and the start of a failed span that explains it."""
@@ -116,14 +108,8 @@ class Failures(NamedTuple):
 class FailureSearch:
     def __init__(self, reader: Reader, logs: LogReader | None, clock: Clock) -> None:
         self._analysis = adapt_reader(reader).analysis
-        self._clock = clock
-        self._cache = TraceCache[Failure | None](self._analysis, clock)
+        self._cache = TraceCache(reader, logs, clock)
         self._logged = LoggedErrors(logs, self._analysis)
-        self._new_diagnoser = partial(ErrorDiagnoser, logs, reader)
-        self._diagnoser: tuple[tuple[int, ...], ErrorDiagnoser] = (
-            (),
-            self._new_diagnoser(),
-        )
 
     async def search(self, window: Window) -> Failures:
         timeout_s = SEARCH_TIMEOUT_S
@@ -149,17 +135,17 @@ class FailureSearch:
 
     async def stack_trace(self, failure: Failure) -> str:
         """Load the stack trace of a failure; empty if it has none or is no longer stored."""
-        causes: Sequence[TraceError | None] = ()
+        cause = None
         if failure.impact == "logged":
             service = failure.signature.service.name
             causes = await self._logged.records_at(service, failure.start_ns)
-            causes = [
+            own = (
                 c for c in causes if Failure.of(c).fingerprint == failure.fingerprint
-            ]
+            )
+            cause = next(own, None)
         else:
             with suppress(TraceNotFoundError):
-                causes = [await self._diagnoser[1].diagnose(failure.trace_id)]
-        cause = next(iter(causes), None)
+                cause = await self._cache.diagnoser.diagnose(failure.trace_id)
         return first_text(cause.exception, "exception.stacktrace") if cause else ""
 
     async def _outside_cut_traces(
@@ -258,50 +244,8 @@ class FailureSearch:
             (key for key in trace_ids if key not in large), sizes, _MAX_LOADED_SPANS
         )
         chosen |= {key: sizes[key] for key in large[:_MAX_LARGE_TRACES]}
-        # It remembers the service at each address, whose lookup is a structural query.
-        times_ns = window.end_ns, self._clock.wall_ns()
-        epoch = self._analysis.generation, *(each // _REUSE_NS for each in times_ns)
-        if self._diagnoser[0] != epoch:
-            self._diagnoser = epoch, self._new_diagnoser()
         with_logs = await asyncio.to_thread(logged.traces_among, list(chosen))
-        analyse = partial(self._analyse, self._diagnoser[1], with_logs)
-        return await self._cache.results(chosen, analyse, with_logs)
-
-    async def _analyse(
-        self,
-        diagnoser: ErrorDiagnoser,
-        with_logs: set[bytes],
-        sizes: dict[bytes, TraceSize],
-    ) -> dict[bytes, tuple[Failure | None, float]]:
-        small = [key for key in sizes if sizes[key].span_count <= MAX_READ_SPANS]
-        traces = await fitting_traces(self._analysis, small)
-        await asyncio.to_thread(diagnoser.addresses.observe, traces.values())
-        causes = {}
-        for key in sizes:
-            # A trace that has too many spans leaves the search incomplete.
-            with suppress(TraceNotFoundError, TooManySpansError), attempt(keep=False):
-                causes[key] = await (
-                    diagnoser.diagnose_loaded(traces[key])
-                    if key in traces
-                    else diagnoser.diagnose(key)
-                )
-        now_ns = self._clock.wall_ns()
-
-        def expiring() -> dict[bytes, tuple[Failure | None, float]]:
-            results = {}
-            for key, cause in causes.items():
-                # The id spreads the expiry of the traces that were diagnosed together.
-                reuse_ns = _REUSE_NS * (0.5 + key[-1] / 512)
-                if cause and (
-                    key in with_logs or cause.row.span.kind == SpanKind.CLIENT
-                ):
-                    # The older a trace, the less likely are further log records, and
-                    # late spans that identify the server of a call.
-                    reuse_ns = min(reuse_ns, abs(now_ns - cause.row.span.end_ns))
-                results[key] = cause and Failure.of(cause), now_ns + reuse_ns
-            return results
-
-        return await asyncio.to_thread(expiring)
+        return await self._cache.failures(chosen, with_logs, window.end_ns)
 
 
 def _ranks(keys: np.ndarray) -> np.ndarray:
