@@ -1,7 +1,6 @@
 """The error origin of a stored trace, which the web UI, the CLI and MCP present."""
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -109,7 +108,7 @@ class ErrorDiagnoser:
     async def diagnose_loaded(self, trace: Trace) -> TraceError | None:
         """Like `diagnose`, but omit the log query if a leaf span with an exception failed."""
         outlines = [
-            outline_of(row, "true" if _exception_events(row.span) else "false")
+            outline_of(row, "true" if exception_events(row.span) else "false")
             for row in trace.spans
         ]
         spans, origin, _ = await asyncio.to_thread(_locate, outlines, {}, {})
@@ -180,7 +179,7 @@ class ErrorDiagnoser:
         elif is_call and (name := await self._responder(origin, attributes, callee)):
             service = name
             headline = f"{name} returned {status.text} to {origin.service}{note}"
-        url = _url(attributes)
+        url = URL_PARTS.match(first_text(attributes, *keys.URL))
         # HTTP client spans are named after the method alone.
         is_method = origin.kind == SpanKind.CLIENT and " " not in origin.name
         path = url["path"] if url and is_method else None
@@ -191,7 +190,7 @@ class ErrorDiagnoser:
             "operation": f"{origin.name} {path}" if path else origin.name,
             "message": _message(span, exception_text(log or ())),
         }
-        events = _exception_events(span)
+        events = exception_events(span)
         exception = dict(events[-1].attributes if events else log or ())
         kind, message, stacktrace = exception_fields(exception)
         # The chain of a call without a response only describes the caller's HTTP client.
@@ -370,7 +369,7 @@ def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[s
 
 
 def _message(span: Span, logged: str) -> str:
-    events = reversed(_exception_events(span))
+    events = reversed(exception_events(span))
     text = next((exception_text(event.attributes) for event in events), "")
     attributes = dict(span.attributes)
     status = http_status(attributes)
@@ -386,20 +385,15 @@ def shortened(text: str) -> str:
     )
 
 
-def _exception_events(span: Span) -> list[Event]:
+def exception_events(span: Span) -> list[Event]:
     return [event for event in span.events if event.name == "exception"]
 
 
 def exception_fields(attributes: Mapping[str, AnyValue]) -> list[str]:
-    names = "type", "message", "stacktrace"
-    return [first_text(attributes, f"exception.{name}") for name in names]
+    return [first_text(attributes, key) for key in keys.EXCEPTION]
 
 
 def exception_text(attributes: Attributes) -> str:
     values = dict(attributes)
     parts = (values.get(key) for key in ("exception.type", "exception.message"))
     return ": ".join(part for part in parts if isinstance(part, str) and part)
-
-
-def _url(attributes: Mapping[str, AnyValue]) -> re.Match[str] | None:
-    return URL_PARTS.match(first_text(attributes, *keys.URL))

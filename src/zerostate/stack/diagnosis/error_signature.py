@@ -10,6 +10,7 @@ from zerostate.stack.diagnosis.error_origin import (
     HANDLED_NOTE,
     MAX_MESSAGE_CHARS,
     TraceError,
+    exception_events,
     exception_fields,
     shortened,
 )
@@ -75,9 +76,7 @@ class Signature(NamedTuple):
             and not isinstance(code, bool)
         )
         field, message = "statusMessage", span.status.message
-        events = [
-            dict(event.attributes) for event in span.events if event.name == "exception"
-        ]
+        events = [dict(event.attributes) for event in exception_events(span)]
         if message and events:
             # Much cheaper to evaluate than the events, and it usually repeats them.
             prefix, colon, _ = message.partition(": ")

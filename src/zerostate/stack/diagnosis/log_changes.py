@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, TypeAlias
 
+from zerostate.stack.diagnosis.error_origin import exception_fields
 from zerostate.stack.diagnosis.fitting import fitting_page
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog
@@ -169,10 +170,7 @@ def _compare(
 
 
 def exception_of(log: StoredLog) -> tuple[str, ...]:
-    attributes = dict(log.record.attributes)
-    return tuple(
-        conventions.first_text(attributes, key) for key in conventions.EXCEPTION
-    )
+    return tuple(exception_fields(dict(log.record.attributes)))
 
 
 def message_in(log: StoredLog) -> Message:
