@@ -4,11 +4,10 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.clock import Clock
 from zerostate.stack.diagnosis.error_search import Failures, FailureSearch
 from zerostate.stack.diagnosis.error_signature import Failure, Signature
 from zerostate.stack.diagnosis.schemas import (
@@ -19,7 +18,6 @@ from zerostate.stack.diagnosis.schemas import (
 )
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import LogReader, Reader
 from zerostate.trace_analysis.error_fingerprint import normalise_message
 
 TREND_STEPS: Final = 30
@@ -45,19 +43,9 @@ class Grouping(NamedTuple):
     examples: dict[str, Failure]
 
 
-@final
-class ErrorGrouper:
-    """Groups the failed traces and logged exceptions of a window."""
-
-    def __init__(self, reader: Reader, logs: LogReader | None, clock: Clock) -> None:
-        self.search: Final = FailureSearch(reader, logs, clock)
-
-    async def groups(self, window: Window) -> Grouping:
-        failures = await self.search.search(window)
-        return await asyncio.to_thread(_grouping, failures, window)
-
-    async def stack_trace(self, grouping: Grouping, group_id: str) -> str:
-        return await self.search.stack_trace(grouping.examples[group_id])
+async def error_groups(search: FailureSearch, window: Window) -> Grouping:
+    """Group the failed traces and logged exceptions of a window."""
+    return await asyncio.to_thread(_grouping, await search.search(window), window)
 
 
 def _step_ns(window: Window) -> int:

@@ -16,7 +16,8 @@ from typing import Final, NamedTuple, cast, final
 from msgspec.structs import replace
 
 from zerostate.errors import InvalidQueryError, StoreError, StoreUnavailableError
-from zerostate.stack.diagnosis.error_groups import ErrorGrouper, Grouping
+from zerostate.stack.diagnosis.error_groups import Grouping, error_groups
+from zerostate.stack.diagnosis.error_search import FailureSearch
 from zerostate.stack.diagnosis.schemas import (
     EnvironmentHistory,
     ErrorGroup,
@@ -59,8 +60,8 @@ class ErrorTriage:
     def __init__(self, reader: Reader, evaluator: Evaluator) -> None:
         self._clock, self._store = evaluator.clock, evaluator.sources.triage
         self._evaluator = evaluator
-        self.grouper: Final = ErrorGrouper(reader, evaluator.sources.logs, self._clock)
-        self.history: Final = ErrorHistory(reader, self.grouper.search, evaluator)
+        self.search: Final = FailureSearch(reader, evaluator.sources.logs, self._clock)
+        self.history: Final = ErrorHistory(reader, self.search, evaluator)
 
     def decisions(self) -> Mapping[str, Entry]:
         return self._store.entries(_DECISIONS)
@@ -68,9 +69,8 @@ class ErrorTriage:
     async def groups(self, window: Window) -> Grouping:
         """Return the groups with their `status` and `history`, and store their regressions."""
         results = await self._evaluator.stored.open()
-        grouping = await self.grouper.groups(
-            dataclasses.replace(window, results=results)
-        )
+        window = dataclasses.replace(window, results=results)
+        grouping = await error_groups(self.search, window)
         if not grouping.digests:
             return grouping
         is_complete = await self.history.catch_up()

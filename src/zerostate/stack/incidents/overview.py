@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final, final
 
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
+from zerostate.stack.diagnosis.error_groups import error_groups
 from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.incidents.error_triage import ErrorTriage
@@ -47,5 +48,5 @@ class OverviewAnalysis:
         ):
             window = await Window.load(self._reader, (now_ns - _RANGE_NS, now_ns))
             window = replace(window, results=await self._evaluator.stored.open())
-            await self._errors.grouper.groups(window)
+            await error_groups(self._errors.search, window)
             await self._ranker.findings(window)

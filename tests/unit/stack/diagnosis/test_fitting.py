@@ -11,6 +11,7 @@ from kit.stack.incidents import watched
 from kit.stack.logs import log_request, text_record
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.diagnosis import fitting
+from zerostate.stack.diagnosis.error_groups import error_groups
 from zerostate.stack.diagnosis.error_search import FailureSearch
 from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.log_changes import Periods, Scope, log_changes
@@ -56,7 +57,7 @@ async def _errors(stack):
     errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
     assert await errors.history.catch_up(inf)
     window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
-    return (await errors.grouper.groups(window))[0]
+    return (await error_groups(errors.search, window))[0]
 
 
 def test_sample_has_the_first_traces_that_fit():

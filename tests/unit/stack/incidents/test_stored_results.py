@@ -13,7 +13,8 @@ from kit.stack.incidents import erase
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.diagnosis import findings
-from zerostate.stack.diagnosis.error_groups import ErrorGrouper
+from zerostate.stack.diagnosis.error_groups import error_groups
+from zerostate.stack.diagnosis.error_search import FailureSearch
 from zerostate.stack.diagnosis.findings import FindingRanker
 from zerostate.stack.diagnosis.trace_sample import Window, condition_of
 from zerostate.stack.incidents import result_table
@@ -73,7 +74,8 @@ class _Stack:
         window = await Window.load(self.reader, times)
         if is_stored:
             window = replace(window, results=await self.evaluator.stored.open())
-        errors = await ErrorGrouper(self.reader, None, self.clock).groups(window)
+        search = FailureSearch(self.reader, None, self.clock)
+        errors = await error_groups(search, window)
         return errors.body, await FindingRanker(self.reader, self.clock).findings(
             window
         )
