@@ -79,6 +79,17 @@ def test_attribute_is_a_reason(with_store, affected, healthy, text, test):
     assert count == len(_AFFECTED)
 
 
+@pytest.mark.parametrize("convert", [int, str])
+def test_codes_are_no_sizes(with_store, convert):
+    affected, healthy = (
+        [convert(first + n * 37 % 100) for n in range(41)] for first in (90_000, 10_000)
+    )
+
+    reasons, _ = _diagnose(with_store, _with_values(affected, healthy))
+
+    assert reasons == []
+
+
 @pytest.mark.parametrize("value", [(1, 2), ValueMap((("b", 1),))], ids=["array", "map"])
 def test_composite_attribute_is_no_reason(with_store, value):
     reasons, _ = _diagnose(with_store, _with_values([value], ["other"]))

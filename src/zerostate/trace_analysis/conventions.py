@@ -348,6 +348,21 @@ RESULTS: Final = (
 )
 """Matches the attributes that a failure itself changes."""
 
+IDENTIFIERS: Final = (
+    rf"{_WORD_START}(?<![._]per[._])"
+    r"(?i:id|uu?id|guid|pid|key|hash|code|number|no|nr|ref|serial|sku|isbn|ean"
+    r"|zip|(?:zip|post|postal|bar)code|phone|port|version|revision|build|type|kind|status"
+    r"|category|region|zone|shard|partition|year"
+    r"|(?:tenant|user|customer|account|client|merchant|store|order|product)(?:id)?)[0-9]*$"
+)
+"""Matches the attributes whose last word names an identifier or a code."""
+
+QUANTITIES: Final = (
+    rf"{_WORD_START}(?i:size|length|count|total|amount|limit|depth|width|height"
+    r"|bytes|items|rows|tokens)(?![a-z])"
+)
+"""Matches the attributes that have the name or the unit of a quantity."""
+
 
 def is_outcome(key: str) -> bool:
     """Return whether an attribute or field describes the result of a span."""

@@ -43,6 +43,9 @@ _MIN_SIZE_RATIO: Final = 2
 
 _MAX_TREND: Final = 0.6
 
+_MIN_CODE_DIGITS: Final = 4
+"""Shorter numbers often have the same number of digits by chance."""
+
 _SIMILAR_EVIDENCE: Final = 0.85
 """Among values that separate the requests about equally well, the most useful is named."""
 
@@ -283,8 +286,27 @@ def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
             masks = mask(own), has_key, mask([e for e in entries if e.step in steps])
             chance = chance_of(len(wanted), len(values))
             yield Candidate(key, "=", wanted, origin, *masks, chance, is_of_process)
+        if _is_identifier(key.name, values):
+            continue
         if (large := _large(entries, is_affected, has_key)) is not None:
             yield Candidate(key, "≥", large[:1], origin, large[1], has_key, has_key)
+
+
+def _is_identifier(name: str, values: Collection[object]) -> bool:
+    """Return whether the numbers of an attribute name things, so that their order means nothing.
+
+    Their type cannot tell: ids are often integers, and ClickHouse stores sizes as strings.
+    """
+    if re.search(conventions.IDENTIFIERS, name):
+        return True
+    if re.search(conventions.QUANTITIES, name):
+        return False
+    # Codes have a fixed width, which sizes that differ severalfold seldom have.
+    texts = [str(each) for each in values]
+    width = len(texts[0])
+    return width >= _MIN_CODE_DIGITS and all(
+        each.isdigit() and len(each) == width for each in texts
+    )
 
 
 def _large(

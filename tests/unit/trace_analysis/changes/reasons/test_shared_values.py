@@ -134,6 +134,42 @@ def test_size_is_named_as_a_threshold(large):
     assert found.traces("attribute") == _ODD
 
 
+def _by_magnitude(key, smallest, convert=int):
+    """Return a recording in which the slow requests have various values from 90,000 on."""
+
+    def fields(at):
+        value = (90_000 if at % 2 else smallest) + at * 37 % 100
+        return {"facts": {key: convert(value)}} | slow(at in _ODD)
+
+    return requests(fields)
+
+
+@pytest.mark.parametrize("convert", [int, str])
+@pytest.mark.parametrize(
+    ("key", "smallest"),
+    [
+        ("zip", 10_000),
+        ("address.postal_code", 1),
+        ("customerId", 1),
+        ("http.request.header.x-account-number", 1),
+        ("size.id", 1),
+        ("destination", 10_000),
+    ],
+)
+def test_identifier_or_code_is_not_named_as_a_size(key, smallest, convert):
+    assert examine(_by_magnitude(key, smallest, convert)).reasons == {}
+
+
+@pytest.mark.parametrize(
+    ("key", "smallest"),
+    [("zip.size", 10_000), ("order.paid", 1), ("items_per_order", 1)],
+)
+def test_quantity_that_resembles_an_identifier_is_named_as_a_size(key, smallest):
+    found = examine(_by_magnitude(key, smallest, str))
+
+    assert found.reasons["attribute"].endswith(f"{key} ≥ 90003 {_HALVES}")
+
+
 def test_numeric_id_is_named_as_a_value_despite_an_outlier():
     def fields(at):
         tenant = 9_000 if at % 2 else 1 + at % 7
