@@ -177,6 +177,7 @@ def format_duration(duration_ns: int) -> str:
     """Format a duration in µs, ms or s with up to three significant digits."""
     if duration_ns < NS_PER_MS:
         return f"{duration_ns / NS_PER_US:.0f} µs"
-    if duration_ns < NS_PER_S:
+    # Three digits of a duration that rounds to 1,000 ms would need an exponent.
+    if round(duration_ns / NS_PER_MS) * NS_PER_MS < NS_PER_S:
         return f"{duration_ns / NS_PER_MS:.3g} ms"
     return f"{duration_ns / NS_PER_S:.3g} s"
