@@ -21,7 +21,7 @@ from zerostate.trace_analysis.changes.measure.statistics import median, regressi
 from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.changes.network.descriptions import describe_fault
 from zerostate.trace_analysis.changes.network.faults import is_of_network
-from zerostate.trace_analysis.changes.sentences import describe
+from zerostate.trace_analysis.changes.sentences import describe, typical
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
@@ -144,7 +144,7 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
     count = int(np.count_nonzero(served["start_s"] > first_s + _LEAD_S))
     state, mechanism = "unreachable", Mechanism.STOPPED
     symptom = describe(timeline.labels, main)
-    waited_s = median(main.rows["step_s"])
+    waited_s = typical(main.rows, "step_s")
     if waited_s >= _MIN_TIMEOUT_S:
         # A deadlock and a host that drops packets look the same to a caller.
         state, symptom = (

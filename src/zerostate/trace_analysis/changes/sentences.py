@@ -9,7 +9,8 @@ import numpy as np
 from zerostate.trace_analysis.changes.detector.records import Reason
 from zerostate.trace_analysis.changes.facts import Fact, fact, shorten_error
 from zerostate.trace_analysis.changes.measure.charges import Label, Signal
-from zerostate.trace_analysis.changes.measure.statistics import median
+from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.statistics import quantile
 from zerostate.trace_analysis.changes.symptoms import (
     Symptom,
     are_retries,
@@ -22,6 +23,13 @@ from zerostate.trace_analysis.changes.tracks import Effect
 MAX_SUMMARY_CHARS: Final = 400
 
 
+def typical(rows: Array, field: str) -> float:
+    """Return the median of a field by sampling weight, since tail sampling favours long requests."""
+    values, weights = rows[field].astype(float), rows["weight"]
+    upper, lower = quantile(values, weights), -quantile(-values, weights)
+    return (upper + lower) / 2
+
+
 def describe(labels: Sequence[Label], symptom: Symptom) -> Fact:
     """Return how the rows of a symptom differ from the usual ones."""
     series, effect, operation = symptom.series, symptom.effect, symptom.series.operation
@@ -31,7 +39,7 @@ def describe(labels: Sequence[Label], symptom: Symptom) -> Fact:
         return fact("failure", step=label.text, error=label.error)
     if effect is Effect.REJECTING:
         return fact("rejection", operation=operation, error=label.error)
-    calls, earlier = (round(median(each["calls"])) for each in (rows, usual))
+    calls, earlier = (round(typical(each, "calls")) for each in (rows, usual))
     of_calls = partial(fact, operation=operation, calls=calls)
     if are_retries(rows, usual):
         return of_calls("retried", step=label.text, usual=earlier or 1)
@@ -48,8 +56,8 @@ def describe(labels: Sequence[Label], symptom: Symptom) -> Fact:
         step=step,
         service=series.service,
         resource=series.resource,
-        time_s=median(rows["time_s"]),
-        usual_s=median(usual["time_s"]),
+        time_s=typical(rows, "time_s"),
+        usual_s=typical(usual, "time_s"),
         has_usual=bool(usual["calls"].any()),
     )
 

@@ -165,9 +165,14 @@ _PROOFS: Final = {
     "of_unanswered": "{hits:,} of {size:,} "
     + _SAMPLED
     + "requests that no service behind {service} recorded",
-    "misses": "{hits:,} of {size:,} {operation} requests, instead of {other_hits:,} of {others:,}",
+    "misses": "{hits:,} of {size:,} "
+    + _SAMPLED
+    + "{operation} requests, instead of {other_hits:,} of {others:,}",
     "calls_from": "{count:,} calls from {services:names}",
-    "released_calls": "it ran for {time_s:time}, and {hits:,} of {size:,} slow calls ended with it",
+    "in_requests": "in {count:,} " + _SAMPLED + "request{count:s} of {services:names}",
+    "released_calls": "it ran for {time_s:time}, and {hits:,} of {size:,} "
+    + _SAMPLED
+    + "slow calls ended with it",
     "database_time": "{share:least} of the {time_s:time} that {count:,} "
     + _SAMPLED
     + "slow requests spent in the database",

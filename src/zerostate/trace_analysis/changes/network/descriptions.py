@@ -10,9 +10,9 @@ import numpy as np
 from zerostate.trace_analysis.changes.facts import Fact, fact, shorten
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array
-from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import faults, tasks
+from zerostate.trace_analysis.changes.sentences import typical
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.tracks import Effect
 
@@ -90,7 +90,10 @@ def describe_fault(
         )
         return subject, state, fact("detail", symptom=symptom)
     timed = partial(
-        fact, time_s=median(main.rows["time_s"]), usual_s=main.usual_s, has_usual=True
+        fact,
+        time_s=typical(main.rows, "time_s"),
+        usual_s=typical(main.baseline, "time_s"),
+        has_usual=True,
     )
     if series.signal is Signal.OWN:
         program = series.operation.removeprefix(f"{tasks.EXECUTION} ")

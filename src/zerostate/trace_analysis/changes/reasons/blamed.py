@@ -20,19 +20,27 @@ def blamed_value(case: Case) -> Iterator[Reason]:
         yield Reason(
             mechanism,
             fact("cache_misses", cache=server, resource=case.main.series.resource),
-            fact("misses", **proof.counts, operation=case.main.series.operation),
+            fact(
+                "misses",
+                **proof.counts,
+                operation=case.main.series.operation,
+                is_sampled=case.main.rows["weight"].max() > 1,
+            ),
             case.query(),
         )
     elif mechanism is Mechanism.NAME_RESOLUTION:
         failed = [each for each in case.distinct if each.rows["failed"].any()]
         addresses = {each.series.server for each in failed}
+        # A row stands for all calls of one request to one address, however many failed.
+        rows = np.concatenate([case.timeline.rows[:0], *(e.rows for e in failed)])
         pattern = literal(f"(?s).*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
         yield Reason(
             mechanism,
             fact("unresolved", count=len(addresses)),
             fact(
-                "calls_from",
-                count=sum(len(each.rows) for each in failed),
+                "in_requests",
+                count=len(np.unique(rows["request"])),
+                is_sampled=rows["weight"].max(initial=1) > 1,
                 services=tuple(sorted({each.series.service for each in failed})),
             ),
             Query(

@@ -64,10 +64,17 @@ def blocking_call(case: Case) -> Iterator[Reason]:
         count = int((is_released & is_other[waiting["label"]]).sum())
         if count >= min_count:
             origin, time_s = timeline.origins[call["origin"]], float(call["time_s"])
+            proof = fact(
+                "released_calls",
+                time_s=time_s,
+                hits=count,
+                size=len(waiting),
+                is_sampled=waiting["weight"].max() > 1,
+            )
             yield Reason(
                 "blocker",
                 fact("blocker", step=text, service=origin.service),
-                fact("released_calls", time_s=time_s, hits=count, size=len(waiting)),
+                proof,
                 Query(
                     "traces",
                     f"{{ {of_service(origin)} && duration >= {int(time_s * 990)}ms }}",

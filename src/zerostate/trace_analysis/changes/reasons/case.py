@@ -208,8 +208,10 @@ class Case:
         return np.array([bool(each) for each in self.spans_of(sample.rows)], bool)
 
     def is_sampled(self, is_counted: Array) -> bool:
-        """Return whether only some of such requests of the `sample` were read."""
-        is_partial = (self.sample.requests.weights > 1) | ~self.is_read(self.sample)
+        """Return whether only some of such requests of the `sample` were recorded and read."""
+        rows, requests = self.sample
+        is_partial = (rows["weight"] > 1) | (requests.weights > 1)
+        is_partial |= ~self.is_read(self.sample)
         return bool(is_partial[is_counted].any())
 
     def counts(self, found: Confinement, *, is_sample: bool = True) -> Fact:

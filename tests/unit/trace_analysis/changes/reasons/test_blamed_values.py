@@ -163,7 +163,7 @@ def test_unresolved_names_of_several_hosts_are_one_incident(failure):
 
     assert found.cause == "name resolution"
     assert found.reasons == {
-        "name_resolution": "Name resolution failed for 2 addresses (80 calls from api, web)"
+        "name_resolution": "Name resolution failed for 2 addresses (in 80 requests of api, web)"
     }
     assert found.traces("name_resolution") == sorted([*FAULT] * 2)
 
