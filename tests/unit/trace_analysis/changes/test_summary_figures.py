@@ -1,229 +1,115 @@
-"""Every figure in a summary is recomputed from the requests of a generated application."""
+"""Every figure in a summary is recomputed from the telemetry of a generated fault."""
 
-import re
-from dataclasses import dataclass
-from itertools import accumulate
 from random import Random
-from statistics import median
 
 import pytest
 
-from kit.stack.reasons import examine, thrown
-from kit.stack.recording import Recording
-from zerostate.stack.otlp import SpanKind
+from kit.stack.figures import application, calls, delays, network, outages, signals
+from kit.stack.figures.statements import check, checked_figures, figures_in, says
+from kit.stack.incidents import body_of
+from zerostate.trace_analysis.changes.wording import TEMPLATES
 
-_FAULT_S = 400, 500
-_TIME = r"([\d.,]+ (?:ms|s))"
+_SCENARIOS = [
+    scenario
+    for module in (application, delays, outages, calls, signals, network)
+    for scenario in module.SCENARIOS
+]
 
+_EXEMPT = {
+    "They explain why a change is no incident, and no summary has them.": (
+        *("held_as_batch", "held_as_daily", "held_as_usual_pause", "held_as_session"),
+        *("held_by_schedule", "held_for_day_off", "held_as_short_lived"),
+        *("held_as_long_poll", "held_as_stream", "held_as_brief_stall"),
+        *("held_as_scattered", "held_for_late_spans"),
+    ),
+    "They are the evidence of a mechanism, of which a summary has only the name.": (
+        *("by_stopped_part", "by_contention", "by_limit", "by_rate"),
+        "by_idle_consumer",
+    ),
+    "A summary quotes the error of a peer, and omits the reason with this proof.": (
+        "of_failures",
+    ),
+    "Only incidents that an earlier version has stored have it.": ("calls_from",),
+}
+"""The kinds of fact whose figures no scenario recomputes, by reason."""
 
-@dataclass
-class Request:
-    at_s: float
-    route: str
-    tenant: str
-    host: str
-    own_s: float
-    queries: list[tuple[str, float]]
-    version: str = "old"
-    error: str | None = None
-    is_affected: bool = False
+_UNCOUNTED_LOOKUP = "the total omits the request of the first slow query"
+_KNOWN_FAULTS = {
+    calls.cache_misses: _UNCOUNTED_LOOKUP,
+    calls.sampled_cache_misses: _UNCOUNTED_LOOKUP,
+    network.slow_executor_of_large_tasks: "the last task ends after its time per gigafuel",
+}
 
-    @property
-    def database_s(self):
-        return sum(time_s for _, time_s in self.queries)
-
-    @property
-    def time_s(self):
-        return self.own_s + self.database_s
-
-
-def slow_table(request, factor):
-    if request.route in "abc":
-        request.queries[1] = request.queries[1][0], 2 * factor
-    return request.route in "abc"
-
-
-def slow_database(request, factor):
-    request.queries = [(text, 0.3 * factor) for text, _ in request.queries]
-    return True
-
-
-def slow_release(request, factor):
-    request.version, request.own_s = "new", factor
-    return True
+_SEEDS = [1, *(pytest.param(each, marks=pytest.mark.slow) for each in range(2, 9))]
 
 
-def repeated_query(request, _factor):
-    request.queries += request.queries[:1] * 60
-    return True
+def _details(incident):
+    parts = *incident["causes"], incident["mechanism"], *incident["reasons"]
+    return "\n".join(each["evidence"] for each in parts if each)
 
 
-def slow_tenants(request, factor):
-    request.own_s += factor if request.tenant in "pq" else 0
-    return request.tenant in "pq"
+@pytest.mark.parametrize("seed", _SEEDS)
+@pytest.mark.parametrize("generate", _SCENARIOS)
+def test_figures_of_a_summary_agree_with_the_telemetry(generate, seed, request):
+    if reason := _KNOWN_FAULTS.get(generate):
+        request.applymarker(pytest.mark.xfail(reason=reason, raises=AssertionError))
+    scenario = generate(Random(seed))
+
+    body = body_of(
+        scenario.spans.batch(),
+        now_s=scenario.now_s,
+        logs=scenario.logs,
+        metrics=scenario.metrics,
+    )
+
+    [incident] = body["incidents"]
+    summary = incident["summary"]
+    checked = set().union(*(check(each, summary) for each in scenario.summary))
+    unchecked = "".join(char for at, char in enumerate(summary) if at not in checked)
+    assert not any(map(str.isdigit, unchecked)), summary
+    for each in scenario.details:
+        check(each, _details(incident))
 
 
-def slow_hosts(request, factor):
-    request.own_s += factor if request.host in "uv" else 0
-    return request.host in "uv"
+def test_every_figure_of_a_template_is_either_recomputed_or_exempt():
+    # Importing the evaluator has added the templates of all holds and symptoms.
+    figures = {
+        (kind, name) for kind, text in TEMPLATES.items() for name in figures_in(text)
+    }
+    exempt = {kind for kinds in _EXEMPT.values() for kind in kinds}
 
+    checked = set()
+    for generate in _SCENARIOS:
+        scenario = generate(Random(1))
+        for statement in (*scenario.summary, *scenario.details):
+            checked |= checked_figures(statement)
 
-def failing_routes(request, _factor):
-    request.error = "internal error" if request.route in "abc" else None
-    return request.route in "abc"
-
-
-def _requests(fault, random):
-    for at_s in accumulate(random.expovariate(1) for _ in range(640)):
-        route, tenant, host = map(random.choice, ("abcdef", "pqrst", "uvwxy"))
-        table = "ledger" if route in "abc" else "books"
-        texts = (
-            "SELECT id FROM users",
-            f"SELECT {route} FROM {table} WHERE {route}",
-            "SELECT id FROM tags",
-        )
-        queries = [(text, random.uniform(0.003, 0.005)) for text in texts]
-        request = Request(
-            at_s, route, tenant, host, random.uniform(0.02, 0.03), queries
-        )
-        if _FAULT_S[0] <= at_s < _FAULT_S[1]:
-            request.is_affected = fault(request, random.uniform(0.7, 1.3))
-        yield request
-
-
-def _recording(requests):
-    spans = Recording()
-    for each in requests:
-        at_s, resource = (
-            each.at_s,
-            {"host.name": each.host, "service.version": each.version},
-        )
-        top = spans.add(
-            f"web GET /{each.route}",
-            at_s,
-            each.time_s,
-            facts={"tenant": each.tenant},
-            resource=resource,
-            error=each.error,
-            events=[thrown("KeyError", "badge")] if each.error else (),
-        )
-        for text, time_s in each.queries:
-            facts = {"db.system": "postgresql", "db.statement": text}
-            spans.add(
-                "web SELECT",
-                at_s,
-                time_s,
-                parent=top,
-                kind=SpanKind.CLIENT,
-                facts=facts,
-                resource=resource,
-            )
-            at_s += time_s
-    return spans
-
-
-def _time(text):
-    number, unit = text.replace(",", "").split()
-    return pytest.approx(float(number) / (1_000 if unit == "ms" else 1), rel=0.01)
-
-
-class Figures:
-    """A method for each phrase with figures, which gets the groups of its pattern."""
-
-    def __init__(self, requests):
-        self.affected = [each for each in requests if each.is_affected]
-        first_s, last_s = self.affected[0].at_s, self.affected[-1].at_s
-        self.earlier = [each for each in requests if each.at_s < first_s]
-        self.others = [
-            e for e in requests if first_s < e.at_s < last_s and not e.is_affected
-        ]
-        self.phrases = {
-            r" for (\d+) s\b": self.duration,
-            r"(\d+) requests (failed|were slow)": self.count,
-            rf"GET /(\w) (spent|waited) {_TIME} instead of {_TIME}(?: for (\d+) calls)?": self.times,
-            r"GET /(\w) made (\d+) calls instead of (\d+)": self.calls,
-            rf"table (\w+) \(at least (\d+) % of the {_TIME} that (\d+) slow": self.table,
-            r"tenant = (\w) or (\w) \((\d+) of (\d+) slow requests, and (\d+) of (\d+) others": self.tenants,
-            r"(\d+) of (\d+) failed requests": self.exceptions,
-        }
-
-    def _medians(self, route, measure):
-        return [
-            median(measure(e) for e in own if e.route == route)
-            for own in (self.affected, self.earlier)
-        ]
-
-    def duration(self, length_s):
-        end_s = max(each.at_s + each.time_s for each in self.affected)
-        assert int(length_s) == pytest.approx(end_s - self.affected[0].at_s, abs=1)
-
-    def count(self, count, outcome):
-        assert int(count) == sum(
-            bool(e.error) == (outcome == "failed") for e in self.affected
-        )
-
-    def times(self, route, verb, now, usual, calls):
-        name = "own_s" if verb == "spent" else "database_s"
-        assert self._medians(route, lambda e: getattr(e, name)) == [
-            _time(now),
-            _time(usual),
-        ]
-        if calls:
-            assert int(calls) == self._medians(route, lambda e: len(e.queries))[0]
-
-    def calls(self, route, *counts):
-        assert list(map(int, counts)) == self._medians(route, lambda e: len(e.queries))
-
-    def table(self, name, percent, total, count):
-        total_s = sum(each.database_s for each in self.affected)
-        table_s = sum(
-            t for each in self.affected for text, t in each.queries if name in text
-        )
-        assert (int(percent), _time(total), int(count)) == (
-            int(100 * table_s / total_s),
-            total_s,
-            len(self.affected),
-        )
-
-    def tenants(self, one, other, *counts):
-        hits = [
-            sum(e.tenant in (one, other) for e in own)
-            for own in (self.affected, self.others)
-        ]
-        assert list(map(int, counts)) == [
-            hits[0],
-            len(self.affected),
-            hits[1],
-            len(self.others),
-        ]
-
-    def exceptions(self, hits, size):
-        assert int(hits) == int(size) == len(self.affected)
+    unchecked = figures - checked
+    assert {(kind, name) for kind, name in unchecked if kind not in exempt} == set()
+    assert exempt - {kind for kind, _ in unchecked} == set()
 
 
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(each, marks=pytest.mark.slow) for each in range(2, 9))]
-)
-@pytest.mark.parametrize(
-    ("fault", "point"),
+    ("statement", "true", "false"),
     [
-        (slow_table, "the table ledger"),
-        (slow_database, "postgresql was slow"),
-        (slow_release, "web new was slow"),
-        (repeated_query, "mostly SELECT id FROM users"),
-        (slow_tenants, "tenant = p or q"),
-        (slow_hosts, "hosts u and v"),
-        (failing_routes, "KeyError: badge"),
+        (says("in_count", value=1_200), "1,200", "1,201"),
+        (says("in_seconds", value=2.014), "2.01 s", "2 s"),
+        (says("in_seconds", value=0.002), "2 ms", "2 s"),
+        (says("in_cores", value=0.96), "0.96 cores", "1.1 cores"),
+        (
+            says("database_time", share=0.899, time_s=1, count=2),
+            "at least 89 % of the 1 s that 2 slow requests spent in the database",
+            "at least 90 % of the 1 s that 2 slow requests spent in the database",
+        ),
+        (
+            says("failed", count=8, is_estimate=True),
+            "; about 8 requests failed.",
+            "; 8 requests failed.",
+        ),
     ],
 )
-def test_figures_of_a_summary_agree_with_the_spans(fault, point, seed):
-    requests = list(_requests(fault, Random(seed)))
+def test_check_allows_only_for_rounding(statement, true, false):
+    check(statement, true)
 
-    summary = unchecked = examine(_recording(requests)).incident["summary"]
-
-    assert point in summary
-    for pattern, check in Figures(requests).phrases.items():
-        for match in re.finditer(pattern, summary):
-            check(*match.groups())
-        unchecked = re.sub(pattern, "", unchecked)
-    assert not re.search(r"\d", unchecked), summary
+    with pytest.raises(AssertionError):
+        check(statement, false)

@@ -3,7 +3,8 @@
 import pytest
 
 from kit.stack.incidents import brief, causes
-from kit.stack.recording import MYSQL, Recording
+from kit.stack.recording import MYSQL
+from kit.stack.task_network import Network, peer_id
 from zerostate.errors import ERROR_CODES
 from zerostate.semconv import attributes, spans
 from zerostate.stack.otlp import SpanKind
@@ -15,63 +16,9 @@ _END_S = 400
 _CRASH = "peer_lost", "it crashed"
 
 
-def _id(name):
-    return f"12D3KooW{name:0>12}"
-
-
-class _Network(Recording):
-    """The spans that the requester alice exports, with those that executors return to it."""
-
-    def __init__(self):
-        super().__init__(scope="zerostate.node")
-
-    def span(self, name, at_s, time_s, *, by="alice", to=None, failure=None, **fields):
-        resource = {"peer.id": _id(by), "service.instance.id": _id(by)}
-        if by != "alice":
-            resource["zerostate.reported.by"] = _id(by)
-        facts = dict(fields.pop("facts", ())) | ({"peer.id": _id(to)} if to else {})
-        if failure:
-            facts["error.type"], fields["error"] = failure
-        fields.setdefault("kind", SpanKind.INTERNAL)
-        service = fields.pop("service", by)
-        return self.add(
-            f"{service} {name}", at_s, time_s, resource=resource, facts=facts, **fields
-        )
-
-    def task(self, executor, at_s, *, call_s=0.02, run_s=0.01, fuel=10**6, **fields):
-        """Record a task. `failure` is that of its result, and `relay` forwards its calls."""
-        failure, relay = fields.get("failure"), fields.get("relay")
-        top = self.span("task.run", at_s, call_s + run_s + 0.1, failure=failure)
-        request = self.span(
-            "p2p.message.task_request",
-            at_s,
-            call_s,
-            to=executor,
-            parent=top,
-            kind=SpanKind.CLIENT,
-            facts={"relay.peer.id": _id(relay)} if relay else {},
-        )
-        self.span("task.result", at_s, run_s, to=executor, parent=top, failure=failure)
-        own = {"by": executor, "service": fields.get("name", executor)}
-        run = self.span(
-            "execution.task", at_s, run_s, parent=request, failure=failure, **own
-        )
-        for name, facts in (
-            ("manifest.validate", {"manifest.name": "render"}),
-            ("wasm.execute", {}),
-            ("resources.measure", {"wasm.fuel.used": fuel}),
-        ):
-            self.span(f"execution.{name}", at_s, run_s, parent=run, facts=facts, **own)
-        return run
-
-    def check(self, peer, times_s, failure=None):
-        for at_s in times_s:
-            self.span("task.executor.check", at_s, 0.005, to=peer, failure=failure)
-
-
 def _steady(during=lambda _executor: {}, **usual):
     """Run tasks on two executors. `during` returns their fields in the fault, or None."""
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         executor = ("bob", "carol")[at % 2]
         if (fields := during(executor) if at in _FAULT_S else {}) is not None:
@@ -144,7 +91,7 @@ def test_summary_ignores_the_errors_of_a_reconnection():
 
 
 def test_idle_peer_has_no_incidents():
-    network = _Network()
+    network = Network()
     for at in range(0, _END_S, 10):
         network.span("guild.heartbeat", at, 0.01)
 
@@ -152,7 +99,7 @@ def test_idle_peer_has_no_incidents():
 
 
 def test_incident_ends_with_the_failed_checks_although_no_task_follows():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         network.task("bob" if at % 2 and at < 200 else "carol", at)
     network.check("bob", _FAULT_S[::2], _CRASH)
@@ -268,7 +215,7 @@ def test_small_delay_of_all_executors_is_no_fault_of_any():
 
 
 def test_lasting_slowdown_does_not_hide_the_later_faults_of_its_executor():
-    network = _Network()
+    network = Network()
     for at in range(600):
         network.task("bob", at, call_s=0.5 if at >= 100 else 0.02)
     network.check("bob", range(200, 240, 2), _CRASH)
@@ -280,7 +227,7 @@ def test_lasting_slowdown_does_not_hide_the_later_faults_of_its_executor():
 
 
 def test_new_route_is_not_compared_with_calls_that_have_no_duration():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         network.task("bob", at, call_s=0.2, relay="hub" if at < 200 else None)
 
@@ -288,7 +235,7 @@ def test_new_route_is_not_compared_with_calls_that_have_no_duration():
 
 
 def test_returned_spans_cannot_blame_a_third_party():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         run = network.task("bob", at)
         own = {
@@ -303,26 +250,28 @@ def test_returned_spans_cannot_blame_a_third_party():
 
 
 def test_executor_cannot_pass_for_another_by_taking_its_name():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         network.task("carol", at)
         network.task("bob", at, name="carol", run_s=1 if at in _FAULT_S else 0.01)
 
     [incident] = network.incidents(_END_S)
 
-    assert causes(incident) == [f"carol@{_id('bob')[-8:]}"]
+    assert causes(incident) == [f"carol@{peer_id('bob')[-8:]}"]
 
 
 def test_executor_cannot_pass_for_one_that_shares_no_spans():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         top = network.span("task.run", at, 0.1)
         network.span("task.result", at, 0.01, to="carol", parent=top)
-        network.task("bob", at, name=_id("carol"), run_s=1 if at in _FAULT_S else 0.01)
+        network.task(
+            "bob", at, name=peer_id("carol"), run_s=1 if at in _FAULT_S else 0.01
+        )
 
     [incident] = network.incidents(_END_S)
 
-    assert causes(incident) == [f"{_id('carol')}@{_id('bob')[-8:]}"]
+    assert causes(incident) == [f"{peer_id('carol')}@{peer_id('bob')[-8:]}"]
 
 
 def test_retries_of_a_debt_are_no_incident():
@@ -336,7 +285,7 @@ def test_retries_of_a_debt_are_no_incident():
 
 
 def test_relay_is_not_blamed_for_the_slowness_of_its_only_executor():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         network.task("bob", at, relay="hub", call_s=0.5 if at in _FAULT_S else 0.02)
 
