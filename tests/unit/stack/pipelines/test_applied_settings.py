@@ -148,7 +148,8 @@ service:
     ],
 )
 def test_setting_without_effect_is_named_in_a_warning(file, warning) -> None:
-    [logged] = parse(**file).left_out
+    logged, dropped = parse(**file).left_out
+    assert dropped.startswith("receivers.otlp drops")
     assert warning in logged
 
 

@@ -150,7 +150,7 @@ def test_exporter_takes_credentials_from_extension(name, settings, header) -> No
     file = parse(text, "", "otlp_http", name)
     auth = file.pipelines[0].exporters[0].settings.auth
     assert Credentials(auth).headers() == {"Authorization": header}
-    assert "credentials are sent unencrypted" in file.left_out[-1]
+    assert "credentials are sent unencrypted" in "\n".join(file.left_out)
 
 
 @pytest.mark.parametrize(

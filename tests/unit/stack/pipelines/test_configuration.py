@@ -54,7 +54,39 @@ def test_unsupported_and_unused_components_produce_warnings() -> None:
         ),
         "pipeline metrics is disabled: none of its exporters is supported",
         "processors.probabilistic_sampler/second has no effect: it is not listed in any pipeline",
+        (
+            "receivers.otlp drops logs and metrics: no pipeline receives them; to store "
+            "them, add a logs and a metrics pipeline with this receiver and the "
+            "zerostate exporter"
+        ),
     )
+
+
+@pytest.mark.parametrize(
+    ("receivers", "expected"),
+    [
+        ({"traces": "otlp"}, ["otlp drops logs and metrics"]),
+        ({"traces": "otlp", "logs": "otlp"}, ["otlp drops metrics"]),
+        ({"traces": "otlp", "metrics/a": "otlp"}, ["otlp drops logs"]),
+        ({"traces": "otlp", "logs": "otlp", "metrics": "otlp"}, []),
+        (
+            {"traces": "otlp, otlp/2", "logs": "otlp", "metrics": "otlp, otlp/2"},
+            ["otlp/2 drops logs"],
+        ),
+        ({"traces": "otlp", "logs": "otlp, otlp/2", "metrics": "otlp"}, []),
+        ({"logs": "otlp"}, ["otlp drops metrics"]),
+        ({"traces": "zipkin"}, []),
+    ],
+)
+def test_receiver_that_drops_logs_or_metrics_is_reported(receivers, expected) -> None:
+    text = "receivers: {otlp: , otlp/2: , zipkin: }\nexporters: {debug: }\n"
+    text += "service:\n  pipelines:\n"
+    for pipeline, names in receivers.items():
+        text += f"    {pipeline}: {{receivers: [{names}], exporters: [debug]}}\n"
+
+    warnings = "\n".join(parse(text).left_out)
+
+    assert re.findall(r"receivers\.(\S+ drops [^:]+):", warnings) == expected
 
 
 def test_environment_variable_overrides_default() -> None:
@@ -123,7 +155,7 @@ def test_metrics_connectors_are_skipped_with_pointer_to_metrics() -> None:
     """)
     [pipeline] = configuration.pipelines
     assert [component.id for component in pipeline.exporters] == ["zerostate"]
-    spans, graph, _ = configuration.left_out
+    spans, graph, *_ = configuration.left_out
     assert spans.startswith("connectors.spanmetrics: ")
     assert "/metrics on the UI port" in spans
     assert graph.startswith("connectors.servicegraph: ")
@@ -143,7 +175,11 @@ def test_otlp_exporter_named_zerostate_stores_locally(kind) -> None:
 
 def test_documented_configurations_parse_without_warnings() -> None:
     docs = Path(__file__).parents[4] / "docs"
-    pages = ("operate/pipelines.md", "reference/pipeline-components.md")
+    pages = (
+        "instrument/sampling.md",
+        "operate/pipelines.md",
+        "reference/pipeline-components.md",
+    )
     manual = "".join((docs / page).read_text() for page in pages)
     files = [
         text

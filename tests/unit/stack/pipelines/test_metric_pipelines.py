@@ -31,6 +31,7 @@ def configure(processors, for_traces=(), for_metrics=(), exporters=None):
     common = {"receivers": ["otlp"], "exporters": list(exporters)}
     pipelines = {
         "traces": {**common, "processors": list(for_traces)},
+        "logs": {**common, "processors": list(for_traces)},
         "metrics": {**common, "processors": list(for_metrics)},
     }
     file = {
@@ -93,7 +94,8 @@ def test_unsupported_processor_disables_only_the_metrics_pipeline(name):
     configuration = configure({name: None}, for_metrics=[name])
     assert configuration.pipelines
     assert not configuration.metric_pipelines
-    [warning] = configuration.left_out
+    warning, dropped = configuration.left_out
+    assert dropped.startswith("receivers.otlp drops metrics: ")
     assert warning.startswith("pipeline metrics is disabled: ")
     assert name in warning
 

@@ -28,6 +28,7 @@ from zerostate.stack.pipelines.components import (
 from zerostate.stack.pipelines.config.other_settings import OTHER_SETTINGS
 from zerostate.stack.pipelines.config.pipeline_checks import (
     cleartext_warnings,
+    dropped_signals,
     mixed_file_errors,
     shared_proto_files,
     signal_errors,
@@ -214,6 +215,7 @@ class _ConfigParser:
             *unused_extensions(extensions, all_pipelines),
             *cleartext_warnings(all_pipelines),
             *bypass_warnings(all_pipelines),
+            *dropped_signals(all_pipelines),
         )
         keeps_logs = any(is_storing(pipe) for pipe in log_pipelines)
         return Configuration(

@@ -1,10 +1,10 @@
 """Checks of how the components of a configuration fit together."""
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from urllib.parse import urlsplit
 
 from zerostate._base.loopback import is_loopback
-from zerostate.stack.pipelines.components import Component, Pipeline
+from zerostate.stack.pipelines.components import OTLP, Component, Pipeline
 from zerostate.stack.pipelines.exporters.file import FileSettings
 from zerostate.stack.pipelines.exporters.otlp_grpc import OtlpGrpcSettings
 from zerostate.stack.pipelines.exporters.otlp_http import OtlpHttpSettings
@@ -67,6 +67,26 @@ def shared_proto_files(pipeline: Pipeline, others: Iterable[Pipeline]) -> Iterat
             yield (
                 f"exporters.{exporter.id}: with format proto, the signals in one file "
                 "are indistinguishable; use a second file exporter for metrics"
+            )
+
+
+def dropped_signals(pipelines: Sequence[Pipeline]) -> Iterator[str]:
+    """Yield a warning for each OTLP receiver whose logs or metrics reach no pipeline.
+
+    SDKs send all signals to the endpoint of their traces. If there is such a receiver,
+    one without a traces pipeline counts as dedicated to its signals, and is not reported.
+    """
+    signals: dict[str, set[str]] = {}
+    for pipeline in pipelines:
+        for receiver in pipeline.receivers:
+            if receiver.kind is OTLP:
+                signals.setdefault(receiver.id, set()).add(pipeline.signal)
+    for name in [each for each in signals if "traces" in signals[each]] or signals:
+        if dropped := sorted({"logs", "metrics"} - signals[name]):
+            yield (
+                f"receivers.{name} drops {' and '.join(dropped)}: no pipeline receives "
+                f"them; to store them, add a {' and a '.join(dropped)} pipeline with "
+                "this receiver and the zerostate exporter"
             )
 
 
