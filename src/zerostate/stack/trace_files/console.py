@@ -12,11 +12,32 @@ from zerostate.stack.otlp.json_codec.json_fields import (
     as_text,
 )
 
-SPAN_START: Final = re.compile(r'\{\r?\n +"name": ".*",\r?\n +"context": \{')
-"""The start of a span, by which it is found among the other output of a program."""
+_OPEN_STRING: Final = r'"[^"\\\r\n]*(?:\\.[^"\\\r\n]*)*'
+"""A JSON string without its closing quote. A stray quote affects only its own line."""
+
+SPAN_START: Final = re.compile(
+    rf'\{{\s+"name"\s*:\s*{_OPEN_STRING}"\s*,\s*"context"\s*:\s*\{{'
+)
+"""The start of an indented span, by which it is found among the other output of a program.
+
+Terminals, editors and web pages change the whitespace, so any kind and amount matches.
+"""
+
+_OTHER_SPACE: Final = re.compile(r"[^\S \t\r\n]|\ufeff")
+"""Whitespace that JSON does not allow, and the byte-order marks of concatenated files."""
+_STRING_OR_OTHER_SPACE: Final = re.compile(
+    rf'({_OPEN_STRING}"?)|{_OTHER_SPACE.pattern}'
+)
 
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _STATE_ENTRY: Final = re.compile(r"key=([^,]+), value=(.*?)\}['\"]")
+
+
+def with_json_whitespace(text: str) -> str:
+    """Replace characters such as no-break spaces with spaces, except within strings."""
+    if not _OTHER_SPACE.search(text):
+        return text
+    return _STRING_OR_OTHER_SPACE.sub(lambda match: match[1] or " ", text)
 
 
 def is_console_span(document: JsonObject) -> bool:

@@ -25,7 +25,7 @@ from zerostate.stack.trace_files.compression import (
     prepend,
     unpacked,
 )
-from zerostate.stack.trace_files.console import SPAN_START
+from zerostate.stack.trace_files.console import SPAN_START, with_json_whitespace
 from zerostate.stack.trace_files.documents import (
     CONSOLE_JSON,
     JSON_DECODER,
@@ -288,8 +288,9 @@ def _read_concatenated(text: str) -> Iterator[Portion]:
     if document := large_document(text):
         yield from read_document(document)
         return
+    if is_console := SPAN_START.search(text) is not None:
+        text = with_json_whitespace(text)
     first = position = _skip_whitespace(text, 0)
-    is_console = SPAN_START.search(text) is not None
     while position < len(text):
         # The console exporter shares its file with whatever the program prints.
         found = SPAN_START.search(text, position + 1) if is_console else None

@@ -1,6 +1,8 @@
 """The output of the OpenTelemetry SDK's console exporter."""
 
 import io
+import re
+import textwrap
 from dataclasses import replace
 
 import pytest
@@ -65,6 +67,49 @@ def test_spans_equal_those_of_the_sdks_otlp_encoder(layout, encoding):
     expected = decode_protobuf(encode_spans([span]).SerializeToString()).batch
     assert _spans(each.batch for each in portions) == _spans([expected] * 2)
     assert any(each.left_out for each in portions) is (layout != "{0}{0}")
+
+
+_WHITESPACE_CHANGES = {
+    "trailing spaces": lambda text: text.replace("\n", "  \n"),
+    "padded to the terminal": lambda text: "\r\n".join(
+        line.ljust(120) for line in text.splitlines()
+    ),
+    "trailing tabs": lambda text: text.replace("\n", "\t\n"),
+    "tabs": lambda text: text.replace("    ", "\t"),
+    "no indentation": lambda text: text.replace("    ", ""),
+    "indented block": lambda text: textwrap.indent(text, "    "),
+    "blank lines": lambda text: "\n" + text.replace("\n", "\n\n"),
+    "CR": lambda text: text.replace("\n", "\r"),
+    "CR CR LF": lambda text: text.replace("\n", "\r\r\n"),
+    "one line": lambda text: re.sub(r"\s+", " ", text),
+    "no space after colons": lambda text: text.replace('": ', '":'),
+    "no-break spaces": lambda text: text.replace("  ", "\xa0 "),
+    "trailing no-break spaces": lambda text: text.replace("\n", "\xa0\n"),
+    "concatenated files": lambda text: text.replace("\n{", "\n\ufeff{"),
+}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("layout", ["{0}{0}", 'Starting "shop\n{0}done\n{0}'])
+@pytest.mark.parametrize("change", _WHITESPACE_CHANGES)
+def test_spans_are_read_despite_changed_whitespace(change, layout, encoding):
+    span = _recorded()
+    text = _WHITESPACE_CHANGES[change](layout.format(_printed(span)))
+
+    portions = list(read_trace_file(io.BytesIO(text.encode(encoding))))
+
+    expected = decode_protobuf(encode_spans([span]).SerializeToString()).batch
+    assert _spans(each.batch for each in portions) == _spans([expected] * 2)
+    assert any(each.left_out for each in portions) is (layout != "{0}{0}")
+
+
+def test_whitespace_within_strings_is_preserved():
+    text = _printed(_recorded()).replace("    ", "\xa0")
+    text = text.replace('"chat"', '"a\\"\xa0 b "')
+
+    [(_, span)] = _spans(e.batch for e in read_trace_file(io.BytesIO(text.encode())))
+
+    assert span.name == 'a"\xa0 b '
 
 
 def test_invalid_timestamp_is_an_error():
