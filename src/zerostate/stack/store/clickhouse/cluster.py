@@ -7,10 +7,13 @@ import argparse
 import sys
 from collections.abc import Iterator
 
-from zerostate.stack.store.clickhouse.layout import Layout
-from zerostate.stack.store.clickhouse.metric_schema import metric_statements
-from zerostate.stack.store.clickhouse.schema import log_statements, span_statements
-from zerostate.stack.store.clickhouse.views import view_statements
+from zerostate.stack.config.ddl_extras import hint_if_missing
+
+with hint_if_missing():
+    from zerostate.stack.store.clickhouse.layout import Layout
+    from zerostate.stack.store.clickhouse.metric_schema import metric_statements
+    from zerostate.stack.store.clickhouse.schema import log_statements, span_statements
+    from zerostate.stack.store.clickhouse.views import view_statements
 
 
 def cluster_statements(
