@@ -85,6 +85,9 @@ class Symptom:
     @cached_property
     def end_s(self) -> float:
         ends_s = self.rows["start_s"] + self._times_s
+        if (self.series.signal, self.effect) == (Signal.OWN, Effect.SLOW):
+            # Own time is spread over its request, and that of a task is per unit of work.
+            ends_s = self.rows["request_start_s"] + self.rows["request_time_s"]
         return max(float(ends_s.max()), self.until_s)
 
     @cached_property

@@ -33,13 +33,6 @@ _EXEMPT = {
 }
 """The kinds of fact whose figures no scenario recomputes, by reason."""
 
-_UNCOUNTED_LOOKUP = "the total omits the request of the first slow query"
-_KNOWN_FAULTS = {
-    calls.cache_misses: _UNCOUNTED_LOOKUP,
-    calls.sampled_cache_misses: _UNCOUNTED_LOOKUP,
-    network.slow_executor_of_large_tasks: "the last task ends after its time per gigafuel",
-}
-
 _SEEDS = [1, *(pytest.param(each, marks=pytest.mark.slow) for each in range(2, 9))]
 
 
@@ -50,9 +43,7 @@ def _details(incident):
 
 @pytest.mark.parametrize("seed", _SEEDS)
 @pytest.mark.parametrize("generate", _SCENARIOS)
-def test_figures_of_a_summary_agree_with_the_telemetry(generate, seed, request):
-    if reason := _KNOWN_FAULTS.get(generate):
-        request.applymarker(pytest.mark.xfail(reason=reason, raises=AssertionError))
+def test_figures_of_a_summary_agree_with_the_telemetry(generate, seed):
     scenario = generate(Random(seed))
 
     body = body_of(

@@ -103,7 +103,7 @@ def _missed_cache(
     def is_cache(server: str) -> bool:
         return server.partition(":")[0] in conventions.KEY_VALUE_SYSTEMS
 
-    series, start_s = symptom.series, symptom.start_s
+    series, start_s = symptom.series, float(symptom.rows["request_start_s"][0])
     # The database may take a while to slow down.
     before_s = start_s - AFTERMATH_S - BASELINE_S, start_s - AFTERMATH_S
     periods_s = (start_s, symptom.last_s), before_s
