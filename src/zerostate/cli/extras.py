@@ -17,6 +17,7 @@ MISSING_PACKAGE: Final = "missing_package"
 _EXTRAS: Final = {
     "up": "stack",
     "alerts": "stack",
+    "config": "stack",
     "demo": "node,stack",
     "trace verify": "cli,node",
     "trace import": "stack",
