@@ -84,10 +84,13 @@ class Symptom:
 
     @cached_property
     def end_s(self) -> float:
-        ends_s = self.rows["start_s"] + self._times_s
-        if (self.series.signal, self.effect) == (Signal.OWN, Effect.SLOW):
-            # Own time is spread over its request, and that of a task is per unit of work.
-            ends_s = self.rows["request_start_s"] + self.rows["request_time_s"]
+        rows = self.rows
+        ends_s = rows["start_s"] + self._times_s
+        if self.series.signal is Signal.OWN:
+            # The time of a task is per unit of work, so its step may last longer.
+            latest_s = rows["request_start_s"] + rows["request_time_s"]
+            steps_s = np.fmin(rows["start_s"] + rows["step_s"], latest_s)
+            ends_s = np.fmax(ends_s, steps_s)
         return max(float(ends_s.max()), self.until_s)
 
     @cached_property

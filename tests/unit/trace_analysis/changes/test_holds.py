@@ -206,6 +206,15 @@ def test_quieter_session_is_no_loss_of_traffic():
     assert body["holds"][0]["symptom"] == "traffic_loss"
 
 
+def test_single_pause_does_not_hold_a_loss_of_traffic():
+    web_s = [*range(0, 1_800, 5), *range(5_000, 11_000, 2), *range(11_000, 13_000, 12)]
+
+    body = _body(_beside_shop(web_s, 0, 13_000), 13_000)
+
+    assert _ongoing(body) == ["web"]
+    assert _active(body) == []
+
+
 def test_pause_that_outlasts_the_usual_ones_is_an_incident():
     assert _ongoing(_sessions(6, 5_000)) == ["web"]
 

@@ -65,6 +65,8 @@ def habit_of(situation: Situation) -> Habit:
     ]
     pauses_s = [each for each in lengths_s if each < MIN_NIGHT_S]
     in_use_s = change.start_s - cells["start_s"][0] - sum(lengths_s) + sum(pauses_s)
+    if change.share < 1 and len(pauses_s) < _MIN_PAUSES:
+        return Habit()
     if not pauses_s or sum(pauses_s) < _MIN_PAUSED_SHARE * in_use_s:
         is_unknown = in_use_s < _MAX_UNPROVEN_S and situation.is_alive
         return Habit(limit_s=_MAX_UNPROVEN_S * (is_unknown and change.share == 1))
@@ -79,10 +81,7 @@ def judge(situation: Situation) -> Hold | None:
         return None
     if situation.change.share < 1:
         reason, until_s = _SESSIONS(count=count), situation.change.alarm_s
-        is_proven = count >= _MIN_PAUSES
-        return (
-            Hold("usual_pause", reason, until_s, is_final=True) if is_proven else None
-        )
+        return Hold("usual_pause", reason, until_s, is_final=True)
     return Hold(
         "usual_pause",
         _REASON(count=count, longest_s=longest_s, limit_s=limit_s),

@@ -10,7 +10,7 @@ from zerostate.trace_analysis.changes.thresholds import MIN_AFFECTED, MIN_BASELI
 _REASON: Final = define(
     "held_as_sampled",
     "Its health checks became just as rare, so a smaller share of its traces is probably"
-    " being sampled. Failures, slowdowns and a silence are still incidents.",
+    " being sampled. Failures, slowdowns and a complete stop are still incidents.",
 )
 
 _JOB: Final = define(

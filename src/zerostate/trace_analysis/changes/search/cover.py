@@ -1,9 +1,9 @@
 """The search for the fewest causes that cover the impact.
 
 Each loss has suspects, which the evidence confines to little healthy work. The largest loss
-takes the suspect that covers most of the concurrent impact, and of several such the most
-specific. The search then repeats on the remainder. A database that is slow for two callers
-therefore outweighs the release of one, but not a release of both.
+takes the suspect that covers most of the concurrent impact on its resource, and of several
+such the most specific. The search then repeats on the remainder. A database that is slow for
+two callers therefore outweighs the release of one, but not a release of both.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,10 +11,12 @@ from functools import partial
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism
 from zerostate.trace_analysis.changes.impact import Loss
+from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.search.scene import Scene
 from zerostate.trace_analysis.changes.search.suspects import suspects_of
+from zerostate.trace_analysis.changes.thresholds import MINOR_RATIO
 
 _Cause = tuple[str, Mechanism | None]
 _Suspects = dict[_Cause, Blame]
@@ -28,7 +30,12 @@ def search(
     suspects = {loss: _by_cause(loss, own) for loss, own in suspects_of(scene).items()}
     blames: dict[Loss, Blame] = {}
     for loss in scene.losses:
-        others = [e for e in scene.concurrent(loss) if not e.core.is_minor(loss.core)]
+        others = [
+            each
+            for each in scene.concurrent(loss)
+            if each.series.server == loss.series.server
+            and not _is_side_effect(each.core, loss.core)
+        ]
         covered = partial(_covered_impact, {each: suspects[each] for each in others})
         cause = max(suspects[loss], key=covered)
         # In the remainder, this loss supports no other cause.
@@ -38,6 +45,14 @@ def search(
         if leader in blames and blames[leader].server != blames[loss].server:
             blames[loss] = blames[leader]
     return blames
+
+
+def _is_side_effect(loss: Loss, other: Loss) -> bool:
+    """Return whether both the requests and each of their calls lost far less than in another."""
+    delay_s, other_s = (
+        each.delay_s / max(1, median(each.rows["calls"])) for each in (loss, other)
+    )
+    return loss.is_minor(other) and delay_s * MINOR_RATIO <= other_s
 
 
 def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
@@ -57,14 +72,10 @@ def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
 
 
 def _covered_impact(suspects: Mapping[Loss, _Suspects], cause: _Cause) -> float:
-    """Return the impact of the uses of resources in which a cause is suspected.
+    """Return the impact of the users of a resource for which a cause is suspected.
 
-    The delays and the failures of one use count together, although only one of them may
+    The delays and the failures of one user count together, although only one of them may
     have enough requests for the evidence.
     """
-    uses = {_use(loss) for loss, own in suspects.items() if cause in own}
-    return sum(loss.impact for loss in suspects if _use(loss) in uses)
-
-
-def _use(loss: Loss) -> tuple[str, str]:
-    return loss.series.service, loss.series.server
+    users = {loss.series.service for loss, own in suspects.items() if cause in own}
+    return sum(loss.impact for loss in suspects if loss.series.service in users)

@@ -21,6 +21,7 @@ from zerostate.trace_analysis.changes.measure.statistics import (
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import host_of
+from zerostate.trace_analysis.changes.search.releases import release
 from zerostate.trace_analysis.changes.search.scene import Scene
 from zerostate.trace_analysis.changes.symptoms import Symptom, fails_with
 from zerostate.trace_analysis.changes.thresholds import (
@@ -72,6 +73,8 @@ def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
                 cache, proof = missed
                 proven[loss] = Blame(symptom, cache, Mechanism.CACHE_MISSES, (), proof)
                 break
+    # A release that bypasses a cache is no fault of the cache.
+    proven = {loss: each for loss, each in proven.items() if not release(scene, loss)}
     yield from proven.items()
     # The other users of the database suffer too.
     for (loss, blame), other in product(proven.items(), calls):

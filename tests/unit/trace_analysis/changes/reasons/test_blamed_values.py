@@ -201,7 +201,7 @@ def test_cache_is_blamed_if_its_readers_now_query_the_database():
     assert found.cause == "redis"
     assert found.reasons == {
         "cache_misses": "Lookups in redis miss, and their requests query mysql"
-        " (40 of 40 GET requests, instead of 29 of 141)"
+        " (40 of 40 GET requests, instead of 28 of 140)"
     }
     assert found.traces("cache_misses") == list(FAULT)
 
