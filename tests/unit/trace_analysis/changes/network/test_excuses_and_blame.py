@@ -3,10 +3,10 @@
 import pytest
 
 from kit.stack.incidents import causes
+from kit.stack.task_network import Network
 from unit.trace_analysis.changes.network.test_peer_incidents import (
     _CRASH,
     _END_S,
-    _Network,
     _only_bob,
 )
 
@@ -16,7 +16,7 @@ def _blamed(network):
 
 
 def test_shutdown_does_not_excuse_a_crash_after_the_restart():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         is_up = at < 185 or 190 < at < 200
         network.task("bob" if at % 2 and is_up else "carol", at)
@@ -27,7 +27,7 @@ def test_shutdown_does_not_excuse_a_crash_after_the_restart():
 
 
 def test_relay_with_a_full_disk_is_not_blamed_for_a_crash_behind_it():
-    network = _Network()
+    network = Network()
     for at in range(_END_S):
         name = ("bob", "carol", "dave")[at % 3]
         if at < {"bob": 200, "carol": 100, "dave": _END_S}[name]:
@@ -48,7 +48,7 @@ def test_error_code_of_an_executor_cannot_blame_the_chain(code):
 
 @pytest.mark.parametrize("is_dial", [False, True])
 def test_failure_that_successful_tasks_follow_does_not_explain_a_jobs_end(is_dial):
-    network = _Network()
+    network = Network()
     network.serve("web GET /", range(600))
     for at in range(_END_S):
         failure = ("worker_lost", "it died") if at == 386 and not is_dial else None
