@@ -386,3 +386,12 @@ def test_entry_point_whose_calls_still_arrive_has_only_lost_its_spans(
 
     assert [causes(each) for each in body["incidents"]] == expected
     assert ("No spans arrive from web" in body["notice"]) == (not expected)
+
+
+def test_outage_before_there_was_a_baseline_is_no_usual_gap():
+    times_s = [*range(48), *range(93, 200), *range(260, 300)]
+    spans = Recording().serve("web GET", times_s).serve("shop GET", range(300))
+
+    [incident] = spans.incidents(300)
+
+    assert incident["summary"].startswith("web was silent for 61 s")
