@@ -14,7 +14,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from hypothesis import Phase, assume, example, given, note, settings
+from hypothesis import (
+    Phase,
+    assume,
+    currently_in_test_context,
+    example,
+    given,
+    note,
+    settings,
+)
 from hypothesis import strategies as st
 
 from kit.stack.incidents import briefs, causes, seconds, watched
@@ -23,6 +31,7 @@ from kit.stack.scenario_variations import (
     VARIATIONS,
     shifted,
     varied,
+    with_fault_yesterday,
     with_open_minor_fault,
     with_simultaneous_fault,
     with_unrelated_fault,
@@ -99,7 +108,8 @@ async def _body(stack):
 @lru_cache(maxsize=64)
 def _imported(scenario, now_s=None):
     """Return the response for the spans that have ended by `now_s`, by default the horizon."""
-    note(repr(scenario))
+    if currently_in_test_context():
+        note(repr(scenario))
     now_s = round(now_s or scenario.length_s)
 
     async def run():
@@ -237,6 +247,19 @@ def test_reported_fault_is_still_reported(variation, seed):
         assert any(
             each["effect"] != "slow" or each["failedRequests"] for each in reports
         ), f"only the minor fault is reported: {briefs(incidents)}"
+
+
+@pytest.mark.parametrize(
+    ("variation", "seed"),
+    [(with_fault_yesterday, 194_247), (with_open_minor_fault, 11_930)],
+    ids=["daily_slowdown", "death_early_in_a_slowdown"],
+)
+def test_fault_has_its_own_incident_beside_an_earlier_one(variation, seed):
+    _, variant = varied(seed, variation)
+
+    incidents = _imported(variant)["incidents"]
+
+    assert len(incidents) == 2, briefs(incidents)
 
 
 def _events_during(scenario):

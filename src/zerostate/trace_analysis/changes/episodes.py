@@ -38,10 +38,11 @@ from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     CERTAIN_SHARE,
     LONG_WAIT_S,
+    ONSET_S,
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.changes.tracks import FAILURES, Effect, Track
+from zerostate.trace_analysis.changes.tracks import DELAYS, FAILURES, Effect, Track
 
 MAX_CAUSES: Final = 5
 MAX_POINTS: Final = 120
@@ -156,8 +157,9 @@ class Episode:
 
     def may_lead_to_silence(self, start_s: float) -> bool:
         """Return whether it is early or severe enough to have stopped its service at a time."""
+        early_s = ONSET_S if self.effect in DELAYS else AFTERMATH_S
         return (
-            start_s <= self.start_s + AFTERMATH_S
+            start_s <= self.start_s + early_s
             or self.effect in (Effect.SILENT, Effect.HANGING)
             or self.failed_share >= CERTAIN_SHARE
             or self.time_s >= LONG_WAIT_S

@@ -158,14 +158,16 @@ def test_drift_over_hours_is_an_incident():
     assert 6 * 3_600 < found.start_s < 11 * 3_600
 
 
-@pytest.mark.parametrize(("ratio", "days"), [(2.5, []), (8, [0])])
-def test_daily_cycle_is_usual_if_it_is_mild_or_known(ratio, days):
+@pytest.mark.parametrize(("ratio", "rules"), [(2.5, []), (8, [None, "daily"])])
+def test_daily_cycle_is_usual_if_it_is_mild_and_only_listed_if_known(ratio, rules):
     def time_of(at):
         return 0.2 * ratio ** (math.sin(math.pi * at / _DAY_S) ** 8)
 
     found = _requests(range(0, 2 * _DAY_S, 600), time_of).incidents(2 * _DAY_S)
 
-    assert [each.start_s // _DAY_S for each in briefs(found)] == days
+    days = [each.start_s // _DAY_S for each in briefs(found)]
+    assert days == list(range(len(rules)))
+    assert [each.get("hold", {}).get("rule") for each in found] == rules
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,20 @@ def judge(situation: Situation) -> Hold | None:
             return None
         lengths_s.append(_length_s(situation, at_s, lowest, float(usual_share)))
     limit_s = min(2 * min(lengths_s) + _SLACK_S, _MAX_LENGTH_S)
-    return Hold("daily", _REASON(days=days, length_s=limit_s), change.start_s + limit_s)
+    # One earlier incident is no habit yet, so its repetition stays in the list.
+    is_listed = _was_incident(situation, 1) and not _was_incident(situation, 2)
+    reason = _REASON(days=days, length_s=limit_s)
+    return Hold("daily", reason, change.start_s + limit_s, is_listed=is_listed)
+
+
+def _was_incident(situation: Situation, days: int) -> bool:
+    """Return whether the track had an incident at the time of the change, some days earlier."""
+    first_s = situation.change.start_s - days * DAY_S - _SLACK_S
+    last_s = situation.now_s - days * DAY_S + _SLACK_S
+    return any(
+        each.start_s <= last_s and each.progress.end_s >= first_s
+        for each in situation.outages
+    )
 
 
 def _length_s(
