@@ -219,8 +219,7 @@ def test_outage_that_outlasts_its_hold_is_an_incident(seed):
         for each in body["holds"]
         if each["active"] and each["service"] == outage.resource
     ]
-    # The gap of a quiet service is found only at the end of an hourly step.
-    last_s = max(lapses_s, default=pause.end_s + pause.length_s + 3_600)
+    last_s = max(lapses_s, default=pause.end_s + pause.length_s)
     assert last_s <= outage.start_s + 7 * DAY_S, body["holds"]
     # Detection advances with the telemetry, so the other services need further requests.
     late_s = last_s + 5 * scenario.interval_s("portal")
