@@ -5,7 +5,7 @@ from itertools import accumulate
 from statistics import median
 
 from kit.stack.figures.scenario import Scenario, were_slow
-from kit.stack.figures.statements import ForOperation, says
+from kit.stack.figures.statements import ForOperation, expect
 from kit.stack.reasons import thrown
 from kit.stack.recording import Recording
 from zerostate.stack.otlp import SpanKind
@@ -100,7 +100,7 @@ class _Run:
     def lasted(self, subject, state="slow"):
         end_s = max(each.at_s + each.time_s for each in self.affected)
         length_s = end_s - self.affected[0].at_s
-        return says("lead", subject=subject, state=state, length_s=length_s)
+        return expect("lead", subject=subject, state=state, length_s=length_s)
 
     def slowdown(self, subject, *statements):
         summary = [self.lasted(subject), were_slow(len(self.affected)), *statements]
@@ -115,7 +115,7 @@ class _Run:
                 for names, requests in ((now, self.affected), (usual, self.earlier))
                 for field, name in names.items()
             }
-            return says(kind, operation=f"GET /{route}", **medians, **fields)
+            return expect(kind, operation=f"GET /{route}", **medians, **fields)
 
         routes = sorted({each.route for each in self.affected})
         return ForOperation(tuple(map(of_route, routes)))
@@ -140,13 +140,13 @@ def slow_table(random):
     queries = [query for each in run.affected for query in each.queries]
     total_s = sum(time_s for _, time_s in queries)
     table_s = sum(time_s for text, time_s in queries if "ledger" in text)
-    share = says(
+    share = expect(
         "database_time",
         share=table_s / total_s,
         time_s=total_s,
         count=len(run.affected),
     )
-    reason = says("reason", claim=says("table", tables="ledger"), proof=share)
+    reason = expect("reason", claim=expect("table", tables="ledger"), proof=share)
     return run.slowdown("postgresql", run.queries(), reason)
 
 
@@ -189,14 +189,14 @@ def slow_tenants(random):
         return request.tenant in "pq"
 
     run = _Run(fault, random)
-    counts = says(
+    counts = expect(
         "contrast",
         hits=sum(each.tenant in "pq" for each in run.affected),
         size=len(run.affected),
         other_hits=sum(each.tenant in "pq" for each in run.others),
         others=len(run.others),
     )
-    reason = says("reason", claim="tenant = p or q", proof=counts)
+    reason = expect("reason", claim="tenant = p or q", proof=counts)
     return run.slowdown("web", run.own_work(), reason)
 
 
@@ -216,13 +216,13 @@ def failing_routes(random):
 
     run = _Run(fault, random)
     count = len(run.affected)
-    proof = says("of_failed", hits=count, size=count, noun="requests")
+    proof = expect("of_failed", hits=count, size=count, noun="requests")
     return Scenario(
         run.spans,
         [
             run.lasted("web", "failing"),
-            says("failed", count=count),
-            says("reason", claim="KeyError: badge", proof=proof),
+            expect("failed", count=count),
+            expect("reason", claim="KeyError: badge", proof=proof),
         ],
     )
 

@@ -16,7 +16,7 @@ from kit.stack.figures.scenario import (
     varied,
     were_slow,
 )
-from kit.stack.figures.statements import Between, says
+from kit.stack.figures.statements import Between, expect
 from kit.stack.reasons import FAULT, call, failing
 from kit.stack.recording import JOBS, MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
@@ -36,7 +36,7 @@ def blocking_migration(random, weight=1):
         wait_s *= 0.5 if is_impatient else 1
         queries.append(spans.query("web GET", at_s, wait_s, weight=weight))
     slow, is_sampled = during(queries), weight > 1
-    released = says(
+    released = expect(
         "released_calls",
         time_s=time_s(migration),
         hits=sum(abs(end_s(each) - end_s(migration)) < 0.01 for each in slow),
@@ -48,7 +48,7 @@ def blocking_migration(random, weight=1):
         [
             released,
             lasted("blocked", slow),
-            says("slow_step", **times(queries)),
+            expect("slow_step", **times(queries)),
             were_slow(len(slow) * weight, is_estimate=is_sampled),
         ],
     )
@@ -73,7 +73,7 @@ def cache_misses(random, weight=1):
     slow, is_sampled = during(queries), weight > 1
     # The database may take a while to slow down, so the last minute is no baseline.
     baseline_end_s = start_s(during(requests)[0]) - 60
-    misses = says(
+    misses = expect(
         "misses",
         hits=len(slow),
         size=len(during(requests)),
@@ -86,7 +86,7 @@ def cache_misses(random, weight=1):
         [
             misses,
             lasted("slow", slow),
-            says("slow_step", **times(queries)),
+            expect("slow_step", **times(queries)),
             were_slow(len(slow) * weight, is_estimate=is_sampled),
         ],
     )
@@ -113,10 +113,10 @@ def unresolved_names(random, weight=1):
     return Scenario(
         spans,
         [
-            says("unresolved", count=len(addresses)),
-            says("in_requests", count=count, is_sampled=is_sampled),
+            expect("unresolved", count=len(addresses)),
+            expect("in_requests", count=count, is_sampled=is_sampled),
             lasted("failing", failed),
-            says("failed", count=count * weight, is_estimate=is_sampled),
+            expect("failed", count=count * weight, is_estimate=is_sampled),
         ],
     )
 
@@ -140,9 +140,9 @@ def retry_storm(random):
     return Scenario(
         spans,
         [
-            says("calls_per_request", calls=mean(attempts), usual=1),
+            expect("calls_per_request", calls=mean(attempts), usual=1),
             lasted("slow under more load", during(served)),
-            says("slow_own_work", **times(served)),
+            expect("slow_own_work", **times(served)),
             were_slow(len(attempts)),
         ],
     )
@@ -167,9 +167,9 @@ def crash_loop(random):
     return Scenario(
         spans,
         [
-            says("restarts", count=len(processes) - 1),
+            expect("restarts", count=len(processes) - 1),
             lasted("unreachable", failed),
-            says("failed", count=len(failed)),
+            expect("failed", count=len(failed)),
         ],
     )
 
@@ -185,9 +185,9 @@ def poison_message(random):
     return Scenario(
         spans,
         [
-            says("of_failed", hits=poisoned, size=len(failed), noun="deliveries"),
+            expect("of_failed", hits=poisoned, size=len(failed), noun="deliveries"),
             lasted("failing", failed),
-            says("failed", count=len(failed)),
+            expect("failed", count=len(failed)),
         ],
     )
 
@@ -205,10 +205,10 @@ def unanswered_path(random):
     return Scenario(
         spans,
         [
-            says("of_unanswered", hits=paths.count("/export"), size=len(lost)),
+            expect("of_unanswered", hits=paths.count("/export"), size=len(lost)),
             lasted("hanging", lost),
-            says("timeout", time_s=median(map(time_s, lost))),
-            says("failed", count=len(lost)),
+            expect("timeout", time_s=median(map(time_s, lost))),
+            expect("failed", count=len(lost)),
         ],
     )
 
@@ -230,7 +230,7 @@ def surge(random):
         return Between(true_rate * (1 - error_ratio), true_rate * (1 + error_ratio))
 
     # The share of a value is estimated from 80 requests of the fault and 40 earlier ones.
-    rates = says(
+    rates = expect(
         "rates",
         rate=rate(requests["bot"], FAULT, 0.15),
         usual=rate(requests["bot"], range(FAULT.start), 0.5),
@@ -242,7 +242,7 @@ def surge(random):
         [
             rates,
             lasted("slow under more load", slow),
-            says("slow_own_work", **times(everything)),
+            expect("slow_own_work", **times(everything)),
             were_slow(len(slow)),
         ],
     )
@@ -280,11 +280,11 @@ def expensive_route(random):
     return Scenario(
         spans,
         [
-            says(
+            expect(
                 "route_time", count=len(during(exports, fault)), share=now, usual=usual
             ),
             lasted("slow", slow),
-            says("slow_own_work", **times(items, fault=fault)),
+            expect("slow_own_work", **times(items, fault=fault)),
             were_slow(len(slow)),
         ],
     )
@@ -300,7 +300,7 @@ def expensive_client(random):
         for at_s in range(300, 352, 3)
     ]
     slow = during(browsed + crawled, fault)
-    proof = says(
+    proof = expect(
         "client_time",
         count=len(crawled),
         share=_total_s(crawled) / _total_s(slow),
@@ -311,7 +311,7 @@ def expensive_client(random):
         [
             proof,
             lasted("slow", slow),
-            says("slow_own_work", **times(browsed + crawled, fault=fault)),
+            expect("slow_own_work", **times(browsed + crawled, fault=fault)),
             were_slow(len(slow)),
         ],
     )

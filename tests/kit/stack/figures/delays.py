@@ -15,7 +15,7 @@ from kit.stack.figures.scenario import (
     varied,
     were_slow,
 )
-from kit.stack.figures.statements import Between, says
+from kit.stack.figures.statements import Between, expect
 from kit.stack.reasons import call
 from kit.stack.recording import JOBS, MYSQL, Recording, http
 from zerostate.stack.otlp import SpanKind
@@ -34,14 +34,14 @@ def _slow_call(random, name, facts):
 def slow_statement(random):
     spans, calls = _slow_call(random, "web UPDATE", MYSQL)
     slow = during(calls)
-    symptom = says("slow_step", step="UPDATE stock SET n = ?", **times(calls))
+    symptom = expect("slow_step", step="UPDATE stock SET n = ?", **times(calls))
     return Scenario(spans, [lasted("slow", slow), symptom, were_slow(len(slow))])
 
 
 def slow_handshake(random):
     spans, calls = _slow_call(random, "web connect", {"db.system": "mysql"})
     slow = during(calls)
-    symptom = says("slow_connection", **times(calls))
+    symptom = expect("slow_connection", **times(calls))
     return Scenario(spans, [lasted("slow", slow), symptom, were_slow(len(slow))])
 
 
@@ -56,7 +56,7 @@ def slow_network(random):
         calls.append(sent)
     slow = during(calls)
     transit = times(calls, lambda each: time_s(each) - served_s[each.span_id])
-    symptom = says("slow_transit", **transit)
+    symptom = expect("slow_transit", **transit)
     return Scenario(spans, [lasted("slow", slow), symptom, were_slow(len(slow))])
 
 
@@ -71,7 +71,7 @@ def slightly_slower_dependencies(random):
             call(spans, top, "web GET", call_s, delay_s=n * call_s, facts=facts)
         requests.append(top)
     slow = during(requests)
-    symptom = says("slow_request", **times(requests))
+    symptom = expect("slow_request", **times(requests))
     return Scenario(spans, [lasted("slow", slow), symptom, were_slow(len(slow))])
 
 
@@ -82,7 +82,7 @@ def slowdown_of_almost_a_second(random):
         for at_s, is_slow in arrivals(random)
     ]
     slow = during(requests)
-    symptom = says("slow_own_work", **times(requests))
+    symptom = expect("slow_own_work", **times(requests))
     return Scenario(spans, [lasted("slow", slow), symptom, were_slow(len(slow))])
 
 
@@ -100,7 +100,7 @@ def slowdown_under_tail_sampling(random):
         spans,
         [
             lasted("slow", slow),
-            says("slow_own_work", **times(represented)),
+            expect("slow_own_work", **times(represented)),
             were_slow(len(slow), is_estimate=True),
         ],
     )
@@ -120,8 +120,8 @@ def worsening_slowdown(random):
         spans,
         [
             lasted("slow", slow, is_ongoing=True),
-            says("slow_own_work", **times(requests, fault=first)),
-            says("at_first", recent_s=median(map(time_s, latest))),
+            expect("slow_own_work", **times(requests, fault=first)),
+            expect("at_first", recent_s=median(map(time_s, latest))),
             were_slow(len(slow)),
         ],
         now_s=2_400,
@@ -150,12 +150,12 @@ def exhausted_pool(random):
         for each in reports
     )
     slow = during(waits)
-    holders = says("pool_holders", count=peak, operation="GET /report", is_peak=True)
+    holders = expect("pool_holders", count=peak, operation="GET /report", is_peak=True)
     share = sum(map(time_s, reports)) / sum(map(time_s, reports + during(items)))
     return Scenario(
         spans,
         [
-            says("route_time", count=len(reports), share=share, usual=0),
+            expect("route_time", count=len(reports), share=share, usual=0),
             lasted("exhausted", slow),
             holders,
             were_slow(len(slow)),
@@ -198,12 +198,12 @@ def backlog(random):
     return Scenario(
         spans,
         [
-            says("lead", state="backed up", length_s=Between(shortest_s, longest_s)),
-            says("backlog", time_s=max(waits_s.values())),
-            says("affected", count=len(delayed), noun="message", state="delayed"),
+            expect("lead", state="backed up", length_s=Between(shortest_s, longest_s)),
+            expect("backlog", time_s=max(waits_s.values())),
+            expect("affected", count=len(delayed), noun="message", state="delayed"),
         ],
         details=[
-            says(
+            expect(
                 "slow_queue_wait",
                 time_s=Between(*medians_s),
                 usual_s=usual_s,

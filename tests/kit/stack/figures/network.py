@@ -10,7 +10,7 @@ from kit.stack.figures.scenario import (
     varied,
     were_slow,
 )
-from kit.stack.figures.statements import says
+from kit.stack.figures.statements import expect
 from kit.stack.reasons import FAULT
 from kit.stack.task_network import Network
 
@@ -24,7 +24,7 @@ def slow_executor(random, last_gigafuel=1):
         gigafuel[runs[-1].span_id] = amount
     slow = during(runs)
     per_gigafuel = times(runs, lambda each: time_s(each) / gigafuel[each.span_id])
-    symptom = says("slow_program", unit=" per gigafuel", **per_gigafuel)
+    symptom = expect("slow_program", unit=" per gigafuel", **per_gigafuel)
     return Scenario(network, [lasted("slow", slow), symptom, were_slow(len(slow))])
 
 
@@ -40,7 +40,7 @@ def slow_connection_to_executor(random):
         each for each in network.recorded if each.name == "p2p.message.task_request"
     ]
     slow = during(calls)
-    symptom = says("slow_peer", is_link=True, **times(calls))
+    symptom = expect("slow_peer", is_link=True, **times(calls))
     return Scenario(network, [lasted("slow", slow), symptom, were_slow(len(slow))])
 
 

@@ -15,7 +15,7 @@ from kit.stack.figures.scenario import (
     varied,
     were_slow,
 )
-from kit.stack.figures.statements import says
+from kit.stack.figures.statements import expect
 from kit.stack.reasons import call, failing, logged, thrown
 from kit.stack.recording import MYSQL, Recording, http
 from zerostate.stack.otlp import SpanKind
@@ -40,7 +40,7 @@ def failures_after_delays(random):
     failures = during(requests, failed)
     slow_s = start_s(failures[0]) - start_s(during(requests, slow)[0])
     lead = lasted("failing", failures, slow_s=slow_s)
-    return Scenario(spans, [lead, says("failed", count=len(failures))])
+    return Scenario(spans, [lead, expect("failed", count=len(failures))])
 
 
 def failures_amid_delays(random):
@@ -49,7 +49,7 @@ def failures_amid_delays(random):
     failures = during(requests, failed)
     slow_s = length_s(during(requests, slow))
     lead = lasted("failing", failures, slow_s=slow_s, is_amid=True)
-    return Scenario(spans, [lead, says("failed", count=len(failures))])
+    return Scenario(spans, [lead, expect("failed", count=len(failures))])
 
 
 def slowdown_with_some_failures(random):
@@ -62,8 +62,8 @@ def slowdown_with_some_failures(random):
         spans,
         [
             lasted("slow", affected),
-            says("slow_own_work", **times(succeeded, fault=slow)),
-            says("failed", count=len(failed), slow=len(affected) - len(failed)),
+            expect("slow_own_work", **times(succeeded, fault=slow)),
+            expect("failed", count=len(failed), slow=len(affected) - len(failed)),
         ],
     )
 
@@ -79,8 +79,8 @@ def rejections(random):
         spans,
         [
             lasted("rejecting requests", rejected),
-            says("rejection", error="HTTP 401"),
-            says("affected", count=len(rejected), noun="request", state="rejected"),
+            expect("rejection", error="HTTP 401"),
+            expect("affected", count=len(rejected), noun="request", state="rejected"),
         ],
     )
 
@@ -99,8 +99,8 @@ def timeouts(random):
         spans,
         [
             lasted("unresponsive", lost),
-            says("timeout", time_s=median(map(time_s, lost))),
-            says("failed", count=len(lost)),
+            expect("timeout", time_s=median(map(time_s, lost))),
+            expect("failed", count=len(lost)),
         ],
     )
 
@@ -118,7 +118,7 @@ def retried_queries(random):
         spans,
         [
             lasted("slow", during(queries)),
-            says("retried", calls=median(attempts), usual=1),
+            expect("retried", calls=median(attempts), usual=1),
             were_slow(len(attempts)),
         ],
     )
@@ -135,7 +135,7 @@ def hanging_requests(random):
                 "web load", at_s + delay_s, 0.002, parent=top, kind=SpanKind.INTERNAL
             )
         hanging += [top] * is_hanging
-    summary = [lasted("hanging", hanging), says("never_ended", count=len(hanging))]
+    summary = [lasted("hanging", hanging), expect("never_ended", count=len(hanging))]
     return Scenario(spans, summary)
 
 
@@ -152,9 +152,9 @@ def logged_errors(random):
     return Scenario(
         spans,
         [
-            says("lead", state="logging errors", length_s=times_s[-1] - times_s[0]),
-            says("affected", count=len(times_s), noun="record", state="logged"),
-            says("of_records", hits=len(thrown_s), size=len(times_s)),
+            expect("lead", state="logging errors", length_s=times_s[-1] - times_s[0]),
+            expect("affected", count=len(times_s), noun="record", state="logged"),
+            expect("of_records", hits=len(thrown_s), size=len(times_s)),
         ],
         logs=logs,
     )
@@ -170,9 +170,9 @@ def stopped_job(random):
     return Scenario(
         spans,
         [
-            says("lead", state="silent", length_s=max(gaps_s)),
+            expect("lead", state="silent", length_s=max(gaps_s)),
             # The period is stated in whole seconds.
-            says("no_runs", period_s=round(median(gaps_s))),
+            expect("no_runs", period_s=round(median(gaps_s))),
         ],
         now_s=1_500,
     )
@@ -190,8 +190,8 @@ def lost_traffic(random):
     return Scenario(
         spans,
         [
-            says("lead", state="missing most of its traffic", length_s=len(loss)),
-            says(
+            expect("lead", state="missing most of its traffic", length_s=len(loss)),
+            expect(
                 "traffic_loss",
                 usual=per_minute(range(loss.start)),
                 rate=per_minute(loss),

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from statistics import median
 from typing import NamedTuple
 
-from kit.stack.figures.statements import Statement, says
+from kit.stack.figures.statements import Statement, expect
 from kit.stack.reasons import FAULT
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
@@ -71,8 +71,8 @@ def times(spans, measure=time_s, fault=FAULT):
 
 
 def lasted(state, spans, **fields):
-    return says("lead", state=state, length_s=length_s(spans), **fields)
+    return expect("lead", state=state, length_s=length_s(spans), **fields)
 
 
 def were_slow(count, **fields):
-    return says("affected", count=count, noun="request", state="slow", **fields)
+    return expect("affected", count=count, noun="request", state="slow", **fields)

@@ -14,7 +14,7 @@ from kit.stack.figures.scenario import (
     varied,
     were_slow,
 )
-from kit.stack.figures.statements import says
+from kit.stack.figures.statements import expect
 from kit.stack.reasons import FAULT, failing, logged, metric, thrown
 from kit.stack.recording import Recording
 from zerostate.stack.otlp import Event
@@ -31,7 +31,7 @@ def _slowdown(random, fields_of=lambda _own_s: {}):
         own_s = varied(random, 2 if is_slow else 0.3)
         requests.append(spans.add("web GET", at_s, own_s, **fields_of(own_s)))
     slow = during(requests)
-    symptom = says("slow_own_work", **times(requests))
+    symptom = expect("slow_own_work", **times(requests))
     summary = [lasted("slow", slow), symptom, were_slow(len(slow))]
     return Scenario(spans, summary), requests
 
@@ -54,7 +54,7 @@ def large_carts(random):
         sizes[requests[-1].span_id] = size
     slow, others = during(requests, fault[::2]), during(requests, fault[1::2])
     limit = min(sizes[e.span_id] for e in slow if sizes[e.span_id] >= 500)
-    counts = says(
+    counts = expect(
         "contrast",
         hits=sum(sizes[each.span_id] >= limit for each in slow),
         size=len(slow),
@@ -64,9 +64,9 @@ def large_carts(random):
     return Scenario(
         spans,
         [
-            says("reason", claim=f"cart.items ≥ {limit}", proof=counts),
+            expect("reason", claim=f"cart.items ≥ {limit}", proof=counts),
             lasted("slow", slow),
-            says("slow_own_work", **times(requests, fault=fault[::2])),
+            expect("slow_own_work", **times(requests, fault=fault[::2])),
             were_slow(len(slow)),
         ],
     )
@@ -79,14 +79,14 @@ def sampled_exceptions(random):
         events = [thrown("KeyError", "badge")] * has_thrown
         fields = {"events": events, "weight": weight} | failing(is_failing)
         failed += [spans.add("web GET", at_s, **fields)] * is_failing
-    proof = says(
+    proof = expect(
         "of_failed",
         hits=sum(bool(each.events) for each in failed),
         size=len(failed),
         noun="requests",
         is_sampled=True,
     )
-    count = says("failed", count=len(failed) * weight, is_estimate=True)
+    count = expect("failed", count=len(failed) * weight, is_estimate=True)
     return Scenario(spans, [proof, lasted("failing", failed), count])
 
 
@@ -106,9 +106,9 @@ def slower_line(random):
         mean(line_s(time_s(each)) for each in select(requests))
         for select in (during, before)
     )
-    proof = says("line_time", time_s=now_s, usual_s=usual_s)
-    claim = says("line", location="app.py:7 in view", source="work()")
-    return _with_reasons(scenario, says("reason", claim=claim, proof=proof))
+    proof = expect("line_time", time_s=now_s, usual_s=usual_s)
+    claim = expect("line", location="app.py:7 in view", source="work()")
+    return _with_reasons(scenario, expect("reason", claim=claim, proof=proof))
 
 
 def reload_and_warnings(random):
@@ -122,13 +122,13 @@ def reload_and_warnings(random):
         logged("queue is full", traces, traces=traces),
         logged("queue is full", untraced_s + earlier_s),
     ]
-    records = says(
+    records = expect(
         "records",
         count=len(traces) + len(untraced_s),
         hits=len(traces),
         usual=len(earlier_s),
     )
-    onset = says("at_onset", lead_s=start_s(slow[0]) - reload_s)
+    onset = expect("at_onset", lead_s=start_s(slow[0]) - reload_s)
     return _with_reasons(scenario, onset, records, logs=logs)
 
 
@@ -146,18 +146,20 @@ def logged_exceptions(random):
         logged("request failed", traces, traces=traces, facts=facts),
         logged("request failed", untraced_s + earlier_s, facts=facts),
     ]
-    records = says(
+    records = expect(
         "records",
         count=len(traces) + len(untraced_s),
         hits=len(traces),
         usual=len(earlier_s),
     )
-    summary = [records, lasted("failing", failed), says("failed", count=len(failed))]
+    summary = [records, lasted("failing", failed), expect("failed", count=len(failed))]
     return Scenario(spans, summary, logs=logs)
 
 
 def _level(unit, usual, raised):
-    return says("level", value=says(unit, value=raised), usual=says(unit, value=usual))
+    return expect(
+        "level", value=expect(unit, value=raised), usual=expect(unit, value=usual)
+    )
 
 
 def saturated_cpu_and_memory(random):
@@ -198,7 +200,7 @@ def full_pool_and_restarts(random):
     ]
     reasons = (
         _level("in_share", *(each / size for each in used)),
-        says(
+        expect(
             "increase", metric="k8s.container.restarts", count=restarts[1] - restarts[0]
         ),
     )

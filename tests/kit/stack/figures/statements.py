@@ -70,7 +70,7 @@ class ForOperation(NamedTuple):
         return found
 
 
-def says(kind, /, **values):
+def expect(kind, /, **values):
     return Statement(kind, values)
 
 

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from kit.stack.figures import application, calls, delays, network, outages, signals
-from kit.stack.figures.statements import check, checked_figures, figures_in, says
+from kit.stack.figures.statements import check, checked_figures, expect, figures_in
 from kit.stack.incidents import body_of
 from zerostate.trace_analysis.changes.wording import TEMPLATES
 
@@ -83,17 +83,17 @@ def test_every_figure_of_a_template_is_either_recomputed_or_exempt():
 @pytest.mark.parametrize(
     ("statement", "true", "false"),
     [
-        (says("in_count", value=1_200), "1,200", "1,201"),
-        (says("in_seconds", value=2.014), "2.01 s", "2 s"),
-        (says("in_seconds", value=0.002), "2 ms", "2 s"),
-        (says("in_cores", value=0.96), "0.96 cores", "1.1 cores"),
+        (expect("in_count", value=1_200), "1,200", "1,201"),
+        (expect("in_seconds", value=2.014), "2.01 s", "2 s"),
+        (expect("in_seconds", value=0.002), "2 ms", "2 s"),
+        (expect("in_cores", value=0.96), "0.96 cores", "1.1 cores"),
         (
-            says("database_time", share=0.899, time_s=1, count=2),
+            expect("database_time", share=0.899, time_s=1, count=2),
             "at least 89 % of the 1 s that 2 slow requests spent in the database",
             "at least 90 % of the 1 s that 2 slow requests spent in the database",
         ),
         (
-            says("failed", count=8, is_estimate=True),
+            expect("failed", count=8, is_estimate=True),
             "; about 8 requests failed.",
             "; 8 requests failed.",
         ),

@@ -301,7 +301,7 @@ def _is_identifier(name: str, values: Collection[object]) -> bool:
         return True
     if re.search(conventions.QUANTITIES, name):
         return False
-    # Codes have a fixed width, which sizes that differ severalfold seldom have.
+    # Codes have a fixed width, which sizes that differ severalfold rarely have.
     texts = [str(each) for each in values]
     width = len(texts[0])
     return width >= _MIN_CODE_DIGITS and all(

@@ -31,7 +31,7 @@ def blamed_value(case: Case) -> Iterator[Reason]:
     elif mechanism is Mechanism.NAME_RESOLUTION:
         failed = [each for each in case.distinct if each.rows["failed"].any()]
         addresses = {each.series.server for each in failed}
-        # A row stands for all calls of one request to one address, however many failed.
+        # A row represents all calls of one request to one address, however many failed.
         rows = np.concatenate([case.timeline.rows[:0], *(e.rows for e in failed)])
         pattern = literal(f"(?s).*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
         yield Reason(

@@ -116,7 +116,7 @@ def more_calls(_: Scene, loss: Loss) -> Blame | None:
 
 
 def stall(scene: Scene, loss: Loss) -> Blame | None:
-    """Most callees of a service became slow at once."""
+    """Most callees of a service became slow concurrently."""
     comparable = [
         each.core.main
         for each in scene.concurrent(loss)
@@ -186,7 +186,7 @@ def _is_caller_delayed(
 def _is_caller_stalled(
     timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
 ) -> bool:
-    """Return whether most callees of a service became slow at once, and only for it."""
+    """Return whether most callees of a service became slow concurrently, and only for it."""
     environment, service = symptom.series[:2]
     shared = {each.series.server for each in others if each.series.service != service}
     slow = {

@@ -62,7 +62,7 @@ def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
     for blame in blames:
         cause = blame.server, blame.mechanism
         if blame.server == charged:
-            # The mechanism only says more about the same resource.
+            # The mechanism only adds detail about the same resource.
             cause = charged, None
         elif blame.mechanism is Mechanism.DEPLOYMENT:
             # The callers of a resource may have been released together.

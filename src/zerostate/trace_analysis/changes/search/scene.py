@@ -25,7 +25,7 @@ class Scene:
         self._concurrent: dict[Loss, list[Loss]] = {}
 
     def concurrent(self, loss: Loss) -> list[Loss]:
-        """Return the losses that begin with one, itself included."""
+        """Return the losses that start with one, itself included."""
         if loss not in self._concurrent:
             self._concurrent[loss] = [
                 each
