@@ -20,6 +20,9 @@ RECENT_STEPS: Final = 12
 _LATEST_STEPS: Final = 3
 """The rate before a gap is measured over this time, because it follows the hour of the day."""
 
+_DECLINE_SIGMAS: Final = 2
+"""The latest rate counts if it is this many standard deviations below the earlier one."""
+
 _MIN_QUIET_MISSED: Final = 60
 """Where requests are rare, a few visitors make most of them, so a gap must lack more."""
 
@@ -102,7 +105,11 @@ def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | N
         is_recent = (steps + 1) * step_s > last_s - count * step_s
         if step_s > STEP_S or not is_silence.any():
             length_s = min(presence_s, count * step_s)
-            usual_s = max(usual_s, length_s / seconds[is_recent].sum())
+            seen = seconds[is_recent].sum()
+            expected = length_s / usual_s if usual_s else 0.0
+            # Among a few requests, a lower rate is often chance, and would delay the alarm.
+            if step_s == STEP_S or seen < expected - _DECLINE_SIGMAS * expected**0.5:
+                usual_s = max(usual_s, length_s / seen)
     wait_s = max(
         _shortest_wait_s(usual_s, step_s),
         thresholds.MIN_GAP_RATIO * _longest_usual_s(gaps_s[~is_silence], usual_s),
