@@ -221,3 +221,15 @@ def test_impact_that_grows_is_a_transition_once(first, later, kinds):
     assert lifecycle.kinds(key) == ["opened"]
     lifecycle.play(600, found)
     assert lifecycle.kinds(key) == ["opened", *kinds]
+
+
+@pytest.mark.parametrize(("is_open", "kinds"), [(True, ["opened"]), (False, [])])
+def test_time_under_a_hold_confirms_only_an_ongoing_incident(is_open, kinds):
+    lifecycle, hold = _Lifecycle(), Hold("test", fact("gaps"), 0, is_listed=True)
+    [key] = lifecycle.play(
+        100, lambda at: [replace(_incident(at, is_open=is_open), hold=hold)]
+    )
+
+    lifecycle.play(10, lambda at: [_incident(at)])
+
+    assert lifecycle.kinds(key) == kinds

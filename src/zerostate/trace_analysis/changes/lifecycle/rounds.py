@@ -212,10 +212,10 @@ class Round:
                 status is Status.ONGOING
                 or incident.end_s > record.transitions[-1].at_s + is_over * SETTLE_S
             )
-            record = self._awaiting(
-                record, Kind.OPENED if is_news and not incident.hold else None
-            )
-            if not self._has_waited(record):
+            # The time for which a fault has gone on under a hold already confirms it.
+            is_due = is_news and (status is Status.ONGOING or not incident.hold)
+            record = self._awaiting(record, Kind.OPENED if is_due else None)
+            if incident.hold or not self._has_waited(record):
                 return record
             at_s = incident.episodes[0].alarm_s if is_past and not record.state else 0
             record = self._with(record, Kind.OPENED, record.origin, at_s)
