@@ -275,7 +275,7 @@ def _healthy_example(
 
 def _onset_s(symptoms: Sequence[Symptom]) -> float:
     """Return the first abnormal request, unless it is a usual stall long before all others."""
-    starts_s = np.unique(np.concatenate([each.rows["start_s"] for each in symptoms]))
+    starts_s = np.unique(np.concatenate([each.starts_s for each in symptoms]))
     if len(starts_s) >= _STRAY_GAPS and all(e.effect is Effect.SLOW for e in symptoms):
         usual_gap_s = np.ptp(starts_s[1:_STRAY_GAPS]) / (_STRAY_GAPS - 2)
         if starts_s[1] - starts_s[0] > max(QUIET_S, _STRAY_GAPS * usual_gap_s):

@@ -72,6 +72,19 @@ class Symptom:
         return float(self.rows["start_s"][0])
 
     @property
+    def starts_s(self) -> Array:
+        """The start of each row, including the calls before its longest one.
+
+        The time of calls that does not fit into the rest of their request came earlier.
+        """
+        rows = self.rows
+        if self.series.signal is not Signal.CALL:
+            return rows["start_s"]
+        overrun_s = rows["start_s"] + self._times_s - self._ends_s
+        earliest_s = np.fmin(rows["start_s"], rows["request_start_s"])
+        return np.asarray(np.fmax(rows["start_s"] - overrun_s, earliest_s))
+
+    @property
     def last_s(self) -> float:
         """The time of the last observation, or the end of a silence."""
         return max(float(self.rows["start_s"][-1]), self.until_s)
@@ -84,14 +97,23 @@ class Symptom:
 
     @cached_property
     def end_s(self) -> float:
+        return max(float(self._ends_s.max()), self.until_s)
+
+    @property
+    def _ends_s(self) -> Array:
         rows = self.rows
         ends_s = rows["start_s"] + self._times_s
-        if self.series.signal is Signal.OWN:
+        latest_s = rows["request_start_s"] + rows["request_time_s"]
+        if self.series.signal is Signal.CALL:
+            # The time is that of all calls, some of which may precede the longest.
+            ends_s = np.fmin(
+                ends_s, np.fmax(latest_s, rows["start_s"] + rows["step_s"])
+            )
+        elif self.series.signal is Signal.OWN:
             # The time of a task is per unit of work, so its step may last longer.
-            latest_s = rows["request_start_s"] + rows["request_time_s"]
             steps_s = np.fmin(rows["start_s"] + rows["step_s"], latest_s)
             ends_s = np.fmax(ends_s, steps_s)
-        return max(float(ends_s.max()), self.until_s)
+        return np.asarray(ends_s)
 
     @cached_property
     def usual_s(self) -> float:
