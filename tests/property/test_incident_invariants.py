@@ -194,6 +194,7 @@ def test_hold_is_not_active_after_it_lapses(seed):
 
 
 @_seeded()
+@example(seed=575_028)
 def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     rng = random.Random(seed)
     scenario = draw_scenario(rng, DAYS, ["blog", "billing"])
@@ -318,6 +319,7 @@ def test_faults_of_unconnected_services_do_not_share_an_incident(seed):
 
 
 @_seeded(11)
+@example(seed=198_415)
 def test_change_that_outlasts_its_supposed_cause_has_an_ongoing_incident(seed):
     rng = random.Random(seed)
     drawn = draw_scenario(rng, PACES[1:], ["shop", "orders"])
@@ -375,6 +377,7 @@ _TRANSITIONS_OF_EVENTS = {
 
 
 @_seeded()
+@example(seed=3_958)
 def test_notifications_correspond_to_stored_transitions_across_restarts(seed):
     rng, stored = random.Random(seed), {}
 

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
 
@@ -17,6 +17,8 @@ from zerostate.trace_analysis.changes.search.cover import search
 from zerostate.trace_analysis.changes.symptoms import Symptom, makes_more_calls
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
+    LONG_WAIT_S,
+    MIN_BASELINE,
     MIN_GAP_RATIO,
     MIN_SILENCE_S,
     ONSET_S,
@@ -100,6 +102,10 @@ class Group:
         key = max(losses, key=lambda each: (each[0], _weight(losses[each])))
         main = losses[key].core.main
         blamed = next(e for e in pools[key] if e.symptom.baseline is main.baseline)
+        # A route may be affected only some requests after the others.
+        before = main.baseline[main.baseline["request_start_s"] < self.start_s]
+        if MIN_BASELINE <= len(before) < len(main.baseline):
+            main = replace(main, baseline=before)
         return blamed._replace(symptom=main)
 
     def has(self, mechanism: Mechanism) -> bool:
@@ -286,7 +292,7 @@ def _explains_silence(
     is_with_onset = group.start_s - cause.start_s <= ONSET_S
     return (
         is_with_onset
-        and not _is_slow_itself(cause)
+        and not _is_only_slow(cause)
         and group.server in _connected(timeline, waiting)
     )
 
@@ -361,9 +367,11 @@ def _stopped_together(cause: Group, group: Group) -> bool:
     return gaps_s[0] < gaps_s[1] and abs(group.start_s - cause.start_s) <= slack_s
 
 
-def _is_slow_itself(group: Group) -> bool:
+def _is_only_slow(group: Group) -> bool:
+    """Return whether its requests get through: they are busy, or do not wait for long."""
     return not group.has(Mechanism.DEPLOYMENT) and all(
-        each.series.signal is Signal.OWN and each.effect is Effect.SLOW
+        each.effect is Effect.SLOW
+        and (each.series.signal is Signal.OWN or each.added_s < LONG_WAIT_S)
         for each in group.symptoms
     )
 

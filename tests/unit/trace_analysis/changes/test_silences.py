@@ -395,3 +395,14 @@ def test_outage_before_there_was_a_baseline_is_no_usual_gap():
     [incident] = spans.incidents(300)
 
     assert incident["summary"].startswith("web was silent for 61 s")
+
+
+@pytest.mark.parametrize(("time_s", "count"), [(0.4, 2), (8, 1)])
+def test_slow_calls_explain_a_silence_only_if_they_wait_long(time_s, count):
+    spans = Recording()
+    for at in range(0, 900, 2):
+        spans.query("shop GET", at, time_s if at >= 598 else 0.01)
+        if at < 598:
+            spans.query("web GET", at + 1)
+
+    assert len(spans.incidents(900)) == count
