@@ -13,8 +13,8 @@ from zerostate.trace_analysis.changes.thresholds import DAY_S, MIN_GAP_RATIO
 _REASON: Final = define(
     "held_as_usual_pause",
     "{count:?It has paused {count} time{count:s} before, for up to {longest_s:length}}"
-    "{count:^It is still running, and so new that its usual pauses are unknown}. It is"
-    " expected back within {limit_s:length}.",
+    "{count:^It is still running, and so new that its usual pauses are unknown}. A pause"
+    " may last {limit_s:length}.",
 )
 
 _SESSIONS: Final = define(

@@ -17,14 +17,14 @@ from zerostate.trace_analysis.changes.thresholds import DAY_S
 _REASON: Final = define(
     "held_by_schedule",
     "{days:?It was also quiet at this time {days} day{days:s} earlier}{days:^It may be used"
-    " in sessions, and this may be its first night}. It is expected back within"
+    " in sessions, and this may be its first night}. The pause may last"
     " {length_s:length}.",
 )
 
 _DAY_OFF: Final = define(
     "held_for_day_off",
-    "It is still running, and is used in a few sessions, of which a day may have none. It"
-    " is expected back within {length_s:length}.",
+    "It is still running, and is used in a few sessions, of which a day may have none."
+    " The pause may last {length_s:length}.",
 )
 
 _WEEK_DAYS: Final = 7

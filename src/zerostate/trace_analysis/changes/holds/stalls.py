@@ -17,14 +17,14 @@ from zerostate.trace_analysis.changes.tracks import DELAYS
 
 _REASON: Final = define(
     "held_as_brief_stall",
-    "Nothing failed{count:?, and {count} earlier stalls ended by themselves}. It is"
-    " notified if it lasts more than {length_s:length}.",
+    "Nothing failed{count:?, and {count} earlier stalls ended by themselves}. A stall"
+    " is notified if it lasts more than {length_s:length}.",
 )
 
 _SCATTERED: Final = define(
     "held_as_scattered",
-    "Nothing failed, and only {count} of {total:,} requests were slow. It is notified if"
-    " more than {limit} are.",
+    "Nothing failed, and {count} of {total:,} requests were slow. A notification needs"
+    " more than {limit} slow ones.",
 )
 
 _MAX_SCATTERED_SHARE: Final = 0.25
