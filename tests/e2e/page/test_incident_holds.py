@@ -1,5 +1,6 @@
 """Browser tests of holds, transitions and withdrawn incidents, with overridden responses."""
 
+import json
 import re
 import time
 from collections.abc import Iterator
@@ -143,6 +144,26 @@ def test_history_is_refreshed_until_it_has_the_ending(page: Page, url: str) -> N
     expect(page.get_by_text("2 earlier transitions")).to_be_visible()
 
 
+def test_incident_page_shows_the_silences_of_its_labels(page: Page, url: str) -> None:
+    [incident] = incidents_at(url)
+    own = {"cause": incident["causes"][0]["name"]}
+    later = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 7_200))
+    for labels, start in (
+        (own, {}),
+        (own, {"start": later}),
+        (own | {"service": "other"}, {}),
+    ):
+        params = {"labels": json.dumps(labels), "duration": "1h"} | start
+        assert page.request.post(f"{url}/api/zs/triage/silences/add", params=params).ok
+
+    page.goto(f"{url}/incidents/{incident['id']}")
+
+    expect(page.locator(".incident-states p")).to_contain_text(
+        ["Silenced until", "Will be silenced from"]
+    )
+    expect(page.get_by_role("link", name="View silence")).to_have_count(2)
+
+
 def test_withdrawn_incident_has_no_actions(page: Page, url: str) -> None:
     _open_incident(
         page,
@@ -170,5 +191,6 @@ def test_traffic_loss_is_shown_although_its_history_fails(page: Page, url: str) 
 
     expect(page.get_by_text("The history cannot be loaded. busy")).to_be_visible()
     expect(page.get_by_text("no example trace")).to_be_visible()
+    expect(page.get_by_role("heading", name="Last trace")).to_be_visible()
     expect(page.locator("[aria-busy]")).to_have_count(0)
     expect(page.get_by_test_id("notice-error")).to_have_count(0)

@@ -1,12 +1,13 @@
 // @ts-check
 // The controls that acknowledge, silence and accept an incident, and its notifications.
 
-/** @import { Incident, SentNotification, Silence } from "../../responses.js" */
+/** @import { Incident, SentNotification, Silence, SilenceList } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson, postJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { card } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
+import { link } from "../home/lists.js";
 import { clockTime, rangeAround } from "./model.js";
 
 const SILENCES = "/api/zs/triage/silences";
@@ -60,7 +61,10 @@ export function actionBar(page, incident) {
   /** @param {Silence} each */
   const silenceState = (each) => {
     const expire = button("Expire silence", () => postJson(`${SILENCES}/${each.id}/expire`, page.signal).then(() => update(incident)), "link");
-    return h("p", {}, h("b", {}, "Silenced"), ` until ${clockTime(Date.parse(each.endsAt))}. `, expire);
+    // A silence without an id also covers other notifications, so it is expired where its labels are shown.
+    const action = each.labels.id ? expire : link("/alerts", "View silence");
+    const from = each.state === "pending" ? ` from ${clockTime(Date.parse(each.startsAt))}` : "";
+    return h("p", {}, h("b", {}, from ? "Will be silenced" : "Silenced"), `${from} until ${clockTime(Date.parse(each.endsAt))}. `, action);
   };
   /** @param {Incident} latest */
   const update = async (latest) => {
@@ -80,16 +84,32 @@ export function actionBar(page, incident) {
 }
 
 /**
- * Return the active silences of an incident, also those of an id that it had earlier.
+ * Return whether the notifications of an incident have all of the labels.
+ *
+ * @param {Incident} incident
+ * @param {Record<string, string>} labels Empty if a deletion has erased them.
+ */
+function hasLabels({ causes: [cause], series, environment }, labels) {
+  /** @type {Record<string, string>} */
+  const own = { alertname: "ZeroStateIncident", cause: cause.name, service: cause.kind === "service" ? cause.name : series.service, environment };
+  const pairs = Object.entries(labels);
+  return pairs.length > 0 && pairs.every(([name, value]) => own[name] === value);
+}
+
+/**
+ * Return the active and pending silences of an incident, also those of an id that it had earlier.
  *
  * @param {Incident} incident
  * @param {AbortSignal} signal
  */
 async function silencesOf(incident, signal) {
-  /** @type {{silences: Silence[]}} */
-  const { silences } = await getJson(SILENCES, signal);
+  /** @type {SilenceList} */
+  const { silences: active, pending = [] } = await getJson(SILENCES, signal);
+  const silences = [...active, ...pending];
   const { startMs, endMs } = rangeAround(incident);
-  const isOwn = async (/** @type {Silence} */ { labels: { id = "" } }) => {
+  const isOwn = async (/** @type {Silence} */ { labels }) => {
+    const { id } = labels;
+    if (!id) return isOpen(incident) && hasLabels(incident, labels);
     // An id starts with a time, so only few need a request.
     const atMs = parseInt(id.slice(0, 8), 16) * 1000;
     if (id === incident.id || !(atMs >= startMs && atMs <= endMs)) return id === incident.id;

@@ -23,7 +23,7 @@ import { buildTrace } from "../trace/model.js";
 import { actionBar } from "./actions.js";
 import { withheldNotice } from "./holds.js";
 import { getIncidents, impactMark } from "./list.js";
-import { STATUSES, attributesText, axisOf, bandsOf, changeText, deploymentMarks, episodesOf, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
+import { STATUSES, attributesText, axisOf, bandsOf, changeText, deploymentMarks, episodesOf, exampleTitle, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
 import { reasonList } from "./reasons.js";
 import { comparisonCard, conditionsOf, operationTable } from "./requests.js";
 import { getTransitions, hasEnding, historyCard } from "./transitions.js";
@@ -175,7 +175,8 @@ function causeCard(incident, conditions) {
  * @param {Page} page
  * @param {Incident} incident
  */
-function traces(page, { example, healthyExample }) {
+function traces(page, incident) {
+  const { example, healthyExample } = incident;
   const examples = healthyExample ? [example, healthyExample] : [example];
   /** Incidents outlive their traces, and some have none. */
   const load = async (/** @type {string} */ traceId) => {
@@ -196,7 +197,7 @@ function traces(page, { example, healthyExample }) {
     const twin = pair[1]?.spans.find(({ service, name, summary }) => service === marked?.service && name === marked.name && summary === marked.summary);
     if (twin) examples[1] = { ...examples[1], spanId: twin.spanId };
     return pair.map((trace, at) => {
-      const title = `${at ? "Healthy" : "Affected"} trace`;
+      const title = at ? "Healthy trace" : exampleTitle(incident);
       if (!trace) return card(title, null, h("p", { class: "nothing" }, examples[at].traceId ? "The trace is no longer stored." : "This incident has no example trace."));
       const action = at && pair[0] ? link(buildUrl("/compare", { a: example.traceId, b: trace.traceId }), "Compare traces") : link(buildUrl(`/trace/${trace.traceId}`, { span: examples[at].spanId }), "Open trace");
       return card(`${title}: ${duration(trace.durationNs)}`, action, ...waterfall(trace, examples[at], scaleNs, colour));

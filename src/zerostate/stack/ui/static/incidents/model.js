@@ -75,6 +75,9 @@ export function clockTime(atMs, todayMs = Date.now()) {
 /** @param {string} unixNano */
 export const timeOf = (unixNano) => clockTime(Number(unixNano) / 1e6);
 
+/** @param {Incident} incident Missing requests leave no trace, so the example is the last one before them. */
+export const exampleTitle = ({ effect }) => (effect === "silent" ? "Last trace" : "Affected trace");
+
 /**
  * Format a period for a row of a list.
  *
@@ -208,7 +211,7 @@ export function markdownOf(incident, changes, base) {
     ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), ...(path.length ? [`Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`] : [])].map(text)),
     ...list("Episodes", episodes.length > 1 ? episodes.map(periodText) : []),
     ...list("Affected operations", operations.map((each) => text(`${each.service} ${each.operation}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),
-    ...list("Traces", [...trace("Affected trace", incident.example), ...trace("Healthy trace", incident.healthyExample)]),
+    ...list("Traces", [...trace(exampleTitle(incident), incident.example), ...trace("Healthy trace", incident.healthyExample)]),
     ...list("Logs that changed", (changes?.logs ?? []).map((each) => text(`${each.service}: ${each.example} (${changeText(each)})`))),
     ...list("Metrics that changed", (changes?.metrics ?? []).map((each) => text(`${each.service}: ${each.name} ${attributesText(each)} (${changeText(each)})`))),
   ].join("\n\n")}\n`;
