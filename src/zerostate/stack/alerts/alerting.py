@@ -285,8 +285,8 @@ class Alerting:
         async with self._write_lock:
             orphaned = set(queued)
             routed = {each.settings.environment for each in destinations}
-            # The last destinations may be missing only temporarily.
-            routed |= {role.partition(" ")[2] for role in state.roles.values()}
+            # A destination may be missing only temporarily.
+            routed |= {each.environment for each in self.sender.absences().values()}
             # Without their environment, these would go to the destinations of another.
             lost = orphaned & {
                 number

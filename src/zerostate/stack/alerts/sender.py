@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final, TypeAlias, final
 
 from zerostate.clock import Clock
+from zerostate.stack.alerts.absences import Absence
 from zerostate.stack.alerts.channel import Channel
 from zerostate.stack.alerts.destinations import Destination, environment_of, recipients
 from zerostate.stack.alerts.notifications import INCIDENT, Delivery, Notification
@@ -86,6 +87,17 @@ class Sender:
         queued = list(self._state_store.notifications.items())
         return {number: each for number, each in queued if not self.recipients(each)}
 
+    def absences(self) -> dict[str, Absence]:
+        """Return the destinations that are missing from the configuration, by id."""
+        present = {each.destination.id for each in self.channels}
+        return self._state_store.absent_from(present, self._clock.wall_ns())
+
+    def waiting_count(self) -> int:
+        """Count the queued notifications, except those that only absent destinations lack."""
+        queued = set(self._state_store.notifications)
+        retained = self._settled(queued) if self.absences() else {}
+        return len(queued) - len(retained)
+
     def waiting(self, destination: Destination) -> dict[int, Notification]:
         state, key = self._state_store, destination.id
         return {
@@ -155,9 +167,11 @@ class Sender:
         """Return the channels, once the new ones know what their predecessors settled."""
         channels = self.channels
         roles = {each.destination.id: each.destination.role for each in channels}
+        state, now_ns = self._state_store, self._clock.wall_ns()
+        has_expired = any(each.has_expired(now_ns) for each in state.absences.values())
         # A file of secrets may be empty for a moment while it is replaced.
-        if roles and roles != self._state_store.roles:
-            await self._write(partial(self._state_store.hand_over, roles))
+        if roles and (roles != state.roles or has_expired):
+            await self._write(partial(state.hand_over, roles, now_ns))
             await self._remove_settled()
         return channels
 
@@ -171,17 +185,31 @@ class Sender:
         if removed:
             await self._remove_settled()
 
-    async def _remove_settled(self, numbers: Iterable[int] | None = None) -> None:
+    def _settled(self, numbers: Iterable[int] | None = None) -> dict[int, Notification]:
+        """Return the queued notifications that all their present recipients have settled."""
         state = self._state_store
-        settled = [
-            number
+        return {
+            number: each
             for number in (list(state.notifications) if numbers is None else numbers)
             if (each := self.get(number))
             and (own := self.recipients(each))
             and all((number, one.id) in state.deliveries for one in own)
-        ]
-        if settled:
-            await self._write(partial(state.acknowledge, *settled))
+        }
+
+    async def _remove_settled(self, numbers: Iterable[int] | None = None) -> None:
+        state, absences = self._state_store, self.absences()
+        settled = self._settled(numbers)
+        if settled and absences:
+            # A resolution may release the firing notification that was retained.
+            attempted = {number for number, _ in list(state.deliveries)}
+            settled = self._settled(sorted(attempted & state.notifications.keys()))
+        obsolete = set(settled)
+        for key, absence in absences.items():
+            obsolete -= absence.needed(
+                {n: e for n, e in settled.items() if (n, key) not in state.deliveries}
+            )
+        if obsolete:
+            await self._write(partial(state.acknowledge, *sorted(obsolete)))
 
 
 def _delivery(

@@ -8,16 +8,17 @@ at least once, and an acknowledged notification is not repeated after a crash.
 import json
 import logging
 import sqlite3
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import asdict
 from pathlib import Path
-from typing import Final, final
+from typing import Any, Final, final
 
 from zerostate._base.files import touch_private
 from zerostate._base.platform.files import make_private_directory
 from zerostate._base.sqlite import open_store, transaction
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
+from zerostate.stack.alerts.absences import Absence
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.notifications import Delivery, Notification
 from zerostate.stack.alerts.states import Alert, State
@@ -63,6 +64,7 @@ class AlertStateStore:
             sequence number and destination id.
         last_number: The highest sequence number so far.
         roles: The role of each destination at the last `hand_over`, by id.
+        absences: The destinations that were removed and may return, by id.
         checked_ns: About when each topic was last checked.
         overflow: The notifications that the full queue has dropped since it was opened.
     """
@@ -100,7 +102,10 @@ class AlertStateStore:
                 self.checked_ns: Final[dict[str, int]] = dict(
                     self._db.execute("select * from checked")
                 )
-                self.roles = self._read_roles()
+                self.roles: dict[str, str] = dict(self._optional_rows("destination"))
+                self.absences: dict[str, Absence] = {
+                    row[0]: Absence(*row[1:]) for row in self._optional_rows("absence")
+                }
                 undo.pop_all()
         except (OSError, sqlite3.OperationalError) as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
@@ -125,10 +130,10 @@ class AlertStateStore:
             alerts.setdefault(rule, {})[series] = alert
         return dict(alerts)
 
-    def _read_roles(self) -> dict[str, str]:
-        if not self._db.execute("pragma table_info(destination)").fetchall():
-            return {}
-        return dict(self._db.execute("select id, role from destination"))
+    def _optional_rows(self, table: str) -> list[Any]:
+        if not self._db.execute(f"pragma table_info({table})").fetchall():
+            return []
+        return self._db.execute(f"select * from {table}").fetchall()  # noqa: S608  # a constant name
 
     def record(
         self, rule: str, alerts: Alerts, notifications: Iterable[Notification]
@@ -173,19 +178,19 @@ class AlertStateStore:
         finally:
             self.deliveries.update(new)
 
-    def hand_over(self, roles: Mapping[str, str]) -> None:
-        """Replace `roles`. Raises like `acknowledge`.
+    def hand_over(self, roles: Mapping[str, str], now_ns: int) -> None:
+        """Replace `roles`, and update `absences`. Raises like `acknowledge`.
 
         A new destination succeeds the removed ones of its role. What all of them have
         settled counts as settled by it, even if it is still queued for others.
         """
         inherited = []
-        for key in roles.keys() - self.roles:
-            removed = [
-                old
-                for old in self.roles.keys() - roles
-                if self.roles[old] == roles[key]
-            ]
+        absences, succeeded = self.absent_from(roles, now_ns), set[str]()
+        for key in roles.keys() - self.roles - self.absences.keys():
+            alike = [old for old, each in absences.items() if each.role == roles[key]]
+            # The rotation of one URL does not end the wait for another destination.
+            removed = [old for old in alike if old in self.roles] or alike
+            succeeded.update(removed)
             # Without an incident, so that its page lists the delivery only once.
             inherited += [
                 self.deliveries[number, removed[0]]._replace(
@@ -197,8 +202,18 @@ class AlertStateStore:
                 and all((number, old) in self.deliveries for old in removed)
             ]
         self._has_dirty_roles = True
+        self.absences = {key: absences[key] for key in absences.keys() - succeeded}
         self.roles = dict(roles)
         self.settle(inherited)
+
+    def absent_from(self, present: Container[str], now_ns: int) -> dict[str, Absence]:
+        """Return the recent destinations whose ids are not in `present`."""
+        known = {key: Absence(role, now_ns) for key, role in self.roles.items()}
+        return {
+            key: each
+            for key, each in (known | self.absences).items()
+            if key not in present and not each.has_expired(now_ns)
+        }
 
     def acknowledge(self, *numbers: int) -> None:
         """Remove notifications from the queue.
@@ -291,6 +306,14 @@ class AlertStateStore:
             self._db.execute("delete from destination")
             rows = self.roles.items()
             self._db.executemany("insert into destination values(?,?)", rows)
+            self._db.execute(
+                "create table if not exists absence(id text, role text, since_ns int)"
+            )
+            self._db.execute("delete from absence")
+            self._db.executemany(
+                "insert into absence values(?,?,?)",
+                [(key, *each) for key, each in self.absences.items()],
+            )
 
     def _write_deliveries(self) -> None:
         for key, delivery in self._dirty_deliveries.items():

@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
 from zerostate.clock import Clock
+from zerostate.stack.alerts.absences import MAX_WAIT_NS
 from zerostate.stack.alerts.destinations import environment_of
 from zerostate.stack.alerts.sender import Sender
 from zerostate.stack.alerts.state_store import AlertStateStore
@@ -13,9 +14,6 @@ from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
     from zerostate.stack.alerts.notifications import Notification
-
-MAX_WAIT_NS: Final = 7 * 86_400 * NS_PER_S
-"""How long a resolution waits for a destination. This outlasts a long weekend."""
 
 WARNING_NS: Final = 86_400 * NS_PER_S
 """How long the warning names the environment of a notification without a recipient."""

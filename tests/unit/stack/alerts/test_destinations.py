@@ -298,7 +298,7 @@ def test_destinations_that_differ_only_in_their_headers_are_both_served(tmp_path
     _run(tmp_path, f"notify: []\nwebhook: [{', '.join(tenants)}]", scenario)
 
 
-def test_restart_without_a_failing_destination_empties_the_queue(tmp_path):
+def test_restart_without_a_failing_destination_empties_the_queue_in_a_week(tmp_path):
     async def scenario(stack, receivers):
         receivers.fails = lambda name, _: name == "a" and UnreachableError("is down")
         _queue(stack, "x")
@@ -315,6 +315,9 @@ def test_restart_without_a_failing_destination_empties_the_queue(tmp_path):
         await is_sending.wait()
         running.cancel()
         await asyncio.wait([running])
+        stack.clock.now_s += 8 * 86_400
+        stack.restart()
+        await stack.alerting.sender.send_all()
         assert stack.alerting.state_store.notifications == {}
 
     _run(tmp_path, _TWO, scenario)

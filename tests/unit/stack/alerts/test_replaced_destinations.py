@@ -52,7 +52,9 @@ def test_successor_gets_only_what_its_predecessors_lack(
                 # A changed file is loaded once two checks have seen the same content.
                 await stack.alerting.evaluate_due()
             await notify(stack, "y")
-            assert stack.alerting.state_store.notifications == {}
+            # Only a destination without a successor may return for what it has missed.
+            queued = stack.alerting.state_store.notifications.values()
+            assert [each.labels["part"] for each in queued] == ["y"] * (names == "down")
 
     asyncio.run(run())
 

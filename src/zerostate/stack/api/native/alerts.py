@@ -89,7 +89,7 @@ class AlertsApi:
             "file": str(watched.path),
             "problem": watched.problem or None,
             "webhook": {
-                "waiting": len(self._alerting.state_store.notifications),
+                "waiting": self._alerting.sender.waiting_count(),
                 "problem": sender.problem or None,
             }
             if watched.rules.destinations
