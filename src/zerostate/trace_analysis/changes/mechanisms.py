@@ -22,7 +22,7 @@ from zerostate.trace_analysis.changes.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.changes.network.descriptions import describe_fault
 from zerostate.trace_analysis.changes.network.faults import is_of_network
 from zerostate.trace_analysis.changes.sentences import describe, typical
-from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.symptoms import Symptom, measured
 from zerostate.trace_analysis.changes.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
@@ -269,7 +269,8 @@ def _waits(
         signal=series.signal,
     )
     others = _in_flight(rows)
-    is_main = (rows["series"] == main.code) & ~np.isnan(rows["time_s"])
+    is_timed, _ = measured(rows, series.signal, Effect.SLOW)
+    is_main = (rows["series"] == main.code) & is_timed
     is_during = is_main & (rows["start_s"] >= start_s)
     # In a sample, the calls in flight are unknown.
     is_complete = rows["weight"].max(initial=1) == 1

@@ -5,11 +5,12 @@ from functools import partial
 from itertools import accumulate
 
 from zerostate.trace_analysis.changes.blame import Mechanism
-from zerostate.trace_analysis.changes.detector.records import Change, Status
+from zerostate.trace_analysis.changes.detector.records import Change, Reason, Status
 from zerostate.trace_analysis.changes.facts import Fact, Statement, fact, shorten_error
 from zerostate.trace_analysis.changes.incidents import (
     OF_THE_REQUESTS,
     Incident,
+    extent_s,
     is_similar,
 )
 from zerostate.trace_analysis.changes.measure.charges import Signal
@@ -21,15 +22,8 @@ from zerostate.trace_analysis.error_fingerprint import message_key
 
 def narrate(incident: Incident, status: Status) -> str:
     main = incident.main
-    circumstance = main.circumstance
-    # Only the reason stores an exception, so that a deletion of logs can remove it.
-    for each in main.reasons:
-        if (
-            each.kind == "exception"
-            and each.is_stated
-            and isinstance(circumstance, Fact)
-        ):
-            circumstance = circumstance.revised("failure", error=each.value("error"))
+    stated = [each for each in main.reasons if each.is_stated]
+    circumstance = _with_exception(main.circumstance, stated)
     return summary_of(
         str(_lead(incident, status)),
         f"{circumstance}{_lately(incident)}",
@@ -39,15 +33,23 @@ def narrate(incident: Incident, status: Status) -> str:
     )
 
 
+def _with_exception(statement: Statement, reasons: Sequence[Reason]) -> Statement:
+    # Only the reason stores an exception, so that a deletion of logs can remove it.
+    for each in reasons:
+        if each.kind == "exception" and isinstance(statement, Fact):
+            return statement.revised("failure", error=each.value("error"))
+    return statement
+
+
 def _lead(incident: Incident, status: Status) -> Fact:
     """Return the subject and its state, with the time for which it has had that state."""
     main, start_s, end_s, slow_s = incident.main, incident.start_s, incident.end_s, 0.0
     has_paused = False
+    delays = [e for e in incident.changes if e.track.effect in DELAYS]
     if main.effect is Effect.SILENT and incident.episodes[0].effect is not main.effect:
         start_s = main.start_s
     elif main.effect in FAILURES:
         failures = [e for e in incident.changes if e.track.effect in FAILURES]
-        delays = [e for e in incident.changes if e.track.effect in DELAYS]
         first_s = min(filter(None, (e.failing_s for e in incident.episodes)), default=0)
         resumed_s = _resumed_s(failures) if delays else 0
         if status is Status.ONGOING:
@@ -59,19 +61,29 @@ def _lead(incident: Incident, status: Status) -> Fact:
         last_s = max((each.progress.end_s for each in failures), default=end_s)
         if status is not Status.ONGOING and end_s - last_s > AFTERMATH_S:
             end_s, slow_s = last_s, (incident.end_s - incident.start_s) * bool(delays)
-    return fact(
+    before_s, after_s = incident.failures_around_s
+    if before_s or after_s:
+        start_s, end_s = extent_s(delays)
+        start_s, end_s = max(start_s, incident.start_s), min(end_s, incident.end_s)
+    stage = partial(
+        fact,
+        count=main.subject.values.get("count", 1),
+        is_ongoing=status is Status.ONGOING,
+        is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
+    )
+    lead = stage(
         "lead",
         subject=main.subject,
-        count=main.subject.values.get("count", 1),
         state=main.state,
         length_s=end_s - start_s,
         slow_s=slow_s,
         is_amid=end_s < incident.end_s,
-        is_ongoing=status is Status.ONGOING,
+        before_s=before_s,
+        then=stage("then_failing", length_s=after_s) if after_s else None,
         is_intermittent=has_paused
         or sum(a < end_s and b > start_s for a, b in incident.periods_s) > 1,
-        is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
     )
+    return lead.revised("lead", is_ongoing=False, is_minimum=False) if after_s else lead
 
 
 def _resumed_s(changes: Sequence[Change]) -> float:
@@ -110,7 +122,8 @@ def _sequel(incident: Incident) -> str:
     if incident.is_open or not (latest := incident.development):
         return ""
     values = (each.text for each in latest.reasons if each.kind in OF_THE_REQUESTS)
-    text = next(values, "") or latest.causes[0].evidence
+    symptom = _with_exception(latest.causes[0].symptom, latest.reasons)
+    text = next(values, "") or str(symptom)
     text = text[:1].lower() + text[1:] if text.startswith("The ") else text
     return f" {fact('later', symptom=shorten_error(text, MAX_SUMMARY_CHARS // 3))}"
 

@@ -21,14 +21,17 @@ _ADDRESS: Final = re.compile(r"[.:/]")
 def title_of(incident: Incident, status: Status) -> str:
     """Return a title of at most `MAX_TITLE_CHARS`. A long subject is truncated."""
     main, subject = incident.main, _subject(incident.main)
+    _, failing_s = incident.failures_around_s
+    only_fails = status is Status.ONGOING and failing_s > 0
+    is_slow = main.effect in DELAYS and not only_fails
     predicate = str(
         fact(
             "predicate",
             count=subject.values.get("count", 1),
-            state=main.state,
+            state="failing" if only_fails else main.state,
             is_ongoing=status is Status.ONGOING,
             is_release=main.mechanism is Mechanism.DEPLOYMENT,
-            has_failures=incident.requests[1] > 0 and main.effect in DELAYS,
+            has_failures=incident.requests[1] > 0 and is_slow,
         )
     )
     text, max_chars = str(subject), MAX_TITLE_CHARS - len(predicate) - 1

@@ -70,7 +70,10 @@ _SYMPTOMS: Final = {
 _SUMMARIES: Final = {
     "lead": "{subject} {is_ongoing:?{count:has} been}{is_ongoing:^{count:was}} {state}"
     "{is_intermittent:? intermittently} for {is_minimum:?at least }{length_s:length}"
-    "{slow_s:?, {is_amid:?amid}{is_amid:^following} {slow_s:length} of delays}",
+    "{slow_s:?, {is_amid:?amid}{is_amid:^following} {slow_s:length} of delays}"
+    "{before_s:?, following {before_s:length} of failures}{then}",
+    "then_failing": ", and {is_ongoing:?{count:has} since been}{is_ongoing:^then} failing"
+    " for {is_minimum:?at least }{length_s:length}",
     "later": "Later, {symptom}.",
     "predicate": "{is_ongoing:?{count:is}}{is_ongoing:^{count:was}} {state}"
     "{is_release:? after its deployment}{has_failures:?, with failures}",
@@ -160,6 +163,7 @@ _PROOFS: Final = {
     "of_failed": "{hits:,} of {size:,} "
     + _SAMPLED
     + "{is_rejected:?rejected}{is_rejected:^failed} {noun}",
+    "second_exception": "{proof}; {hits:,} others have {error:short}",
     "of_failures": "{hits:,} of {size:,} failures",
     "of_records": "{hits:,} of the first {size:,} records",
     "of_unanswered": "{hits:,} of {size:,} "

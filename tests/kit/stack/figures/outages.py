@@ -7,6 +7,7 @@ from kit.stack.figures.scenario import (
     Scenario,
     arrivals,
     during,
+    end_s,
     lasted,
     length_s,
     start_s,
@@ -50,6 +51,48 @@ def failures_amid_delays(random):
     slow_s = length_s(during(requests, slow))
     lead = lasted("failing", failures, slow_s=slow_s, is_amid=True)
     return Scenario(spans, [lead, expect("failed", count=len(failures))])
+
+
+def delays_between_failures(random):
+    first, slow, last = range(200, 250), range(250, 350), range(350, 400)
+    spans, requests = _slow_and_failing(random, slow, {*first, *last}, slow_s=3)
+    delayed = during(requests, slow)
+    slow_until_s = max(map(end_s, delayed))
+    failing_s = end_s(during(requests, last)[-1]) - slow_until_s
+    succeeded = [each for each in requests if not each.status.message]
+    return Scenario(
+        spans,
+        [
+            lasted(
+                "slow",
+                delayed,
+                before_s=start_s(delayed[0]) - start_s(during(requests, first)[0]),
+                then=expect("then_failing", length_s=failing_s),
+            ),
+            expect("slow_own_work", **times(succeeded, fault=slow)),
+            expect("failed", count=len(first) + len(last), slow=len(slow)),
+        ],
+    )
+
+
+def two_exceptions(random):
+    spans, failed = Recording(), []
+    for at_s, is_failing in arrivals(random):
+        if is_failing:
+            events = [thrown("KeyError" if int(at_s) % 4 else "OSError", "gone")]
+            failed.append(spans.add("web GET", at_s, error="boom", events=events))
+        else:
+            spans.add("web GET", at_s)
+    others = len(failed) // 4
+    proof = expect("of_failed", hits=len(failed) - others, size=len(failed))
+    return Scenario(
+        spans,
+        [
+            expect("second_exception", proof=proof, hits=others),
+            lasted("failing", failed),
+            expect("failed", count=len(failed)),
+        ],
+    )
 
 
 def slowdown_with_some_failures(random):
@@ -205,6 +248,8 @@ SCENARIOS = (
     failures_after_delays,
     failures_amid_delays,
     slowdown_with_some_failures,
+    delays_between_failures,
+    two_exceptions,
     rejections,
     timeouts,
     retried_queries,

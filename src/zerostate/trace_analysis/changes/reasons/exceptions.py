@@ -22,6 +22,9 @@ _MAX_LINES: Final = 3
 _MAX_DEPTH: Final = 64
 MAX_MESSAGE_CHARS: Final = 500
 
+_MIN_SECOND_SHARE: Final = 0.2
+"""An exception with this share of the failures is a fault of its own, rather than noise."""
+
 
 def exception_text(fields: Sequence[str]) -> str:
     """Describe the root cause, given the values of `conventions.EXCEPTION`."""
@@ -54,21 +57,25 @@ def _of_spans(case: Case) -> Reason | None:
         if found := _nearest(spans, key):
             counts[template := normalise_message(exception_text(found))] += 1
             examples.setdefault(template, found)
-    for template, count in counts.most_common(1):
-        kind, *_ = fields = examples[template]
-        others = [each for each in case.spans_of(case.sample.healthy) if each]
-        usual = sum(template in set(_templates(each)) for each in others)
+    healthy = [set(_templates(e)) for e in case.spans_of(case.sample.healthy) if e]
+
+    def explains(template: str, share: float) -> bool:
+        count, usual = counts[template], sum(template in each for each in healthy)
         # An exception that healthy requests handle as often is not why these failed.
-        is_rare = usual * read <= count * len(others) / 2
-        if template and is_rare and count >= max(MIN_AFFECTED, CERTAIN_SHARE * read):
-            conditions = (
-                [f"event.{conventions.EXCEPTION[0]} = {literal(kind)}"] if kind else []
-            )
-            claim = fact("exception", error=exception_text(fields))
-            return Reason(
-                "exception", claim, case.of_failed(count, read), case.query(*conditions)
-            )
-    return None
+        is_rare = usual * read <= count * len(healthy) / 2
+        return bool(template) and is_rare and count >= max(MIN_AFFECTED, share * read)
+
+    first, second, *_ = *(each for each, _ in counts.most_common(2)), "", ""
+    if not explains(first, CERTAIN_SHARE):
+        return None
+    proof = case.of_failed(counts[first], read)
+    if explains(second, _MIN_SECOND_SHARE):
+        error = exception_text(examples[second])
+        proof = fact("second_exception", proof=proof, hits=counts[second], error=error)
+    kind, *_ = fields = examples[first]
+    conditions = [f"event.{conventions.EXCEPTION[0]} = {literal(kind)}"] if kind else []
+    claim = fact("exception", error=exception_text(fields))
+    return Reason("exception", claim, proof, case.query(*conditions))
 
 
 def _of_logs(case: Case) -> Reason | None:
