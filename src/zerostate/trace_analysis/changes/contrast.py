@@ -74,7 +74,7 @@ def typical_values(requests: Requests, rows: Array, codes: Array) -> list[int]:
     hits, others = (np.bincount(codes, each) for each in (is_affected, ~is_affected))
     size, other_size = (len(np.unique(rows[e])) for e in (is_affected, ~is_affected))
     gains = hits - others * size / max(other_size, 1)
-    best, *further = np.lexsort((-hits, -gains, hits == 0))[:MAX_VALUES].tolist()
+    best, *further = np.lexsort((-hits, -gains, hits == 0))[: MAX_VALUES + 1].tolist()
     chosen = [best]
     for code in further:
         covered = len(np.unique(rows[is_affected & np.isin(codes, chosen)]))
@@ -83,7 +83,8 @@ def typical_values(requests: Requests, rows: Array, codes: Array) -> list[int]:
         is_alike = hits[code] >= MIN_AFFECTED and shares[0] >= shares[1] / 2
         if covered < size and gains[code] > 0 and is_alike:
             chosen.append(code)
-    return chosen
+    # A truncated list would clear the values that it omits.
+    return chosen if len(chosen) <= MAX_VALUES else [best]
 
 
 def chance_of(chosen: int, candidates: int) -> float:

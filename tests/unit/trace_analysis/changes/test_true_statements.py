@@ -352,3 +352,16 @@ def test_earlier_records_of_another_exception_are_not_counted():
     found = examine(requests(lambda at: failing(at in FAULT, "")), logs=logs)
 
     assert found.reasons["exception"].endswith("OSError: x (40 records, and 0 before)")
+
+
+def test_fault_of_many_instances_is_not_confined_to_five_of_them():
+    def fields(at):
+        pod = at % 12
+        version = "1" if pod < 6 else "2"
+        resource = {"k8s.pod.name": f"web-{pod}", "service.version": version}
+        return {"resource": resource} | failing(version == "1" and 200 <= at < 400)
+
+    summary = examine(requests(fields, range(500))).incident["summary"]
+
+    assert summary.startswith("The affected requests pass through version 1 of web")
+    assert "instance" not in summary
