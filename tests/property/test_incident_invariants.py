@@ -211,10 +211,17 @@ def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     else:
         scenario = scenario.plus(*(shifted(pause, -each * DAY_S) for each in days))
     early_s = round(pause.start_s + 0.8 * pause.length_s)
+    # Detection advances with the telemetry, so the other services need further requests.
+    lag_s = 5 * scenario.interval_s("portal")
 
     body = _imported(scenario, early_s)
+    if not any(e["active"] and e["service"] == outage.resource for e in body["holds"]):
+        # The alarm for a quiet service, and with it the hold, may come only later.
+        _assert_holds_lapse(body, early_s)
+        early_s = pause.end_s + pause.length_s + lag_s
+        body = _imported(scenario, early_s)
 
-    _assert_holds_lapse(body, early_s)
+    _assert_holds_lapse(body, round(early_s))
     lapses_s = [
         seconds(each["untilUnixNano"])
         for each in body["holds"]
@@ -222,8 +229,7 @@ def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     ]
     last_s = max(lapses_s, default=pause.end_s + pause.length_s)
     assert last_s <= outage.start_s + 7 * DAY_S, body["holds"]
-    # Detection advances with the telemetry, so the other services need further requests.
-    late_s = last_s + 5 * scenario.interval_s("portal")
+    late_s = last_s + lag_s
     later = _imported(scenario, late_s)
     _assert_holds_lapse(later, round(late_s))
     statuses = {each["status"] for each in _reports(later["incidents"], outage)}
