@@ -55,7 +55,7 @@ REASONS = {
     "relay": "^The relay",
     "chain": "chain.* was (unreachable|stalled)",
     "funds": "out of funds",
-    "wrong": "wrong results",
+    "wrong": "wrong result",
 }
 """The pattern that the summary of each fault must match."""
 

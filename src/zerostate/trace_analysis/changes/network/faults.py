@@ -26,7 +26,7 @@ STATES: Final = {
     "peer_unreachable": "disconnected",
     "request_timeout": "unresponsive",
     "task_deadline": "unresponsive",
-    "spot_check": "returning wrong results",
+    "spot_check": "excluded after a wrong result",
     "message_refused": "unusable",
     "store_unavailable": "unusable",
     "insufficient_balance": "out of funds",

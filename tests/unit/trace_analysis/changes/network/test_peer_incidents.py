@@ -54,7 +54,7 @@ def test_names_are_those_of_the_registry():
         (_CRASH, "disconnected"),
         (("request_timeout", "it may be suspended"), "unresponsive"),
         (("store_unavailable", "it claims that its disk is full"), "unusable"),
-        (("spot_check", "its result differed"), "returning wrong results"),
+        (("spot_check", "its result differed"), "excluded after a wrong result"),
     ],
 )
 def test_failed_checks_name_the_executor_and_the_reason(failure, state):
