@@ -108,6 +108,7 @@ def incident_lines(
         yield "This stack does not report holds; upgrade it to list them."
     for each in response["deployments"]:
         verb = "rolled back" if each["rollback"] else "deployed"
+        verb += f" in {each['environment']}" if each["environment"] else ""
         commits = each.get("commits", "") and f"; commits {each['commits']}"
         link = each.get("commitsUrl", "") and f" {each['commitsUrl']}"
         yield one_line(
