@@ -21,7 +21,7 @@ from zerostate.stack.store.capabilities.erasure import (
     DeletionDeniedError,
     KeySet,
 )
-from zerostate.stack.store.clickhouse import listings, minutes, rollups
+from zerostate.stack.store.clickhouse import listings, minutes, periods, rollups
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.layout import Layout
 from zerostate.stack.store.clickhouse.schema import engine_of, span_statements
@@ -162,6 +162,60 @@ def test_large_range_combines_rollups_with_new_spans(connect, run, monkeypatch):
     run(write(store, late))
 
     assert run(overview(store.reader)) == expected(run, CALLS + late)
+
+
+@pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=slow)])
+def test_hours_and_days_equal_a_full_scan(address, connect, run, is_sharded):
+    if is_sharded:
+        create_shards(address)
+    store, reference = connect(), MemoryStore()
+    first = T0_NS // MINUTE_NS
+    queries = (
+        MetricsQuery(),
+        MetricsQuery(first_minute=first + 1, last_minute=first + 999, step_minutes=150),
+    )
+    tables = [
+        f"{address.database}.zerostate_{name}{'_local' * is_sharded}"
+        for name in ("span_metrics", "service_graph")
+    ]
+
+    def check(*selected):
+        for query in selected:
+            actual, exact = (
+                (
+                    [(r.key, r.durations) for r in run(each.operation_metrics(query))],
+                    run(each.call_metrics(query)),
+                )
+                for each in (store.reader, reference.reader)
+            )
+            assert actual == exact
+
+    for starts in ([0, 7, 70, 71, 200, 3000], [72]):
+        batches = [each for at in starts for each in call(at + 1, at * MINUTE_MS)]
+        run(write(store, batches))
+        run(write(reference, batches))
+        check(queries[0])
+        refresh(store)
+        check(*queries)
+
+    run(write(store, [batch(of_service("secret", span(9, 1)))]))
+    # Refresh the minute, but not yet its hour and day.
+    next(store.backend.rollups.refresh(is_forced=True))
+    assert run(store.reader.operation_metrics(MetricsQuery(service="secret")))
+    refresh(store)
+    run(store.eraser.erase(Deletion(KeySet([trace_id(9)]), minutes=frozenset([first]))))
+    check(*queries)
+    with closing(Client(address)) as client:
+        assert "secret" not in str(client.rows(f"SELECT Series FROM {tables[0]}"))
+
+    if not is_sharded:
+        for table in tables:
+            execute(
+                address,
+                f"INSERT INTO {table} SELECT * REPLACE ([] AS Series) FROM {table} "
+                f"FINAL WHERE Minute < {periods.KEY_FACTOR}",
+            )
+        check(queries[0])
 
 
 @slow

@@ -34,6 +34,7 @@ from zerostate.stack.store.clickhouse.layout import quoted
 from zerostate.stack.store.clickhouse.logs import LogsTable
 from zerostate.stack.store.clickhouse.metrics import MINUTE
 from zerostate.stack.store.clickhouse.mutations import Mutations
+from zerostate.stack.store.clickhouse.periods import periods_of
 from zerostate.stack.store.clickhouse.rollups import Rollups
 from zerostate.stack.store.clickhouse.schema import (
     LOGS,
@@ -279,16 +280,19 @@ class ClickHouseEraser:
 
     def _rebuild_rollups(self, minutes: Sequence[int]) -> None:
         log = self._schema.table(MINUTES)
-        counts: dict[int, int] = {}
         for batch in _batches(minutes):
             # A change of the row count invalidates a minute's rollups on every stack.
             self._client.run(
                 f"INSERT INTO {log} SELECT toInt64(arrayJoin({batch})), 1, now()"
             )
-            counts |= self._rows(
-                f"SELECT Minute, sum(Rows) FROM {log} WHERE Minute IN {batch} "
-                "GROUP BY Minute"
-            )
+        counts = dict.fromkeys(minutes, 0)
+        counts |= {each.key: 0 for minute in minutes for each in periods_of(minute)}
+        for minute, count in self._rows(
+            f"SELECT Minute, sum(Rows) FROM {log} GROUP BY Minute"
+        ):
+            for number in (minute, *(each.key for each in periods_of(minute))):
+                if number in counts:
+                    counts[number] += count
         if self._views.are_complete:
             rollups = Rollups(self._client, self._schema, self._views)
             for _ in rollups.refresh(is_forced=True):
@@ -298,12 +302,12 @@ class ClickHouseEraser:
         for table in (SPAN_METRICS, SERVICE_GRAPH):
             outdated = {
                 value
-                for batch in _batches(minutes)
+                for batch in _batches(counts)
                 for minute, count, value in self._rows(
                     f"SELECT Minute, Rows, {key} FROM {self._schema.table(table)} "
                     f"WHERE Minute IN {batch}"
                 )
-                if count < counts.get(minute, 0)
+                if count < counts[minute]
             }
             self._delete(table, key, sorted(outdated))
 

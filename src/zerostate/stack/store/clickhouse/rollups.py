@@ -1,4 +1,4 @@
-"""Span metrics and service graph edges, from per-minute rollups and the remaining spans.
+"""Span metrics and service graph edges, from rollups and the remaining spans.
 
 A materialised view sees one insert at a time, so it can neither pair the spans of a call
 nor recognise a copy. Instead, a view counts the inserts per minute, and the minutes that
@@ -17,13 +17,14 @@ from zerostate.stack.store.aggregates.span_metrics import (
     MetricsQuery,
     OperationMetrics,
 )
-from zerostate.stack.store.clickhouse import metrics, service_graph
+from zerostate.stack.store.clickhouse import metrics, periods, service_graph
 from zerostate.stack.store.clickhouse.client import STATEMENT_TIMEOUT_S, Client
 from zerostate.stack.store.clickhouse.copies import copied_minutes_sql, distinct_sql
 from zerostate.stack.store.clickhouse.intervals import (
     Intervals,
     around,
     clipped,
+    merge_intervals,
     started_in,
     within,
 )
@@ -56,7 +57,11 @@ _REACH: Final = {
     SPAN_METRICS: Reach(0, 0),
     SERVICE_GRAPH: Reach(1, MAX_PARENT_GAP_NS // MINUTE_NS),
 }
+_MERGES: Final = {SPAN_METRICS: metrics.MERGES, SERVICE_GRAPH: service_graph.MERGES}
 _ALL_MINUTES: Final = 0, 2**63 // MINUTE_NS
+
+_BATCH_PERIODS: Final = 12
+"""Hours or days per statement, which bounds server memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,11 +74,11 @@ class Rollups:
     deadline_s: float = math.inf
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
-        raw, _, has_rollups = self._plan(SPAN_METRICS, query, 0)
+        raw, _, stored = self._plan(SPAN_METRICS, query, 0)
         rows = []
-        if has_rollups:
+        if stored:
             where = metrics.of_service(query, "series.1.1")
-            rows += self._stored(SPAN_METRICS, query, raw, metrics.MERGES, where)
+            rows += self._stored(SPAN_METRICS, query, stored, where)
         if raw:
             where = f"{started_in(raw)} AND {metrics.of_service(query, 'ServiceName')}"
             copied = around(self._copied(raw, self.deadline_s))
@@ -82,10 +87,10 @@ class Rollups:
         return metrics.parse_metrics(rows, query)
 
     def edge_parts(self, query: MetricsQuery) -> Iterator[EdgePart]:
-        raw, read, has_rollups = self._plan(SERVICE_GRAPH, query, query.apart_minutes)
+        raw, read, stored = self._plan(SERVICE_GRAPH, query, query.apart_minutes)
         rows = []
-        if has_rollups:
-            rows += self._stored(SERVICE_GRAPH, query, raw, service_graph.MERGES)
+        if stored:
+            rows += self._stored(SERVICE_GRAPH, query, stored)
         if raw:
             spans = f"{self._spans} WHERE {started_in(read)}"
             rows += self._rows(
@@ -116,13 +121,13 @@ class Rollups:
         return around(known)
 
     def refresh(self, *, is_forced: bool = False) -> Iterator[None]:
-        """Aggregate the minutes that are due, yielding after each batch.
+        """Aggregate the minutes, hours and days that are due, yielding after each batch.
 
         `is_forced` selects all changed minutes, even if they still receive spans.
         """
-        pending = []
+        pending, known = [], {}
         for table, reach in _REACH.items():
-            minutes, now_s = self._minutes(table, *_ALL_MINUTES)
+            minutes, now_s = known[table] = self._minutes(table, *_ALL_MINUTES)
             changed = [minute for minute in minutes if not minute.is_exact]
             selected = changed if is_forced else due(minutes, now_s, reach)
             pending += [
@@ -132,6 +137,33 @@ class Rollups:
         for _, table, batch, now_s in sorted(pending, key=lambda item: item[0]):
             self._refresh(table, batch, now_s)
             yield
+        for table in _REACH:
+            if is_forced:
+                # Otherwise the minutes that were just refreshed wait for the next call.
+                known[table] = self._minutes(table, *_ALL_MINUTES)
+            yield from self._merge(table, *known[table], is_forced=is_forced)
+
+    def _merge(
+        self, table: str, minutes: Sequence[Minute], now_s: int, *, is_forced: bool
+    ) -> Iterator[None]:
+        name, states = self.schema.table(table), self._states(table)
+        for length in periods.LENGTHS_MINUTES:
+            selected = [
+                period
+                for period, group in periods.outdated(minutes, states, length).items()
+                if is_forced or periods.is_settled(period, group, _REACH[table], now_s)
+            ]
+            for offset in reversed(range(0, len(selected), _BATCH_PERIODS)):
+                batch = selected[offset : offset + _BATCH_PERIODS]
+                self.client.run(periods.merge_sql(name, batch, _MERGES[table]))
+                yield
+
+    def _states(self, table: str) -> dict[int, periods.State]:
+        rows = self._rows(f"""
+SELECT Minute, max((Version, FarRows)) FROM {self.schema.table(table)}
+WHERE Minute >= {periods.KEY_FACTOR} GROUP BY Minute
+""")  # noqa: S608  # our own names
+        return dict(rows)
 
     def _refresh(self, table: str, batch: Sequence[Minute], now_s: int) -> None:
         deadline_s = monotonic() + STATEMENT_TIMEOUT_S
@@ -185,19 +217,22 @@ LEFT JOIN (
 
     def _plan(
         self, table: str, query: MetricsQuery, margin: int
-    ) -> tuple[Intervals, Intervals, bool]:
-        """Return the result of `minutes.plan`, and whether rollups cover the rest.
+    ) -> tuple[Intervals, Intervals, str]:
+        """Return the result of `minutes.plan`, and a condition for the rollups of the rest.
+
+        The condition is empty if rollups cannot be used.
 
         Raises:
             TooManySpansError: Too many spans have no rollup.
         """
         first, last, reach = query.first_minute, query.last_minute, _REACH[table]
         if first > last:
-            return [], [], False
-        has_rollups = self.views.are_complete and margin <= reach.far
-        if has_rollups:
+            return [], [], ""
+        stored = ""
+        if self.views.are_complete and margin <= reach.far:
             minutes, now_s = self._minutes(table, first, last)
             raw, read = plan(minutes, first, last, reach, now_s)
+            stored = self._covering(table, query, minutes, raw)
             count = rows_in(minutes, read)
             if omitted := omitted_rows(minutes, first, last, raw):
                 report_omission(
@@ -214,7 +249,22 @@ LEFT JOIN (
                 f"the query would aggregate more than {MAX_AGGREGATED_SPANS:,} spans "
                 f"in ClickHouse; narrow the time range, or {remedy}"
             )
-        return raw if count else [], clipped(read, *_ALL_MINUTES), has_rollups
+        return raw if count else [], clipped(read, *_ALL_MINUTES), stored
+
+    def _covering(
+        self, table: str, query: MetricsQuery, minutes: Sequence[Minute], raw: Intervals
+    ) -> str:
+        """Return a condition for the fewest rows that cover a range, except for `raw`."""
+        first, last = query.first_minute, min(query.last_minute, _ALL_MINUTES[1])
+        merged = []
+        if (query.step_minutes or last + 1 - first) >= periods.LENGTHS_MINUTES[0]:
+            merged = periods.usable(minutes, self._states(table), query, raw)
+        covered = [*raw, *((period.first, period.last) for period in merged)]
+        is_covered = within("Minute", merge_intervals(covered, len(covered)))
+        condition = f"Minute BETWEEN {first} AND {last} AND NOT {is_covered}"
+        if merged:
+            condition += f" OR Minute IN {[period.key for period in merged]}"
+        return condition
 
     def _minutes(self, table: str, first: int, last: int) -> tuple[list[Minute], int]:
         """Return the minutes with spans in and around a range, and the server's time."""
@@ -241,16 +291,14 @@ FROM {self.schema.table(table)} WHERE Minute BETWEEN {first} AND {last} GROUP BY
         self,
         table: str,
         query: MetricsQuery,
-        raw: Intervals,
-        merges: str,
+        stored: str,
         where: str = "true",
     ) -> list[tuple[Any, ...]]:
         return self._rows(f"""
-SELECT {metrics.step_sql(query)} AS point, series.1 AS key, ({merges})
+SELECT {metrics.step_sql(query)} AS point, series.1 AS key, ({_MERGES[table]})
 FROM (
-    SELECT Minute AS minute, Series FROM {self.schema.table(table)} FINAL
-    WHERE Minute BETWEEN {query.first_minute} AND {query.last_minute}
-        AND NOT {within("Minute", raw)}
+    SELECT Minute % {periods.KEY_FACTOR} AS minute, Series
+    FROM {self.schema.table(table)} FINAL WHERE {stored}
 ) ARRAY JOIN Series AS series
 WHERE {where} GROUP BY point, key
 """)  # noqa: S608  # our own names, and conditions that sqlglot has written

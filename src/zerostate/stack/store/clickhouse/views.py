@@ -18,6 +18,7 @@ from zerostate.stack.store.clickhouse.fields import LISTS, MAPS
 from zerostate.stack.store.clickhouse.intervals import Intervals, started_in
 from zerostate.stack.store.clickhouse.layout import Layout, Table
 from zerostate.stack.store.clickhouse.metrics import MINUTE
+from zerostate.stack.store.clickhouse.periods import periods_of
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema, engine_of, layout_of
 
 MINUTES: Final = "zerostate_minutes"
@@ -58,7 +59,7 @@ def _distinct_per_day(name: str, *keys: str) -> Table:
 
 
 def _rollup(name: str, series: str) -> Table:
-    """Define a table with one row per minute, which a refresh replaces atomically."""
+    """Define a table with one row per minute or `Period`, which a refresh replaces atomically."""
     return Table(
         name,
         (
@@ -242,10 +243,16 @@ class Views:
         database = self._schema.database
         layout = Layout(database, engine_of(self._client, database, MINUTES).cluster)
         for day in {day for (day,) in days} - stored:
-            for table in _DAILY:
+            partitions = [
+                (name, period.key // _DAY_MINUTES)
+                for name in (SPAN_METRICS, SERVICE_GRAPH)
+                for period in periods_of(day * _DAY_MINUTES)
+            ]
+            partitions += ((table.name, day) for table in _DAILY)
+            for name, partition in partitions:
                 self._client.run(
-                    f"ALTER TABLE {layout.local(table.name)}{layout.on_cluster} "
-                    f"DROP PARTITION {day}"
+                    f"ALTER TABLE {layout.local(name)}{layout.on_cluster} "
+                    f"DROP PARTITION {partition}"
                 )
 
     def _stored_minutes(self) -> Intervals:
