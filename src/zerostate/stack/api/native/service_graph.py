@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import cast, final
+from typing import Final, cast, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -40,6 +40,9 @@ from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.trace_analysis.conventions import STATEMENT
 
+_MAX_SERVICE_QUERIES: Final = 8
+"""With more services that receive no calls, one query for all operations is faster."""
+
 
 @final
 class ServiceGraphApi:
@@ -61,7 +64,7 @@ class ServiceGraphApi:
             request.query_params, self._reader, self._clock.wall_ns()
         )
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
-        spans, environments = await in_environment(self._reader, query)
+        spans, environments = await self._measured(query)
         services = {row.identity for row in spans}
         services |= {end for edge in calls for end in _service_ends(edge) if end}
         names = display_names(services, query.service)
@@ -81,13 +84,34 @@ class ServiceGraphApi:
         query = await parse_metrics_query(
             request.query_params, self._reader, self._clock.wall_ns()
         )
-        spans, environments = await in_environment(self._reader, query)
+        spans, environments = await self._measured(query)
         names = display_names({row.identity for row in spans}, query.service)
         by_service = _by_service(spans, names)
         roots = await self._roots.of(by_service)
         return await build_in_thread(
             lambda: json_response(_services(query, by_service, environments, roots))
         )
+
+    async def _measured(
+        self, query: RedQuery
+    ) -> tuple[list[OperationMetrics], list[str]]:
+        """Like `in_environment`, but the steps may lack rows that `requests_in` ignores."""
+        reader = self._reader
+        if query.step_minutes is None or query.service is not None:
+            return await in_environment(reader, query)
+        totals, environments = await in_environment(
+            reader, replace(query, step_minutes=None)
+        )
+        called = {row.identity for row in totals if row.kind in RECEIVERS}
+        uncalled = {row.service for row in totals if row.identity not in called}
+        if len(uncalled) > _MAX_SERVICE_QUERIES:
+            return await in_environment(reader, query)
+        requests = await reader.operation_metrics(replace(query, only_requests=True))
+        rows = [row for row in requests if row.service not in uncalled]
+        for name in uncalled:
+            own = await reader.operation_metrics(replace(query, service=name))
+            rows += (row for row in own if row.service == name)
+        return rows, environments
 
 
 def _by_service(

@@ -96,12 +96,17 @@ class Durations:
             return histograms[0]
         counts: defaultdict[int, float] = defaultdict(int)
         for histogram in histograms:
-            for bucket, count in zip(histogram.buckets, histogram.counts, strict=True):
-                counts[bucket] += count
+            pairs = zip(histogram.buckets, histogram.counts, strict=True)
+            if counts:
+                for bucket, count in pairs:
+                    counts[bucket] += count
+            else:
+                counts.update(pairs)
+        buckets = tuple(sorted(counts))
         return cls(
             sum(histogram.total_ns for histogram in histograms),
-            tuple(sorted(counts)),
-            tuple(counts[bucket] for bucket in sorted(counts)),
+            buckets,
+            tuple(map(counts.__getitem__, buckets)),
             any(histogram.is_estimate for histogram in histograms),
         )
 
@@ -142,6 +147,8 @@ class MetricsQuery:
         step_minutes: The step width, or None for a single step over the entire range.
         apart_minutes: For call metrics, the minimum margin around the range in which to
             search for the other span of a call.
+        only_requests: The store MAY return only server and consumer spans, with all
+            operations merged under an empty name, and without the slowest span.
     """
 
     service: str | None = None
@@ -150,6 +157,7 @@ class MetricsQuery:
     last_minute: int = END_OF_TIME_NS // MINUTE_NS
     step_minutes: int | None = None
     apart_minutes: int = 60
+    only_requests: bool = False
 
     def selects(self, service: Service) -> bool:
         is_named = self.service in (None, service.name, service.qualified_name)

@@ -7,6 +7,7 @@ from sqlglot import exp
 
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
+from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (
     BUCKETS_PER_OCTAVE,
     MAX_DURATION_NS,
@@ -62,6 +63,11 @@ SERIES_TYPE: Final = (
 """The key and the sums of `metrics_sql`. The last value is the slowest span."""
 
 MERGES: Final = f"{MERGED_SUMS}, max(series.2.5)"
+
+_RECEIVERS: Final = tuple(name for name, code in KINDS.items() if code in RECEIVERS)
+IS_REQUEST: Final = f"series.1.5 IN {_RECEIVERS}"
+REQUEST_KEY: Final = "(series.1.1, series.1.2, series.1.3, '', series.1.5, series.1.6)"
+"""The condition and the key of a rollup's ``series`` for `MetricsQuery.only_requests`."""
 
 PROJECTION: Final = f"""
 SELECT {MINUTE} AS minute, {DURATION} AS length, {WEIGHT} AS weight, ServiceName,

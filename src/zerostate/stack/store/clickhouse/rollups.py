@@ -78,7 +78,10 @@ class Rollups:
         rows = []
         if stored:
             where = metrics.of_service(query, "series.1.1")
-            rows += self._stored(SPAN_METRICS, query, stored, where)
+            key = "series.1"
+            if query.only_requests:
+                where, key = f"{where} AND {metrics.IS_REQUEST}", metrics.REQUEST_KEY
+            rows += self._stored(SPAN_METRICS, query, stored, where, key)
         if raw:
             where = f"{started_in(raw)} AND {metrics.of_service(query, 'ServiceName')}"
             copied = around(self._copied(raw, self.deadline_s))
@@ -293,9 +296,10 @@ FROM {self.schema.table(table)} WHERE Minute BETWEEN {first} AND {last} GROUP BY
         query: MetricsQuery,
         stored: str,
         where: str = "true",
+        key: str = "series.1",
     ) -> list[tuple[Any, ...]]:
         return self._rows(f"""
-SELECT {metrics.step_sql(query)} AS point, series.1 AS key, ({_MERGES[table]})
+SELECT {metrics.step_sql(query)} AS point, {key} AS key, ({_MERGES[table]})
 FROM (
     SELECT Minute % {periods.KEY_FACTOR} AS minute, Series
     FROM {self.schema.table(table)} FINAL WHERE {stored}

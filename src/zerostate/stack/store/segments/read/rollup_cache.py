@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
+from functools import partial
 from itertools import accumulate
 from threading import Lock
 from typing import Final, TypeVar, cast, final
@@ -30,6 +31,7 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_graph
 from zerostate.stack.store.segments.rollups.span_columns import unique_inverse
+from zerostate.stack.store.segments.write import block_table
 from zerostate.stack.store.segments.write.catalog import Catalog, Resolution
 
 _DECODED_BYTES: Final = 32 * 10**6
@@ -79,7 +81,7 @@ class RollupCache:
             return rollup, _size_bytes(rollup)
 
         in_memory = [segment for segment in segments if segment.table is not None]
-        merged = self._merged("spans", query, dict.fromkeys(on_disk), merge)
+        merged = self._merged(_kind(query), query, dict.fromkeys(on_disk), merge)
         return [merged, *self._spans(in_memory, query)]
 
     def _merged(
@@ -108,12 +110,35 @@ class RollupCache:
                 return merged
             return cast("_Aggregate", earlier[0])
 
+    def _blocks(
+        self, kind: block_table.Kind, segments: Sequence[Segment], query: MetricsQuery
+    ) -> Iterator[tuple[list[Segment], tuple[bytes, bytes]]]:
+        """Yield the segments and the data of each block that can replace some `segments`."""
+        on_disk = {each.number: each for each in segments if each.table is None}
+        if not on_disk:
+            return
+        for numbers in self._catalog.read(partial(block_table.members, kind)).values():
+            members = [on_disk[number] for number in numbers if number in on_disk]
+            if (
+                len(members) == len(numbers)
+                and (kind == "requests" or _in_one_step(members, query))
+                and (
+                    data := self._catalog.read(partial(block_table.load, kind, numbers))
+                )
+            ):
+                yield members, data
+
     def _spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
+        rollups, covered = [], set()
+        for members, (data, _) in self._blocks(_kind(query), segments, query):
+            # Aggregated one by one, which limits the temporary memory.
+            rollups.append(Rollup.union([decode_rollup(data).selected(query)]))
+            covered.update(members)
         names = None if query.service is None else set(plain_names(query.service))
         relevant = [
             segment
             for segment in segments
-            if names is None or names & _services(segment)
+            if segment not in covered and (names is None or names & _services(segment))
         ]
 
         present = names and names & set().union(*map(_services, relevant))
@@ -126,7 +151,6 @@ class RollupCache:
 
         on_disk = {each.number: each for each in relevant if each.table is None}
         stored = set(on_disk)
-        rollups = []
         for column, numbers in _columns(relevant, query):
             for number, rollup in (
                 self._of_all_services(column, [on_disk[n] for n in numbers])
@@ -171,15 +195,21 @@ class RollupCache:
         self, segments: Sequence[Segment], query: MetricsQuery
     ) -> list[ServiceGraph]:
         missing = {each.number: each for each in segments if each.table is None}
-        encoded = {
+        # Finalisation rewrites the graph of a segment, or only its ends.
+        encoded, versions = {}, {}
+        for members, row in self._blocks("calls", segments, query):
+            encoded[members[0]] = row
+            versions.update({missing.pop(each.number): hash(row) for each in members})
+        encoded |= {
             missing.pop(number): (data, ends)
-            for column, numbers in _columns(segments, query)
+            for column, numbers in _columns(list(missing.values()), query)
             for number, data, ends in self._catalog.calls(column, numbers)
         }
 
         def merge(
             earlier: list[ServiceGraph], new: list[Segment]
         ) -> tuple[ServiceGraph, int]:
+            new = [segment for segment in new if segment in encoded]
             # A few at a time, which limits the temporary memory.
             for at in range(0, len(new), _MERGE_SEGMENTS):
                 for segment in new[at : at + _MERGE_SEGMENTS]:
@@ -191,8 +221,7 @@ class RollupCache:
             ends_bytes = sum(each.nbytes for each in earlier[0].ends.values())
             return earlier[0], _size_bytes(earlier[0].rollup) + ends_bytes
 
-        # Finalisation rewrites the graph of a segment, or only its ends.
-        versions = {segment: hash(row) for segment, row in encoded.items()}
+        versions |= {segment: hash(row) for segment, row in encoded.items()}
         rollups = [self._merged("calls", query, versions, merge)] if versions else []
 
         def read(number: int) -> list[ServiceGraph]:
@@ -269,12 +298,19 @@ def _columns(
     numbers: dict[Resolution, list[int]] = {"whole": [], "minutes": []}
     for segment in segments:
         if segment.table is None:
-            point = query.point_of(segment.first_start_ns)
-            is_single_step = point is not None and point == query.point_of(
-                segment.last_start_ns
-            )
+            is_single_step = _in_one_step([segment], query)
             numbers["whole" if is_single_step else "minutes"].append(segment.number)
     yield from numbers.items()
+
+
+def _in_one_step(segments: Sequence[Segment], query: MetricsQuery) -> bool:
+    first = query.point_of(min(each.first_start_ns for each in segments))
+    last = query.point_of(max(each.last_start_ns for each in segments))
+    return first is not None and first == last
+
+
+def _kind(query: MetricsQuery) -> block_table.Kind:
+    return "requests" if query.only_requests else "spans"
 
 
 def _joined(parts: Sequence[Rollup]) -> Rollup:

@@ -56,7 +56,7 @@ class EncodedRollups:
     ) -> "EncodedRollups":
         """Compute and encode the rollups of `table`, reusing `calls` if it is given."""
         spans = Rollup.of_spans(table)
-        both = _collapsed(spans, int(spans.minutes.min())), spans
+        both = collapsed(spans), spans
         names = sorted({series[0] for series in spans.series})
         number_of = {name: number for number, name in enumerate(names)}
         # The two lists of series differ if names are equal once invalid UTF-8 is replaced.
@@ -74,12 +74,10 @@ class EncodedRollups:
 
 
 def encode_service_graph(calls: ServiceGraph) -> EncodedServiceGraph:
-    minutes = calls.rollup.minutes
-    first = int(minutes.min()) if len(minutes) else 0
     ends = b""
     if len(calls.ends["id"]):
         ends = _to_bytes(calls.names, [(calls.ends, END_COLUMNS)])
-    whole = _collapsed(calls.rollup, first)
+    whole = collapsed(calls.rollup)
     return encode_rollup(whole), encode_rollup(calls.rollup), ends
 
 
@@ -130,8 +128,9 @@ def decode_service_graph(rollup: bytes, ends: bytes) -> ServiceGraph:
     )
 
 
-def _collapsed(rollup: Rollup, minute: int) -> Rollup:
-    """Collapse all rows of `rollup` into `minute`."""
+def collapsed(rollup: Rollup) -> Rollup:
+    """Collapse all rows of `rollup` into its first minute."""
+    minute = int(rollup.minutes.min()) if len(rollup.minutes) else 0
     return Rollup.union([rollup.selected(MetricsQuery(first_minute=minute))])
 
 

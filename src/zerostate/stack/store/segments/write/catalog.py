@@ -146,7 +146,7 @@ class Catalog:
 
     def insert_logged(self, entries: Iterable[tuple[int, bytes]]) -> None:
         """Add WAL entries to the table. Their ids must exceed those of the earlier ones."""
-        self._transact(lambda db: catalog_file.insert_logged(db, entries))
+        self.transact(lambda db: catalog_file.insert_logged(db, entries))
 
     def absorb_log_files(self) -> None:
         """Move the entries of the log files to the table, so that the catalog is one file."""
@@ -183,9 +183,12 @@ class Catalog:
 
     def _read(self, query: str, segments: Iterable[int], *values: str) -> list[Any]:
         numbers = json.dumps(list(segments))
+        return self.read(lambda db: db.execute(query, (numbers, *values)).fetchall())
+
+    def read(self, work: Callable[[sqlite3.Connection], _Result]) -> _Result:
         # A separate connection, so that large reads do not block seals.
         with self._read_lock, self._translate_errors("read", StoreCorruptError):
-            return self._read_db.execute(query, (numbers, *values)).fetchall()
+            return work(self._read_db)
 
     def ends_bytes(self) -> dict[int, int]:
         """Return the size of the call ends of each segment that has any."""
@@ -209,7 +212,7 @@ class Catalog:
             db.executemany(query, rows)
             db.executemany("update calls set ends=x'' where segment=?", stale)
 
-        self._transact(change)
+        self.transact(change)
 
     def without_rollup(self) -> list[int]:
         """Return the ids of legacy segments that have no rollups."""
@@ -235,7 +238,7 @@ class Catalog:
                 _insert_rollups(db, segment, sums)
 
         if self.is_writable:
-            self._transact(add)
+            self.transact(add)
 
     def moment(self) -> ClockReading | None:
         """Return the last recorded clock reading, or None for a new catalog."""
@@ -295,7 +298,7 @@ class Catalog:
             if files:
                 catalog_file.delete_logged(db, logged, files.entries)
 
-        self._transact(change)
+        self.transact(change)
         if files:
             # A file that cannot be removed now is left to the next seal or erasure.
             with suppress(OSError):
@@ -322,11 +325,11 @@ class Catalog:
     def advance(self, generation: int, last_number: int) -> None:
         """Set the position of a rebuilt catalog."""
         query = "update position set generation=?, last_number=?"
-        self._transact(lambda db: db.execute(query, (generation, last_number)))
+        self.transact(lambda db: db.execute(query, (generation, last_number)))
 
     def skip_log_ids(self, last_id: int) -> None:
         """Make the WAL entry ids of a new catalog start after `last_id`."""
-        self._transact(lambda db: catalog_file.set_last_log_id(db, last_id))
+        self.transact(lambda db: catalog_file.set_last_log_id(db, last_id))
 
     def erase_deleted(self, *, free_pages: bool) -> bool:
         """Erase deleted data from the log files, the ``-wal`` file and, optionally, free pages.
@@ -370,7 +373,7 @@ class Catalog:
             with self._lock:
                 self._db.close()
 
-    def _transact(self, work: Callable[[sqlite3.Connection], _Result]) -> _Result:
+    def transact(self, work: Callable[[sqlite3.Connection], _Result]) -> _Result:
         if not self.is_writable:
             self._reconnect()
         with (
