@@ -198,6 +198,9 @@ def test_hours_and_days_equal_a_full_scan(address, connect, run, is_sharded):
         refresh(store)
         check(*queries)
 
+    [requests] = run(store.reader.operation_metrics(MetricsQuery(only_requests=True)))
+    assert (requests.service, requests.durations.span_count) == ("api", 7)
+
     run(write(store, [batch(of_service("secret", span(9, 1)))]))
     # Refresh the minute, but not yet its hour and day.
     next(store.backend.rollups.refresh(is_forced=True))

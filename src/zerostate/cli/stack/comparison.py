@@ -110,7 +110,11 @@ def table(response: Comparison, headers: tuple[str, str]) -> Iterator[str]:
         scope = " in the same scope"
     yield f"{format_count(selected, 'span')}, compared with {format_count(others, 'other')}{scope}"
     yield from _cause_lines(response)
-    if response.get("estimated"):
+    sides = response["selection"], response["baseline"]
+    if any("sampledSpans" in side for side in sides):
+        sizes = [side.get("sampledSpans", side["spans"]) for side in sides]
+        yield f"Figures are estimated from a sample of {sizes[0]:,} and {sizes[1]:,} spans."
+    elif response.get("estimated"):
         yield "Figures are estimated from sampled spans."
     if attributes:
         yield from columns(_rows(attributes[:MAX_SHOWN], headers))

@@ -15,7 +15,7 @@ from zerostate.stack.diagnosis.trace_sample import within_budget
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery, LogReader, Reader
-from zerostate.stack.store.capabilities.analysis import SpanRange
+from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.log_severity import is_warning_text
@@ -57,7 +57,7 @@ async def find_causes(
     operation's figures from `pairs`, which cover all spans.
     """
     (selection, baseline), (logs, _) = sets, stores
-    now, before = [await _sample(reader, each) for each in (selection, baseline)]
+    now, before = await _samples(reader, sets)
     records = await _logs(logs, selection.times)
     if selection.times == baseline.times:
         both = records, records
@@ -101,23 +101,52 @@ async def _reasons(
     return await evidence.reasons(replace(case, meters=meters))
 
 
-async def _sample(reader: Reader, spans: SpanSet) -> Spans:
-    samples, query = adapt_reader(reader).samples, spans.spans
-    first_ns, last_ns = spans.times[0], spans.times[1] - 1
-    if query == Filter(None):
-        buckets = BUCKETS >> (spans.size // MAX_SAMPLED_SPANS).bit_length()
-        return await samples.of_range(first_ns, last_ns, max(1, buckets))
+async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]:
+    """Return a sample of each set's spans, with their descendants."""
+    if all(each.spans == Filter(None) for each in sets):
+        return [await _whole_traces(reader, each) for each in sets]
+    matches = [await _matches(reader, each) for each in sets]
+    # One read for both sets, which are usually stored together.
+    chosen = await _fitting_traces(reader, *matches)
+    traces = await adapt_reader(reader).samples.of_traces(list(chosen[0] | chosen[1]))
+    return [
+        await asyncio.to_thread(
+            traces.below, keys_of([key for key in ids if key[0] in own])
+        )
+        for ids, own in zip(matches, chosen, strict=True)
+    ]
+
+
+async def _whole_traces(reader: Reader, spans: SpanSet) -> Spans:
+    samples = adapt_reader(reader).samples
+    if spans.sample:
+        [chosen] = await _fitting_traces(reader, await _matches(reader, spans))
+        return await samples.of_traces(list(chosen))
+    buckets = BUCKETS >> (spans.size // MAX_SAMPLED_SPANS).bit_length()
+    return await samples.of_range(spans.times[0], spans.times[1] - 1, max(1, buckets))
+
+
+async def _matches(reader: Reader, spans: SpanSet) -> list[tuple[bytes, bytes]]:
+    query = spans.spans
+    if spans.sample:
+        return [(each.trace_id, each.span_id) for each in spans.sample]
     if isinstance(query, Filter) and is_span_level(query.condition):
-        selected = SpanRange(query.condition, first_ns, last_ns)
-        ids = await samples.matches(selected, _MAX_MATCHES)
-    else:
-        page = await reader.find_spans(spans.newest(_MAX_TRACES))
-        ids = [(row.span.trace_id, row.span.span_id) for row in page.spans]
-    trace_ids = list(dict.fromkeys(trace_id for trace_id, _ in ids))[:_MAX_TRACES]
-    sizes = await adapt_reader(reader).analysis.sizes(trace_ids)
-    chosen = within_budget(trace_ids, sizes, MAX_SAMPLED_SPANS)
-    traces = await samples.of_traces(list(chosen))
-    return await asyncio.to_thread(traces.below, keys_of(ids))
+        selected = SpanRange(query.condition, spans.times[0], spans.times[1] - 1)
+        return await adapt_reader(reader).samples.matches(selected, _MAX_MATCHES)
+    page = await reader.find_spans(spans.newest(_MAX_TRACES))
+    return [(row.span.trace_id, row.span.span_id) for row in page.spans]
+
+
+async def _fitting_traces(
+    reader: Reader, *matches: list[tuple[bytes, bytes]]
+) -> list[dict[bytes, TraceSize]]:
+    """Return the first traces of each list of matches, within the limits of a sample."""
+    trace_ids = [
+        list(dict.fromkeys(key for key, _ in ids))[:_MAX_TRACES] for ids in matches
+    ]
+    distinct = list({key for own in trace_ids for key in own})
+    sizes = await adapt_reader(reader).analysis.sizes(distinct)
+    return [within_budget(own, sizes, MAX_SAMPLED_SPANS) for own in trace_ids]
 
 
 async def _logs(logs: LogReader | None, times: tuple[int, int]) -> list[Log]:

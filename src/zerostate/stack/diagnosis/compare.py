@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final, final
 
@@ -25,6 +26,7 @@ from zerostate.stack.diagnosis.failure_summary import summarise_failures
 from zerostate.stack.diagnosis.schemas import (
     AttributeDifference,
     Baseline,
+    ComparedSpans,
     Comparison,
     OperationChanges,
     Share,
@@ -53,6 +55,9 @@ from zerostate.stack.traceql.tree import join
 
 MAX_VALUES: Final = 500
 """Maximum values compared per attribute: the most frequent in each set."""
+
+SAMPLE_SPANS: Final = 1_000
+"""Spans of each set whose attributes are counted. This estimates a share within 3 points."""
 
 ALL_SPANS: Final = Filter(None)
 
@@ -126,12 +131,14 @@ class Comparer:
             selected, _ = await self._count(base_query, ALL_SPANS, times)
             others, _ = await self._count(base_query, ALL_SPANS, split)
             sets = (
-                SpanSet(base_query, times, selected.spans),
-                SpanSet(base_query, split, others.spans),
+                SpanSet(base_query, times, _stored_spans(selected)),
+                SpanSet(base_query, split, _stored_spans(others)),
             )
             operations, pairs = await compare_operations(
                 self._reader, *sets, self._clock.wall_ns()
             )
+        if sets:
+            sets = _with_sample(sets[0], selected), _with_sample(sets[1], others)
         is_whole_service = bool(
             selection
             and base_query is ALL_SPANS
@@ -159,10 +166,9 @@ class Comparer:
             if _best_score(reranked):
                 (selected, others), ranked = matched, reranked
                 baseline |= {"sameOperations": True}
-        baseline["spans"] = round(others.spans * others.weight)
         body: Comparison = {
-            "selection": {"spans": round(selected.spans * selected.weight)},
-            "baseline": baseline,
+            "selection": _size_json(selected),
+            "baseline": {**baseline, **_size_json(others)},
             "attributes": [
                 _difference_json(difference, selected, others) for difference in ranked
             ],
@@ -172,7 +178,9 @@ class Comparer:
         body |= {"estimated": True} if max(selected.weight, others.weight) > 1 else {}
         has_failed = selected.values.get("status", {}).keys() == {"error"}
         if selection and not operations and (has_failed or is_whole_service):
-            text = await self._origins(base_query, selection, period, ranked)
+            spans = SpanSet(base_query, period)
+            spans = _with_sample(spans, selected) if has_failed else spans
+            text = await self._origins(spans, selection, ranked)
             if is_whole_service:
                 text = f"{text} {_WHOLE_SERVICE}".strip()
             body |= {"summary": text} if text else {}
@@ -182,25 +190,23 @@ class Comparer:
             causes = await find_causes(self._reader, stores, sets, pairs)
         body["causes"] = causes.causes
         if causes.summary and operations:
-            note = " (estimated from sampled spans)" if "estimated" in body else ""
+            note = (
+                " (estimated from sampled spans)" if "estimated" in operations else ""
+            )
             body["summary"] = f"{causes.summary[:-1]}{note}."
         return body
 
     async def _origins(
-        self,
-        base_query: SpansetExpression,
-        selection: Filter,
-        times: tuple[int, int],
-        ranked: Sequence[Difference],
+        self, base: SpanSet, selection: Filter, ranked: Sequence[Difference]
     ) -> str:
         """Summarise the selection's error origins, unless an attribute explains more."""
         score = _best_score(ranked)
-        spans = restricted(base_query, selection.condition or _FAILED)
+        spans = restricted(base.spans, selection.condition or _FAILED)
         failed = spans and restricted(spans, _FAILED)
         if failed is None or score >= _STRONG_SCORE:
             return ""
         summary = await summarise_failures(
-            self._reader, self._logs, SpanSet(failed, times)
+            self._reader, self._logs, base._replace(spans=failed)
         )
         return summary.text if summary and summary.share > score else ""
 
@@ -230,11 +236,15 @@ class Comparer:
     ) -> tuple[Counts, Counts]:
         fetch = partial(SpanSet(base_query, times).totals, self._reader)
         selected = Compare(selection, MAX_VALUES, *(within or (None, None)))
-        page = await fetch(selected, extrapolate=False)
-        stored = _counts(page, SELECTION), _counts(page, BASELINE)
-        if not (await fetch(_COUNT, extrapolate=True)).estimated:
+        page = await fetch(selected, extrapolate=False, sample_spans=SAMPLE_SPANS)
+        stored = _sample_counts(page, SELECTION), _sample_counts(page, BASELINE)
+        if page.samples:
+            is_weighted = page.samples[SELECTION].is_weighted
+        else:
+            is_weighted = bool((await fetch(_COUNT, extrapolate=True)).estimated)
+        if not is_weighted:
             return stored
-        page = await fetch(selected, extrapolate=True)
+        page = await fetch(selected, extrapolate=True, sample_spans=SAMPLE_SPANS)
         return (
             _weighted(_counts(page, SELECTION), *stored),
             _weighted(_counts(page, BASELINE), *stored[::-1]),
@@ -277,7 +287,31 @@ def _weighted(weighted: Counts, stored: Counts, opposite: Counts) -> Counts:
         for name, counts in weighted.values.items()
     }
     cut = {name: count / weight for name, count in weighted.cut.items()}
-    return Counts(stored.spans, values, cut, weight)
+    return Counts(stored.spans, values, cut, weight, stored.sample)
+
+
+def _sample_counts(page: SeriesPage, group: str) -> Counts:
+    """Return `_counts` scaled to the size of their sample, on which significance depends."""
+    counts, sample = _counts(page, group), page.samples.get(group)
+    if sample is None or sample.is_complete or not counts.spans:
+        return replace(counts, sample=sample)
+    weight = counts.spans / len(sample.ids)
+    values = {
+        name: {value: count / weight for value, count in own.items()}
+        for name, own in counts.values.items()
+    }
+    cut = {name: count / weight for name, count in counts.cut.items()}
+    return Counts(len(sample.ids), values, cut, weight, sample)
+
+
+def _with_sample(spans: SpanSet, counts: Counts) -> SpanSet:
+    if counts.sample and counts.sample.is_of_large_range:
+        return spans._replace(sample=counts.sample.ids)
+    return spans
+
+
+def _stored_spans(counts: Counts) -> int:
+    return counts.sample.stored_spans if counts.sample else counts.spans
 
 
 def _counts(page: SeriesPage, group: str) -> Counts:
@@ -356,6 +390,13 @@ def _difference_json(
             for counts in difference.values
         ],
     }
+
+
+def _size_json(counts: Counts) -> ComparedSpans:
+    size = ComparedSpans(spans=round(counts.spans * counts.weight))
+    if counts.sample and not counts.sample.is_complete:
+        size["sampledSpans"] = counts.spans
+    return size
 
 
 def _share(count: float, total: Counts) -> Share:

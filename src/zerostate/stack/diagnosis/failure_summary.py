@@ -31,8 +31,11 @@ async def summarise_failures(
     reader: Reader, logs: LogReader | None, failed: SpanSet
 ) -> FailureSummary | None:
     """Describe the most frequent causes among the traces of the `failed` spans."""
-    page = await reader.find_spans(failed.newest(_MAX_CANDIDATES))
-    ids = list(dict.fromkeys(row.span.trace_id for row in page.spans))
+    ids, is_sample = list(dict.fromkeys(each.trace_id for each in failed.sample)), True
+    if not ids:
+        page = await reader.find_spans(failed.newest(_MAX_CANDIDATES))
+        ids = list(dict.fromkeys(row.span.trace_id for row in page.spans))
+        is_sample = page.is_partial or len(page.spans) == _MAX_CANDIDATES
     size = min(len(ids), MAX_DIAGNOSED_TRACES)
     sample = [ids[index * len(ids) // size] for index in range(size)]
     diagnoser = ErrorDiagnoser(logs, reader)
@@ -49,9 +52,7 @@ async def summarise_failures(
     ]
     if not parts:
         return None
-    is_sample = (
-        page.is_partial or len(page.spans) == _MAX_CANDIDATES or total < len(ids)
-    )
+    is_sample = is_sample or total < len(ids)
     amount = f"a sample of {total}" if is_sample else str(total)
     text = f"Of {amount} traces with errors: {'; '.join(parts)}."
     return FailureSummary(text, len(ranked[0]) / total)

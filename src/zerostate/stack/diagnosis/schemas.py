@@ -17,7 +17,11 @@ class SpanCount(TypedDict):
     spans: int
 
 
-class Baseline(SpanCount):
+class ComparedSpans(SpanCount):
+    sampledSpans: NotRequired[int]
+
+
+class Baseline(ComparedSpans):
     sameScope: NotRequired[bool]
     sameOperations: NotRequired[bool]
 
@@ -62,7 +66,7 @@ class OperationChanges(TypedDict, total=False):
 
 
 class Comparison(OperationChanges):
-    selection: SpanCount
+    selection: ComparedSpans
     baseline: Baseline
     attributes: list[AttributeDifference]
     causes: NotRequired[list[ComparedCause]]

@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery, TraceQuery
+from zerostate.stack.store.model.records import SampledSpan
 from zerostate.stack.traceql.syntax import (
     Compare,
     MetricsFunction,
@@ -13,11 +14,15 @@ from zerostate.stack.traceql.syntax import (
 
 
 class SpanSet(NamedTuple):
-    """A query, the range in which its spans started, and their number, if it is known."""
+    """A query, the range in which its spans started, and their number, if it is known.
+
+    `sample` has the `SpanSample.ids` of a range that is too large to be searched again.
+    """
 
     spans: SpansetExpression
     times: tuple[int, int]
     size: int = 0
+    sample: tuple[SampledSpan, ...] = ()
 
     def newest(self, limit: int) -> TraceQuery:
         return TraceQuery(
@@ -28,7 +33,12 @@ class SpanSet(NamedTuple):
         )
 
     async def totals(
-        self, reader: Reader, measure: Compare | MetricsFunction, *, extrapolate: bool
+        self,
+        reader: Reader,
+        measure: Compare | MetricsFunction,
+        *,
+        extrapolate: bool,
+        sample_spans: int = 0,
     ) -> SeriesPage:
         """Return series with one step for the whole range.
 
@@ -42,6 +52,7 @@ class SpanSet(NamedTuple):
             end_ns=end_ns,
             step_ns=end_ns - start_ns,
             extrapolate=extrapolate,
+            sample_spans=sample_spans,
         )
         page = await reader.series(query)
         if page.is_partial:

@@ -99,7 +99,7 @@ export interface Backtest {
   widenedIntervalSeconds?: number;
 }
 
-export interface Baseline extends SpanCount {
+export interface Baseline extends ComparedSpans {
   /** `true` if the baseline is limited to the scope of the selection */
   sameScope?: boolean;
   /** `true` if the baseline is limited to the operations of the selection */
@@ -154,8 +154,12 @@ export interface ComparedCause extends Cause {
   reasons?: Reason[];
 }
 
+export interface ComparedSpans extends SpanCount {
+  sampledSpans?: number;
+}
+
 export interface Comparison extends OperationChanges {
-  selection: SpanCount;
+  selection: ComparedSpans;
   baseline: Baseline;
   attributes: AttributeDifference[];
   causes?: ComparedCause[];

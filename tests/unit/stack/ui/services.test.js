@@ -47,6 +47,11 @@ test("fitSteps drops the time before the first span and refines the steps", () =
   for (const dataStartMs of [0, T0_MS + MINUTE_MS, endMs + 1]) assert.equal(fitSteps(day, dataStartMs), day);
 });
 
+test("stepsOf starts steps of several hours on the hour", () => {
+  const { startMs, stepMin } = stepsOf({ startMs: T0_MS, endMs: T0_MS + 7 * 1440 * MINUTE_MS }, 90);
+  assert.deepEqual([startMs % (60 * MINUTE_MS), stepMin], [0, 120]);
+});
+
 test("graphOf keeps a database distinct from a service of the same name", () => {
   const graph = graphOf({
     services: [{ service: "orders", ...SUMS }, { service: "web", ...SUMS }],

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from zerostate.stack.store.model.records import SpanSample
 from zerostate.trace_analysis.changes.measure.statistics import evidence
 
 Value: TypeAlias = str | float
@@ -28,12 +29,14 @@ class Counts:
         cut: Smallest reported count of each attribute whose values were truncated.
         weight: Mean sampling weight. `values` are weighted counts divided by it, so that
             shares are unbiased while significance depends on the stored spans.
+        sample: The spans that were counted, if the store reports them.
     """
 
     spans: int
     values: Mapping[str, Mapping[Value, float]]
     cut: Mapping[str, float] = field(default_factory=dict)
     weight: float = 1.0
+    sample: SpanSample | None = None
 
     def count(self, attribute: str, value: Value) -> float:
         """Return the span count of a value, or an upper bound if the value was truncated."""

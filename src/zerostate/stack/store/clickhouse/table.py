@@ -77,6 +77,9 @@ _EARLIEST: Final = select(
     "count()", "toUnixTimestamp64Nano(min(Timestamp))", dialect="clickhouse"
 )
 
+_SLICE_SPANS: Final = 100_000
+"""Spans per slice of a sample. Each costs a statement, and reads a granule per operation."""
+
 _MAX_SPAN_IDS: Final = 2_000
 """Span ids per statement: 40 KB of ClickHouse's ``max_query_size`` of 256 KB."""
 
@@ -251,6 +254,16 @@ class ClickHouseBackend:
     def start_range(self) -> tuple[int, int] | None:
         oldest_ns, newest_ns = self._time_range()
         return (oldest_ns, newest_ns) if newest_ns else None
+
+    def slice_starts(self, first_ns: int, last_ns: int) -> list[int]:
+        query = _EARLIEST.select(
+            "toUnixTimestamp64Nano(max(Timestamp))", dialect="clickhouse"
+        )
+        [(count, oldest_ns, newest_ns)] = self._rows(
+            query.where(started_between(first_ns, last_ns)), TRACES
+        )
+        width_ns = (newest_ns - oldest_ns) // max(1, count // _SLICE_SPANS) + 1
+        return [first_ns, *range(oldest_ns + width_ns, newest_ns, width_ns)]
 
     def _time_range(self) -> tuple[int, int]:
         # ClickHouse resolves these from part metadata without scanning rows.

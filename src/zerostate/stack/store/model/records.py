@@ -1,7 +1,8 @@
 """Query and result types of the span store."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from zerostate.stack.otlp import Resource, Scope, Span
 from zerostate.stack.store.model.coverage import Coverage
@@ -185,6 +186,10 @@ class SeriesQuery:
     `extrapolate`, each span counts with its sampling weight. With `by_end`, the range and
     the steps apply to end times, which ``compare()`` does not support. ``rate()``
     divides by the part of each step that is within `coverage`.
+
+    With `sample_spans`, the store MAY draw about that many spans of each group, and return
+    them as `SeriesPage.samples`. It then estimates the series of ``compare()`` from them,
+    and omits those of other functions.
     """
 
     metrics: Metrics
@@ -195,6 +200,7 @@ class SeriesQuery:
     extrapolate: bool = False
     by_end: bool = False
     coverage: Coverage = field(default_factory=Coverage)
+    sample_spans: int = 0
 
     @property
     def step_count(self) -> int:
@@ -219,6 +225,32 @@ class MetricSeries:
     values: tuple[float | None, ...]
 
 
+class SampledSpan(NamedTuple):
+    trace_id: bytes
+    span_id: bytes
+    kind: int
+    """Distinguishes a server span from a client span with the same id."""
+
+
+@dataclass(frozen=True, slots=True)
+class SpanSample:
+    """A sample of a group of spans.
+
+    Attributes:
+        ids: The sampled spans. Any prefix is a sample too.
+        stored_spans: The size of the group.
+        is_complete: Whether it has all spans of the group.
+        is_of_large_range: Whether other spans would cost much more to load than these.
+        is_weighted: Whether any span of the query has a sampling weight other than 1.
+    """
+
+    ids: tuple[SampledSpan, ...]
+    stored_spans: int
+    is_complete: bool
+    is_of_large_range: bool
+    is_weighted: bool
+
+
 @dataclass(frozen=True, slots=True)
 class SeriesPage:
     """Series sorted by label.
@@ -227,11 +259,14 @@ class SeriesPage:
         is_partial: Whether a timeout cut off the earliest steps.
         estimated: The steps and ``by`` labels in which `SeriesQuery.extrapolate` applied
             a weight other than 1. Not reported for ``compare()``.
+        samples: The samples by the group names of ``compare()``. For other functions, all
+            spans belong to the selection.
     """
 
     series: tuple[MetricSeries, ...]
     is_partial: bool = False
     estimated: frozenset[tuple[int, Labels]] = frozenset()
+    samples: Mapping[str, SpanSample] = field(default_factory=dict, hash=False)
 
 
 @dataclass(frozen=True, slots=True, order=True)

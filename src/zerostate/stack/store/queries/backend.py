@@ -187,6 +187,12 @@ class BackendSnapshot(Protocol):
     def start_range(self) -> tuple[int, int] | None:
         """Return the earliest and latest span start times, or None without spans."""
 
+    def slice_starts(self, first_ns: int, last_ns: int) -> list[int]:
+        """Return ascending times that divide a range into slices that are stored together.
+
+        The first is `first_ns`.
+        """
+
     def operations(self) -> frozenset[tuple[str, Operation]]:
         """Return all (service, operation) pairs."""
 

@@ -18,7 +18,12 @@ from zerostate.stack.store.evaluation.series import (
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.model.records import SeriesQuery
 from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot, Selection
+from zerostate.stack.store.queries.backend import (
+    SPANS,
+    BackendSnapshot,
+    Columns,
+    Selection,
+)
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.points import (
     Point,
@@ -29,6 +34,7 @@ from zerostate.stack.store.queries.points import (
     step_start,
     weight_columns,
 )
+from zerostate.stack.store.queries.range_sample import SpanKey
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
 from zerostate.units import NS_PER_US
 
@@ -53,15 +59,28 @@ def compare_few(
     snapshot: BackendSnapshot, spans: Selection, compare: Compare, query: SeriesQuery
 ) -> list[Point] | None:
     """Return the result of `compare_points` if the spans are few enough to load."""
-    columns = {_SELECTED.name: Column(compare.selection.condition, Type.BOOLEAN)}
+    chosen, columns = chosen_column(compare)
     statement = (
-        select("start_ns", "trace_id", "span_id", "kind", _is_selected(compare))
+        select("start_ns", "trace_id", "span_id", "kind", chosen)
         .from_(SPANS)
         .limit(MAX_FEW_SPANS + 1)
     )
     keys = spans.rows(statement, columns)
     if len(keys) > MAX_FEW_SPANS:
         return None
+    return compare_keys(snapshot, [SpanKey(*key) for key in keys], compare, query)
+
+
+def chosen_column(compare: Compare) -> tuple[exp.Expr, Columns]:
+    """Return the column ``chosen``, and the columns that it references."""
+    columns = {_SELECTED.name: Column(compare.selection.condition, Type.BOOLEAN)}
+    return _is_selected(compare), columns
+
+
+def compare_keys(
+    snapshot: BackendSnapshot, keys: list[SpanKey], compare: Compare, query: SeriesQuery
+) -> list[Point] | None:
+    """Compare the spans at `keys`, unless they are too large to load."""
     try:
         series = count_values(compare, query.step_count, _load(snapshot, keys, query))
     except ResultTooLargeError:
@@ -75,14 +94,14 @@ def compare_few(
 
 
 def _load(
-    snapshot: BackendSnapshot, keys: list[tuple[Any, ...]], query: SeriesQuery
+    snapshot: BackendSnapshot, keys: list[SpanKey], query: SeriesQuery
 ) -> Iterator[tuple[int, bool, Row]]:
     """Yield the spans at `keys` for `count_values`, once each."""
     # In order of time, so that a batch reads few segments.
     pending = list(
         {
-            (trace_id, span_id, kind, start_ns // NS_PER_US): (start_ns, bool(chosen))
-            for start_ns, trace_id, span_id, kind, chosen in sorted(keys)
+            (key.trace_id, key.span_id, key.kind, key.start_ns // NS_PER_US): key
+            for key in sorted(keys)
         }.items()
     )
     for offset in range(0, len(pending), _LOAD_SPANS):
@@ -96,10 +115,10 @@ def _load(
                     start_us = span.start_ns // NS_PER_US
                     key = span.trace_id, span.span_id, span.kind, start_us
                     if key in batch:
-                        start_ns, is_selected = batch[key]
+                        start_ns, *_, is_selected, factor = batch[key]
                         weight = weight_of(span.trace_state) if query.extrapolate else 1
                         step = (start_ns - query.start_ns) // query.step_ns
-                        yield step, is_selected, (row, tree, weight)
+                        yield step, is_selected, (row, tree, weight * factor)
 
 
 def compare_points(

@@ -23,14 +23,24 @@ from zerostate.stack.store.evaluation.series import (
     to_series_unit,
 )
 from zerostate.stack.store.evaluation.values import normalise_number
-from zerostate.stack.store.model.records import Labels, SeriesPage, SeriesQuery
+from zerostate.stack.store.model.records import (
+    Labels,
+    SeriesPage,
+    SeriesQuery,
+    SpanSample,
+)
 from zerostate.stack.store.queries.backend import (
     SPANS,
     BackendSnapshot,
     Selection,
     TooManySpansError,
 )
-from zerostate.stack.store.queries.comparison import compare_few, compare_points
+from zerostate.stack.store.queries.comparison import (
+    chosen_column,
+    compare_few,
+    compare_keys,
+    compare_points,
+)
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.links import SqlLinks
 from zerostate.stack.store.queries.planner import select_in_range
@@ -45,10 +55,12 @@ from zerostate.stack.store.queries.points import (
     step_start,
     weight_columns,
 )
+from zerostate.stack.store.queries.range_sample import draw
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Compare,
     Field,
+    Filter,
     MetricsFunction,
     Scope,
     Series,
@@ -80,7 +92,10 @@ def find_series(snapshot: BackendSnapshot, query: SeriesQuery) -> SeriesPage:
     )
     series = evaluate_metrics(query.metrics, query, evaluator.evaluate)
     return SeriesPage(
-        sorted_series(series), evaluator.is_partial, frozenset(evaluator.estimated)
+        sorted_series(series),
+        evaluator.is_partial,
+        frozenset(evaluator.estimated),
+        evaluator.samples,
     )
 
 
@@ -91,6 +106,7 @@ class _SeriesEvaluator:
         self._query = query
         self.is_partial = False
         self.estimated: set[tuple[int, Labels]] = set()
+        self.samples: dict[str, SpanSample] = {}
 
     def evaluate(self, series: Series) -> SeriesByLabels:
         """Evaluate `series`. On timeout, return the steps completed so far."""
@@ -129,6 +145,12 @@ class _SeriesEvaluator:
         query = self._query
         first_ns = query.start_ns + first * query.step_ns
         end_ns = min(query.end_ns, query.start_ns + end * query.step_ns)
+        if (
+            query.sample_spans
+            and (sampled := self._sample(series, first_ns, end_ns)) is not None
+        ):
+            yield from sampled
+            return
         measure = series.measure
         expressions = () if isinstance(measure, Compare) else (measure.of, *measure.by)
         select_spans = partial(
@@ -150,6 +172,27 @@ class _SeriesEvaluator:
                     self.is_partial = True
         else:
             yield from _function_points(spans, measure, query, end_ns, self.estimated)
+
+    def _sample(self, series: Series, first_ns: int, end_ns: int) -> list[Point] | None:
+        """Draw `samples` and return their points, or None if the spans are too large."""
+        snapshot, query, measure = self._snapshot, self._query, series.measure
+        compare = (
+            measure
+            if isinstance(measure, Compare)
+            else Compare(Filter(None), 0, None, None)
+        )
+        keys, samples = draw(
+            partial(select_in_range, snapshot, series.spans, of_traces=False),
+            [*snapshot.slice_starts(first_ns, end_ns - 1), end_ns],
+            chosen_column(compare),
+            query.sample_spans,
+        )
+        points = (
+            compare_keys(snapshot, keys, compare, query) if compare is measure else []
+        )
+        if points is not None:
+            self.samples = samples
+        return points
 
     def _span_comparison(self, spans: Selection, compare: Compare) -> Iterable[Point]:
         points = compare_few(self._snapshot, spans, compare, self._query)

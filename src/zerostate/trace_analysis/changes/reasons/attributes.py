@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate._base.caches import memoise
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.changes.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
@@ -389,10 +390,8 @@ def _values(
     }
     for scope, attributes in scopes.items():
         for name, recorded in attributes.items():
-            is_wanted = conventions.is_descriptive(name) and not (
-                name in _CALL_KEYS
-                or (name in _CALLEE_KEYS and not span.is_request)
-                or _SECRET.search(name)
+            is_wanted = _may_explain(name) and (
+                span.is_request or name not in _CALLEE_KEYS
             )
             value = plain_value(recorded) if is_wanted else None
             is_route = (
@@ -400,6 +399,13 @@ def _values(
             )
             if value is not None and not (is_route or _SECRET_VALUE.search(str(value))):
                 yield scope, name, value
+
+
+@memoise(max_bytes=10**6)
+def _may_explain(key: str) -> bool:
+    return conventions.is_descriptive(key) and not (
+        key in _CALL_KEYS or _SECRET.search(key)
+    )
 
 
 def plain_value(value: object) -> object:

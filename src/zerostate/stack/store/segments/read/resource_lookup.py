@@ -18,11 +18,11 @@ from zerostate._base.caches import LruCache, deep_size_bytes
 from zerostate.stack.otlp import AnyValue, Attributes
 from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.format.json_text import (
-    resource_from_text,
     scope_from_text,
 )
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.read.tag_filter import parse_resource
 from zerostate.stack.traceql.syntax import Scope, Type
 
 _MAX_ENTRIES: Final = 256
@@ -115,9 +115,7 @@ class OriginLookups:
 
     @cached_property
     def _resources(self) -> AttributeLookup:
-        return self._lookup(
-            "resource", lambda text: resource_from_text(text)[0].attributes
-        )
+        return self._lookup("resource", lambda text: parse_resource(text)[0].attributes)
 
     @cached_property
     def _scopes(self) -> AttributeLookup:

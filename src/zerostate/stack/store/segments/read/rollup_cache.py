@@ -131,8 +131,9 @@ class RollupCache:
     def _spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
         rollups, covered = [], set()
         for members, (data, _) in self._blocks(_kind(query), segments, query):
-            # Aggregated one by one, which limits the temporary memory.
-            rollups.append(Rollup.union([decode_rollup(data).selected(query)]))
+            block = decode_rollup(data).selected(query)
+            # Minutes are aggregated block by block, which limits the temporary memory.
+            rollups.append(Rollup.union([block]) if query.only_requests else block)
             covered.update(members)
         names = None if query.service is None else set(plain_names(query.service))
         relevant = [

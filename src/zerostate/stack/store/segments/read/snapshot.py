@@ -79,6 +79,9 @@ _MAX_IN_MEMORY_SEGMENTS: Final = 16
 _MAX_JOINED_SPANS: Final = 2_000_000
 """Maximum number of spans in a parent-child join, which takes a few seconds."""
 
+_MIN_SLICE_SPANS: Final = 10_000
+"""Smaller segments share a slice, so that a small store is sampled uniformly."""
+
 _RESOURCES: Final = select("resource").distinct().from_(SPANS)
 
 
@@ -199,6 +202,17 @@ class Snapshot:
             min(segment.first_start_ns for segment in self.segments),
             max(segment.last_start_ns for segment in self.segments),
         )
+
+    def slice_starts(self, first_ns: int, last_ns: int) -> list[int]:
+        starts_ns, spans = [first_ns], 0
+        # By their ends, because one long span moves the start of a segment far back.
+        for segment in sorted(self.segments, key=lambda each: each.last_start_ns):
+            if starts_ns[-1] <= segment.last_start_ns < last_ns:
+                spans += segment.span_count
+                if spans >= _MIN_SLICE_SPANS:
+                    starts_ns.append(segment.last_start_ns + 1)
+                    spans = 0
+        return starts_ns
 
     def operations(self) -> frozenset[tuple[str, Operation]]:
         return frozenset().union(

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial, reduce
+from functools import cache, partial, reduce
 from typing import Final, TypeAlias, final
 
 import numpy as np
@@ -30,7 +30,7 @@ _BASE64: Final = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2,3}={1,2})?")
 
 _CACHE_BYTES: Final = 16 * 10**6
 
-_resource = memoise(_CACHE_BYTES)(resource_from_text)
+parse_resource = memoise(_CACHE_BYTES)(resource_from_text)
 parse_scope = memoise(_CACHE_BYTES)(scope_from_text)
 
 _Stored: TypeAlias = str | bool | float | frozenset[str]
@@ -48,6 +48,8 @@ class TagFilter:
         self._hashes = dict(_hashes(tag))
         """Bloom filter keys, by column."""
         self._values = _json_values(tag)
+        # Successive segments mostly share their resources.
+        self._accepts_resource = cache(partial(_accepts_resource, tag))
 
     def may_occur(self, segment: Segment) -> bool:
         """Return False if the metadata of `segment` rules out the tag."""
@@ -120,13 +122,17 @@ class TagFilter:
         for column, accepts, listings in (
             (
                 "resource",
-                _accepts_resource,
+                self._accepts_resource,
                 [metadata.resources for metadata in labels],
             ),
-            ("scope", _accepts_scope, [metadata.scopes for metadata in labels]),
+            (
+                "scope",
+                partial(_accepts_scope, self._tag),
+                [metadata.scopes for metadata in labels],
+            ),
         ):
             listed = frozenset[str]().union(*(listing.values for listing in listings))
-            if matching := sorted(text for text in listed if accepts(self._tag, text)):
+            if matching := sorted(filter(accepts, listed)):
                 yield exp.column(column).isin(*map(exp.convert, matching))
             if not all(listing.is_complete for listing in listings):
                 yield self._is_member_in(exp.column(column))
@@ -224,7 +230,7 @@ def _json_values(tag: TagCondition) -> frozenset[str]:
 
 
 def _accepts_resource(tag: TagCondition, text: str) -> bool:
-    return tag.accepts_any(_resource(text)[0].attributes)
+    return tag.accepts_any(parse_resource(text)[0].attributes)
 
 
 def _accepts_scope(tag: TagCondition, text: str) -> bool:

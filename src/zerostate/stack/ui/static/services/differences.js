@@ -26,12 +26,15 @@ export function differences(spec, { selection, baseline, attributes, operations,
   const redundant = attributes.filter(({ restatesSelection }) => restatesSelection);
   /** @type {(more: string[]) => string} */
   const traces = (more) => tracesUrl(spansWith(...scope, ...spec.conditions, ...more), spec.times);
+  const sample = selection.sampledSpans || baseline.sampledSpans
+    ? `a sample of ${plural(selection.sampledSpans ?? selection.spans, "span")} and ${plural(baseline.sampledSpans ?? baseline.spans, "baseline span")}`
+    : "sampled spans";
   const counts = h(
     "p",
     { class: "service-hint" },
     h("a", { href: traces([]), "data-nav": true }, plural(selection.spans, "span")),
     ` vs. ${plural(baseline.spans, "baseline span")}`,
-    estimated ? ". Figures are estimated from sampled spans." : "",
+    estimated ? `. Figures are estimated from ${sample}.` : "",
   );
   const found = causes?.[0]?.reasons ?? [];
   const reasons = found.length > 0 && reasonList(found);

@@ -24,7 +24,7 @@ export const MIN_FITTED_MIN = 5;
 
 /**
  * Divide a range into steps aligned with its end, so that the last step is complete to within a
- * minute.
+ * minute. Steps of several hours start on the hour instead, so that hourly rollups can serve them.
  *
  * @param {{startMs: number, endMs: number, environment?: string}} range
  * @param {number} points Approximate maximum number of steps.
@@ -33,7 +33,8 @@ export const MIN_FITTED_MIN = 5;
 export function stepsOf({ startMs, endMs, environment }, points) {
   const minStep = (endMs - startMs) / MINUTE_MS / points;
   const stepMin = LENGTHS_MIN.find((step) => step >= minStep) ?? Math.ceil(minStep / 1440) * 1440;
-  const end = Math.ceil(endMs / MINUTE_MS);
+  const unitMin = stepMin > 60 ? 60 : 1;
+  const end = Math.ceil(endMs / MINUTE_MS / unitMin) * unitMin;
   const count = Math.max(1, Math.ceil((end - Math.floor(startMs / MINUTE_MS)) / stepMin - 0.5));
   return { startMs: (end - count * stepMin) * MINUTE_MS, endMs, stepMin, ...(environment ? { environment } : {}) };
 }
