@@ -129,8 +129,9 @@ def test_span_search_compares_attributes_across_services(screen: Page, ui: str) 
     expect(screen.get_by_test_id("found-span")).to_have_count(100)
     screen.get_by_text("Common attributes").click()
     common = screen.locator(".in-common")
-    expect(common).to_contain_text(re.compile(r"\d{3} spans vs\. [\d,]{7} "))
-    expect(common).to_contain_text("Comparison limited to")
+    expect(common).to_contain_text(re.compile(r"[\d,]{3,} spans vs\. [\d,]{7,} "))
+    expect(common).to_contain_text("estimated from a sample of")
+    expect(common).not_to_contain_text("Comparison limited to")
     assert_loaded(screen)
 
 

@@ -97,12 +97,13 @@ function actions(page, scope, group, onStatus) {
 }
 
 /** @param {Comparison} comparison */
-function drawAttributes({ attributes }) {
+function drawAttributes({ attributes, estimated }) {
   const items = attributes
     .filter(({ restatesSelection, values: [top] }) => !restatesSelection && top.selection.share - top.baseline.share >= MIN_DIFFERENCE)
     .slice(0, MAX_ATTRIBUTES)
     .map(({ attribute, values: [top] }) =>
       h("li", {}, untrustedText(`${attribute} = ${top.value}`, "mono"), h("small", {}, `${percent(top.selection.share)} of these spans, ${percent(top.baseline.share)} of the others`)),
     );
-  return [items.length ? h("ul", {}, ...items) : h("p", { class: "nothing" }, "None.")];
+  const hints = estimated ? [h("p", { class: "hint" }, "Estimated from a sample of the spans.")] : [];
+  return [items.length ? h("ul", {}, ...items) : h("p", { class: "nothing" }, "None."), ...hints];
 }

@@ -10,14 +10,11 @@ import { asyncSection } from "../base/page.js";
 import { scanWindow } from "../services/comparisons.js";
 import { differences } from "../services/differences.js";
 import { spansWith } from "../services/queries.js";
-import { maxScanWindow, truncationHint } from "../services/root_cause.js";
+import { COMPARISON_COST, maxScanWindow, truncationHint } from "../services/root_cause.js";
 import { SERVICE, readConditions } from "./conditions.js";
 
 /** Fields that define the baseline, so that failed payments are compared with other payments. */
 const SCOPE_FIELDS = [SERVICE, "name", "kind"];
-
-/** Relative cost of an unscoped comparison, which covers more spans and more attributes. */
-const UNSCOPED_COST = 5;
 
 /** Fields that depend on other spans and so cannot select individual spans. */
 const TRACE_LEVEL_FIELDS = /^(trace|root|childCount|nestedSet)/;
@@ -49,7 +46,7 @@ export function commonAttributes(page, { query, range }, newestMs) {
   if (!compared) return null;
   const { among, selection } = compared;
   const fetchComparison = async () => {
-    const maxWindowMs = await maxScanWindow(page.signal, among.length ? 1 : UNSCOPED_COST);
+    const maxWindowMs = await maxScanWindow(page.signal, COMPARISON_COST);
     const times = scanWindow(range, maxWindowMs, { startMs: newestMs, endMs: newestMs });
     const params = {
       q: spansWith(...among),

@@ -21,6 +21,9 @@ import { chosenVersions, versionFigures, versionPicker, versionTable, versionsOf
 /** Number of spans that can be scanned in about a second. */
 const MAX_SCANNED_SPANS = 1_500_000;
 
+/** Relative cost of a comparison, which counts all spans but reads only a sample. */
+export const COMPARISON_COST = 0.05;
+
 /** @type {[Choice, string][]} */
 const CHOICES = [
   ["slow", "Slow vs. normal"],
@@ -80,7 +83,7 @@ export function comparison(page, { scope, range, history, receives, choose }) {
     return h("a", { href, onclick, "aria-current": key === choice ? "true" : null }, title);
   });
   const load = async () => {
-    const maxWindowMs = await maxScanWindow(page.signal);
+    const maxWindowMs = await maxScanWindow(page.signal, choice === "versions" ? 1 : COMPARISON_COST);
     const versions = choice === "versions" ? await versionsOf(url.searchParams, conditions, range, page.signal) : [];
     const pair = chosenVersions(url.searchParams, versions);
     const spec = comparisonSpec(choice, { scope: conditions, range, maxWindowMs, history, region, versions: pair });
