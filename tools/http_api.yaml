@@ -379,12 +379,12 @@ sections:
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
       query: service! start end since environment step operation kind
     /api/zs/compare:
-      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the resources in which the selected requests lose time or fail.
+      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the resources in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd
       returns: Comparison
     /api/zs/self-time:
       returns: SelfTime
-      summary: The `mean` self time in µs of up to 30 `sampledSpans`, spread over the newest 1,000 that match.
+      summary: The `mean` self time in µs of up to 30 `sampledSpans`, drawn from the whole range. For any query but a single span filter, they are spread over the newest 1,000 matches.
       query: start end since q
     /api/zs/logs:
       summary: Matching `logs` as OTLP JSON records, each with its `service`, `resource` and `scope`; paginated.
