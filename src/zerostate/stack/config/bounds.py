@@ -17,7 +17,7 @@ class StoreBounds:
     """Maximum number of stored spans."""
 
     max_bytes: int = 20 * 10**9
-    """Maximum total size of the span segments on disk."""
+    """Maximum total size of the span segments and the data derived from them."""
 
     max_log_bytes: int = 20 * 10**9
     """Maximum total size of the log segments, in addition to `max_bytes`."""

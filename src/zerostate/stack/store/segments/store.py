@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -62,6 +63,7 @@ class DurableStore:
         self._directory = directory
         self._interval_s = min(_MAINTENANCE_INTERVAL_S, max(1.0, bounds.keep_s / 10))
         self._spans = SegmentStore(directory.path, log, SPANS, bounds, clock)
+        self.journal: Final = self._spans.journal
         import_v1_wal(directory.path, log, self._spans.compactor)
         self.logs = LogStore(
             directory.path / LOGS,
@@ -144,6 +146,10 @@ class DurableStore:
     @property
     def counters(self) -> StoreCounters:
         return self._spans.counters
+
+    def share_disk_limit(self, derived_bytes: Callable[[], int]) -> None:
+        """Count the data that is derived from the spans towards `StoreBounds.max_bytes`."""
+        self._spans.compactor.derived_bytes = derived_bytes
 
     async def write(self, batch: TraceBatch) -> None:
         if batch.span_count:

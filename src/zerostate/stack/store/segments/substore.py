@@ -11,6 +11,7 @@ from typing import ClassVar, Final, TypeVar
 from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.store.context.cancellation import run_in_thread
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.segments.engine import Engine
@@ -52,6 +53,7 @@ class Substore:
         self._bounds = bounds
         self._clock = clock
         self._read_only = read_only
+        self.journal: Final = Journal()
         self._open_lock = asyncio.Lock()
         self._is_closed = False
         self._threads = ThreadPoolExecutor(
@@ -72,7 +74,12 @@ class Substore:
             )
             cleanup.callback(catalog.close)
             store = SegmentStore(
-                self._path, catalog, self.signal, self._bounds, self._clock
+                self._path,
+                catalog,
+                self.signal,
+                self._bounds,
+                self._clock,
+                journal=self.journal,
             )
             cleanup.pop_all()
         store.start()

@@ -8,6 +8,7 @@ from threading import Event
 from types import MappingProxyType
 from typing import Final, TypeVar, final
 
+import numpy as np
 import pyarrow as pa
 
 from zerostate._base.platform.files import sync_directory
@@ -71,6 +72,7 @@ class Compactor:
         """Create a compactor. Setting the `closing` event aborts retries of failed writes."""
         self.failures: Final = FailureLog("writing segments")
         self.retired_spans = 0
+        self.derived_bytes: Callable[[], int] = lambda: 0
 
         self._catalog = catalog
         self._files = files
@@ -184,7 +186,10 @@ class Compactor:
         version = self._segment_set.current
         now = self._time.now()
         old, evicted = expired(
-            (*version.segments, *version.damaged), self._bounds, now.store_ns
+            (*version.segments, *version.damaged),
+            self._bounds,
+            now.store_ns,
+            self.derived_bytes(),
         )
         doomed = [*old, *evicted]
         self._quarantine.expire(now.store_ns - round(self._bounds.keep_s * NS_PER_S))
@@ -195,6 +200,10 @@ class Compactor:
             self._files.mark_disposable(segment.number)
             self._expired_ns = max(self._expired_ns or 0, segment.stored_ns)
         self._segment_set.replace(doomed)
+        for each in doomed:
+            self._segment_set.journal.note_expiry(
+                each.first_start_ns, each.last_start_ns
+            )
         self.retired_spans += sum(segment.span_count for segment in doomed)
         self._evicted_spans += sum(segment.span_count for segment in evicted)
         if self._evicted_spans and now.store_ns - self._warned_ns >= _WARN_EVERY_NS:
@@ -260,12 +269,15 @@ class Compactor:
         table = self._read(old)
         if table is None or (remaining := edit(table)) is table:
             return
+        journal, column = self._segment_set.journal, self._signal.time_column
+        deleted_ns = _removed(table[column].to_numpy(), remaining[column].to_numpy())
         del table
         self._needs_vacuum = True
         if not len(remaining):
             self._files.mark_disposable(old.number)
             self._catalog.replace(self._time.now(), old=[old.number])
             self._segment_set.replace([old])
+            journal.note_deletion(deleted_ns)
             self._is_manifest_stale = True
             self.write_manifest()
             self._obsolete.append(old.number)
@@ -277,6 +289,7 @@ class Compactor:
             calls = rebuilt_service_graph(old, new, self._catalog, others, self._read)
             sums = self._signal.sums(new.table, calls)
         self._commit(self._write(new, to_parquet(new.table)), [old], sums)
+        journal.note_deletion(deleted_ns)
         # Otherwise a large deletion would need twice the disk space.
         self.delete_obsolete_files()
 
@@ -392,6 +405,13 @@ class Compactor:
             else:
                 self.failures.recovered()
                 return result
+
+
+def _removed(before: np.ndarray, after: np.ndarray) -> np.ndarray:
+    """Return the values that occur less often in `after`, which has no others."""
+    values, counts = np.unique(before, return_counts=True)
+    remaining = np.bincount(values.searchsorted(after), minlength=len(values))
+    return np.asarray(values[remaining < counts])
 
 
 def _format_limits(bounds: StoreBounds) -> str:

@@ -18,7 +18,10 @@ _MAX_COLUMNS: Final = 128
 
 
 def expired(
-    segments: Iterable[Segment], bounds: StoreBounds, now_ns: int
+    segments: Iterable[Segment],
+    bounds: StoreBounds,
+    now_ns: int,
+    derived_bytes: int = 0,
 ) -> tuple[list[Segment], list[Segment]]:
     """Return the segments past the retention period, and those over the size limits.
 
@@ -29,7 +32,8 @@ def expired(
     oldest_ns = now_ns - round(bounds.keep_s * NS_PER_S)
     old: list[Segment] = []
     evicted: list[Segment] = []
-    spans = size = 0
+    # Incidents are never evicted, but must not displace all spans either.
+    spans, size = 0, min(derived_bytes, bounds.max_bytes // 2)
     for segment in sorted(segments, key=_age, reverse=True):
         spans += segment.span_count
         size += segment.file_bytes

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from threading import Lock
-from typing import Any, Final, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 import numpy as np
 import pyarrow as pa
@@ -17,6 +17,9 @@ from zerostate.stack.store.segments.format.columns import MAX_ATTRIBUTE_COLUMNS
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.signal import SPANS, Signal
 from zerostate.stack.store.writing.merge_copies import identities, merged_blocks
+
+if TYPE_CHECKING:
+    from zerostate.stack.store.capabilities.journal import Journal
 
 _MIN_MEMORY_LIMIT_BYTES: Final = 48 * 1024 * 1024
 """`StoreBounds.generation_bytes` also limits a memtable's memory, but not below this. The
@@ -55,6 +58,9 @@ class Memtable:
         self.logged = range(0)
         """The WAL entry ids of the published requests."""
 
+        self.journal: Journal | None = None
+        """Where the records that it decodes from now on are reported."""
+
         self.body_bytes = 0
 
         self._memory_bytes = 0
@@ -85,12 +91,12 @@ class Memtable:
     @property
     def published(self) -> list[Any]:
         """The columns of the published requests."""
-        self._decode_deferred()
+        self.decode_deferred()
         return self._decoded
 
     @property
     def first_start_ns(self) -> int:
-        self._decode_deferred()
+        self.decode_deferred()
         return self._first_start_ns
 
     def decode(self, bodies: Sequence[bytes]) -> list[Accepted | OtlpDecodeError]:
@@ -104,7 +110,7 @@ class Memtable:
 
     def publish(self, bodies: Sequence[bytes], logged: range) -> None:
         """Make the staged requests visible. `logged` holds their WAL entry ids."""
-        self._decode_deferred()
+        self.decode_deferred()
         self._add(self.staged)
         self._count(sum(map(len, bodies)), logged, sum(map(len, self.staged)))
         self.staged = []
@@ -131,14 +137,16 @@ class Memtable:
             self._deferred_bytes += len(body)
         self._count(len(body), logged, span_count)
         if self._deferred_bytes >= _MAX_UNDECODED_BYTES:
-            self._decode_deferred()
+            self.decode_deferred()
 
     def _count(self, body_bytes: int, logged: range, span_count: int) -> None:
         self.logged = range((self.logged or logged).start, logged.stop)
         self.body_bytes += body_bytes
         self.span_count += span_count
+        if self.journal:
+            self.journal.note_write()
 
-    def _decode_deferred(self) -> None:
+    def decode_deferred(self) -> None:
         with self._decode_lock:
             if self._deferred:
                 self._add(self._signal.decode(self._deferred)[0])
@@ -150,6 +158,8 @@ class Memtable:
             self._first_start_ns = min(self._first_start_ns, first_ns)
             self._memory_bytes += columns.memory_bytes
         self._decoded += parts
+        if self.journal and parts:
+            self.journal.note_arrival(np.concatenate([e.starts() for e in parts]))
 
     def with_only(self, parts: list[Any]) -> "Memtable":
         """Return a memtable of the same WAL entries that has only the records in `parts`."""

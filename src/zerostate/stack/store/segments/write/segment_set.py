@@ -8,6 +8,7 @@ from threading import Condition
 from typing import Final, final
 
 from zerostate.errors import StoreCorruptError
+from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.memtable import Memtable
 
@@ -41,6 +42,17 @@ class SegmentSet:
         self.current = version
         self._pinned: list[SegmentSetVersion] = []
         self._changed = Condition()
+        self.journal = Journal()
+
+    def attach(self, journal: Journal) -> Journal:
+        """Report all later changes of the records in `journal`, and return it."""
+        self.journal = self.current.memtables[-1].journal = journal
+        journal.flush = self._decode_deferred
+        return journal
+
+    def _decode_deferred(self) -> None:
+        for memtable in self.current.memtables:
+            memtable.decode_deferred()
 
     @contextmanager
     def pin(self) -> Iterator[SegmentSetVersion]:
@@ -64,6 +76,7 @@ class SegmentSet:
 
     def add_memtable(self, memtable: Memtable, full: Memtable) -> None:
         """Activate `memtable`, and atomically replace the active one with `full`."""
+        memtable.journal = self.journal
         with self._changed:
             earlier = self.current.memtables[:-1]
             self.current = replace(self.current, memtables=(*earlier, full, memtable))

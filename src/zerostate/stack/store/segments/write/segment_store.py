@@ -15,6 +15,7 @@ from zerostate.errors import StoreError, StoreUnavailableError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import validate_requests
 from zerostate.stack.server.memory_budget import MEMORY
+from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -90,6 +91,8 @@ class SegmentStore:
         signal: Signal,
         bounds: StoreBounds,
         clock: Clock | None = None,
+        *,
+        journal: Journal | None = None,
     ) -> None:
         """Recover the store in `directory`, which the caller must have locked.
 
@@ -107,6 +110,7 @@ class SegmentStore:
         self.segment_set: Final = recover(
             catalog, self.files, bounds, self._counters, known, signal=signal
         )
+        self.journal: Final = self.segment_set.attach(journal or Journal())
         self.closing: Final = Event()
         self._time = RetentionClock(clock, catalog.moment())
         self._unlisted = clear_unlisted(
