@@ -42,6 +42,10 @@ conventions: |
   response in seconds. Requests that wait for a computation share its timeout or error.
   Deletions and triage decisions take effect at once. The web UI's automatic refresh uses `5s`.
 
+  Incidents and error groups wait for the evaluation of that data. With `wait=false`, as in the web UI, they are the
+  stored results of the last round, which is normally at most 20 s old. `/api/zs/evaluation` has their age.
+  With `maxAge` as well, errors and findings that took long to add up may be shared for up to a minute.
+
   ## Partial results
 
   `"partial": true` marks an incomplete result: the search timed out, segment files are damaged, a trace has too
@@ -72,6 +76,7 @@ parameters:
   query.namespaces: "`true` qualifies service names that collide with their namespace"
   tag: attribute name
   maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`
+  wait: "`false` returns the [stored results](#shared-responses) at once"
   preview: has no effect; results are never preliminary
   incidents: "`true` links findings to the incidents that explain them"
   start: start of the time range
@@ -312,16 +317,22 @@ sections:
       returns: TraceFindings
     /api/zs/incidents:
       summary: The `incidents` that overlap the range, ongoing ones first, and its `deployments`. An empty list means that there are none only if `state` is `current`. `notice` explains any other state, or names a blind spot. [Incidents](../internals/incidents.md#response) describes the fields.
-      query: start end since service environment maxAge
+      query: start end since service environment maxAge wait
       returns: Incidents
+    /api/zs/evaluation:
+      summary: The age of the stored incidents and error groups, which is 0 if they are `current`. During a backlog, `progress` is the evaluated share of the spans. `storedBytes` is the size of `incidents.db`.
+      returns: EvaluationState
     /api/zs/incidents/{incident_id}:
       summary: One incident, whatever its time. Its `status` is `withdrawn` if later telemetry no longer shows it. 404 if it has expired or its spans were deleted.
+      query: wait
       returns: Incident
     /api/zs/incidents/{incident_id}/changes:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
+      query: wait
       returns: ConcurrentChanges
     /api/zs/incidents/{incident_id}/transitions:
       summary: The stored `transitions` of an incident, oldest first, and the other ids that lead to it.
+      query: wait
       returns: Transitions
     /api/zs/triage/incidents/{incident_id}/acknowledge:
       summary: Sets the `acknowledgement` of an open incident to the requesting user or token, and returns the incident. 400 if it has ended. Needs the triage permission.
@@ -334,14 +345,15 @@ sections:
       returns: Incident
     /api/zs/findings:
       summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `incidents=true`, a finding that an incident explains has its `incidentId`.
-      query: start end since service environment preview incidents maxAge
+      query: start end since service environment preview incidents maxAge wait
       returns: RankedFindings
     /api/zs/errors:
       summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing.
-      query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge
+      query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge wait
       returns: ErrorGroups
     /api/zs/errors/{group_id}/history:
       summary: The first and the last occurrence and version of an error group in each of its `environments`; none if the group has expired. Unless `complete`, there may be earlier occurrences.
+      query: wait
       returns: ErrorGroupHistory
     /api/zs/triage/errors/{group_id}:
       summary: Sets the status of an error group. An open group must have occurred in the time range. Needs the triage permission.

@@ -8,15 +8,17 @@ from math import inf
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
+from unittest.mock import patch
 
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS
 from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
+from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.triage.store import TriageStore
 
 
@@ -41,7 +43,9 @@ def listing_of(store, clock, directory=None, retention=None, triage=None):
         triage=triage,
         logs=store.logs,
         metrics=store.metrics,
-        arrivals=lambda: (store.metrics.stored_points, store.logs.counters.spans),
+        journals=Journals(
+            store.journal, store.logs.journal, store.metric_segments.journal
+        ),
     )
     evaluator = Evaluator(sources, clock, Database(directory), retention)
     return IncidentListing(evaluator, triage)
@@ -91,10 +95,21 @@ async def watched(*batches, retention=None):
 
 
 async def erase(stack, traces=(), logs=()):
-    """Remove telemetry. Unless the evaluator is told, it takes that for expiry."""
+    """Delete telemetry from the store."""
     deletion = Deletion(KeySet(traces), KeySet(logs))
     await stack.store.eraser.locate(deletion)
     await stack.store.eraser.erase(deletion)
+
+
+async def expire(stack, traces=(), logs=()):
+    """Remove telemetry as retention does, although it shares a segment with other records."""
+
+    def note_expiry(journal, times_ns):
+        if len(times_ns):
+            journal.note_expiry(int(times_ns.min()), int(times_ns.max()))
+
+    with patch.object(Journal, "note_deletion", note_expiry):
+        await erase(stack, traces, logs)
 
 
 def stored(stack):
@@ -102,8 +117,9 @@ def stored(stack):
     with closing(sqlite3.connect(stack.directory / INCIDENTS_FILE)) as connection:
         rows = connection.execute(
             "select content from facts union all select content from summaries"
+            " union all select content from digests"
         ).fetchall()
-        names = connection.execute("select name from presence").fetchall()
+        names = connection.execute("select name from presence_hours").fetchall()
     return b"".join(zlib.decompress(each) for (each,) in rows) + repr(names).encode()
 
 

@@ -129,9 +129,9 @@ class Alerting:
             tasks.create_task(self.sender.run())
             for name, topic in TOPICS.items():
                 check = partial(self._check_news, name)
-                tasks.create_task(
-                    PERIODIC.repeat(f"{topic}_check", check, NEWS_INTERVAL_S)
-                )
+                wakeup = self.news and self.news.incidents.evaluator.subscribe()
+                repeat = partial(PERIODIC.repeat, f"{topic}_check", wakeup=wakeup)
+                tasks.create_task(repeat(check, NEWS_INTERVAL_S))
             await PERIODIC.repeat("alert_rules", self._evaluate_rules, POLL_INTERVAL_S)
 
     async def evaluate_due(self) -> float:

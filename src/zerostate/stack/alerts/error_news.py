@@ -47,7 +47,11 @@ class ErrorNews:
         self._announcer = announcer
 
     async def check(self, before: Alerts, check: Check) -> Alerts:
-        if not await self._errors.history.catch_up(math.inf):
+        # Until the past has been searched, every error would seem new.
+        history = self._errors.history
+        if not (
+            await history.is_ready(waits=False) or await history.catch_up(math.inf)
+        ):
             raise StoreUnavailableError("the history of errors cannot be updated")
         now_ns, after = check.now_ns, {}
         for key, alert in before.items():
@@ -118,7 +122,7 @@ class ErrorNews:
         times_ns = (period - 1) * _AROUND_NS, (period + 2) * _AROUND_NS
         if place not in windows:
             window = await Window.load(self._reader, times_ns, environment)
-            groups = (await self._errors.groups(window)).body["groups"]
+            groups = (await self._errors.groups(window, waits=False)).body["groups"]
             windows[place] = {each["id"]: each for each in groups}
         group = windows[place].get(alert.labels["id"])
         if group is None or group["status"] in ("ignored", "resolved"):
@@ -126,7 +130,9 @@ class ErrorNews:
         if kind == "new" and group["impact"] in ("handled", "background"):
             return finished
         if "incidents" in check.topics:
-            found = await self._incidents.incidents(times_ns, environment=environment)
+            found = await self._incidents.incidents(
+                times_ns, environment=environment, waits=False
+            )
             if any(
                 covers(each, environment, group["service"], at_ns)
                 for each in found["incidents"]

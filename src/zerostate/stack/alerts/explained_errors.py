@@ -50,7 +50,7 @@ async def explained_errors(
     window = await Window.load(reader, (first_ns, end_ns), environment)
     lines = [
         describe(group)
-        for group in (await errors.groups(window)).body["groups"]
+        for group in (await errors.groups(window, waits=False)).body["groups"]
         if group["status"] != "ignored"
         and covers(
             incident, environment, group["service"], int(group["firstInRangeUnixNano"])

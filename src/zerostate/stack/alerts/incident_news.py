@@ -118,7 +118,9 @@ class IncidentNews:
     ) -> dict[str, tuple[Record, Incident | None]]:
         """Return the incidents that are tracked or recent, by the id under which they are."""
         evaluator = self._finder.evaluator
-        self._is_lagging = not await evaluator.catch_up()
+        # The first round loads the stored incidents.
+        is_starting = not evaluator.health.rounds
+        self._is_lagging = not await evaluator.is_ready(waits=is_starting)
         if problem := evaluator.health.problem:
             raise StoreUnavailableError(f"Incidents cannot be evaluated: {problem}.")
         results, keys = evaluator.results, dict[str, str]()

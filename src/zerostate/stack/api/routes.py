@@ -12,6 +12,7 @@ from zerostate.stack.api.jaeger.v3 import V3Api
 from zerostate.stack.api.native.compare import CompareApi
 from zerostate.stack.api.native.durations import DurationsApi
 from zerostate.stack.api.native.error_groups import ErrorGroupsApi
+from zerostate.stack.api.native.evaluation import evaluation_route
 from zerostate.stack.api.native.findings import FindingsApi
 from zerostate.stack.api.native.incidents import IncidentsApi
 from zerostate.stack.api.native.operations import OperationsApi
@@ -83,6 +84,7 @@ def query_routes(
         *CriticalPathApi(live).routes(),
         *DurationsApi(reader, clock).routes(),
         *ErrorGroupsApi(reader, errors, clock).routes(),
+        evaluation_route(finder.evaluator, errors.history),
         *FindingsApi(reader, live, clock, jobs, finder).routes(),
         *incidents.routes(),
         *jobs.routes(),

@@ -15,7 +15,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.api.params import get_param, parse_duration_ns
+from zerostate.stack.api.params import get_param, parse_bool, parse_duration_ns
 from zerostate.stack.api.responses import Endpoint, v3_errors
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -30,6 +30,11 @@ PATHS: Final = frozenset(
 )
 
 MAX_AGE_S: Final = 60
+
+_ANALYSES: Final = "/api/zs/errors", "/api/zs/findings"
+_REUSE_RATIO: Final = 100
+"""A client that accepts stored results also accepts an analysis for this many times as long as
+it took. A live view of a large range thus costs about 1 % of a core."""
 
 _CACHE_BYTES: Final = 8 * 10**6
 """Enough for dozens of views of 40 services."""
@@ -49,6 +54,7 @@ class _Entry(NamedTuple):
     status: int
     headers: dict[str, str]
     omissions: dict[str, str]
+    took_ns: int
 
 
 @final
@@ -98,7 +104,11 @@ class SharedViews:
                 # A relative range may end at any time after the request arrived.
                 times = bounds_ns(params, max(now_ns, entry.started_ns))
                 shifts_ns = map(abs, map(sub, times, entry.times))
-                is_recent = max(now_ns - entry.started_ns, *shifts_ns) <= max_age_ns
+                limit_ns = max_age_ns
+                if request.url.path in _ANALYSES and not waits(request):
+                    reuse_ns = min(entry.took_ns * _REUSE_RATIO, MAX_AGE_S * NS_PER_S)
+                    limit_ns = max(limit_ns, reuse_ns)
+                is_recent = max(now_ns - entry.started_ns, *shifts_ns) <= limit_ns
                 may_lag = max_age_ns and not _has_failed(entry)
                 if is_recent if may_lag else entry.turn > turn:
                     repeat_omissions(entry.omissions)
@@ -111,11 +121,17 @@ class SharedViews:
                 response = await endpoint(request)
             repeat_omissions(omissions)
             content = bytes(response.body), response.status_code, dict(response.headers)
-            entry = _Entry(*began, *content, omissions)
+            entry = _Entry(*began, *content, omissions, self._clock.wall_ns() - now_ns)
             if _has_failed(entry):
                 entry = entry._replace(turn=next(self._turns))
             self._entries.put(key, entry)
             return response
+
+
+def waits(request: Request) -> bool:
+    """Return whether a request must see all data that was acknowledged before it."""
+    param = get_param(request.query_params, "wait")
+    return not param or parse_bool(*param)
 
 
 def _has_failed(entry: _Entry) -> bool:

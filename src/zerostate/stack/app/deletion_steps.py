@@ -83,7 +83,7 @@ def deletion_service(  # one argument for each place
         erase_queues,
     ]
     deleter = Deleter(directory, store.eraser, tombstones, steps, running.clock)
-    evaluator.is_deleting = lambda: any(
+    evaluator.feed.is_deleting = lambda: any(
         not each.completed.is_set() for each in deleter.progress.values()
     )
     writable = None if config.read_only else deleter

@@ -12,8 +12,8 @@ from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator, Retention
-from zerostate.stack.incidents.overview import OverviewAnalysis
-from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.scheduler import Scheduler
+from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import DurableStore, Store
 from zerostate.stack.triage.store import TriageStore
@@ -44,18 +44,20 @@ class StoredIncidents:
         self._has_file = config.read_only or self._claim(config)
         directory = config.data_dir if self._has_file else None
         keep_s = config.bounds.keep_s
-        retention = Retention(keep_s, config.bounds.keep_incidents_s or keep_s)
+        retention = Retention(
+            keep_s, config.bounds.keep_incidents_s or keep_s, config.bounds.max_bytes
+        )
         self.evaluator: Final = Evaluator(
             _sources(store, triage, running),
             running.clock,
             Database(directory, is_read_only=config.read_only),
-            Retention() if config.read_only else retention,
+            Retention(keep_s) if config.read_only else retention,
         )
         self._resources.callback(self.evaluator.close)
         self.errors: Final = ErrorTriage(store.reader, self.evaluator)
-        self.overview: Final = OverviewAnalysis(
-            store.reader, self.evaluator, self.errors
-        )
+        self.scheduler: Final = Scheduler(self.evaluator, self.errors.history)
+        if isinstance(store, DurableStore):
+            store.share_disk_limit(self.evaluator.database.size_bytes)
 
     def close(self) -> None:
         """Close the database, and then release the lock. Blocks."""
@@ -103,12 +105,11 @@ class StoredIncidents:
 
 
 def _sources(store: Store, triage: TriageStore, running: RunningSpans) -> Sources:
-    def arrivals() -> object:
-        if not isinstance(store, DurableStore):
-            return None
-        logs = store.logs.counters
-        return store.metrics.stored_points, logs.spans + logs.retired_spans
-
+    journals = None
+    if isinstance(store, DurableStore):
+        journals = Journals(
+            store.journal, store.logs.journal, store.metric_segments.journal
+        )
     return Sources(
         samples=store.reader.samples,
         analysis=store.reader.analysis,
@@ -116,5 +117,5 @@ def _sources(store: Store, triage: TriageStore, running: RunningSpans) -> Source
         logs=store.logs,
         metrics=store.metrics,
         running=running,
-        arrivals=arrivals,
+        journals=journals,
     )

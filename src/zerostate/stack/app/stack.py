@@ -285,8 +285,7 @@ class _Stack:
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
         servers += _otlp_http_servers(listeners, receivers, descriptors)
-        analyses = evaluator, errors.history, incidents.overview
-        services = pipelines, upkeep, *analyses, alerting, deleter, MEMORY
+        services = pipelines, upkeep, incidents.scheduler, alerting, deleter, MEMORY
         try:
             await _start_grpc(listeners, receivers)
             async with self._in_background(each.run for each in services if each):

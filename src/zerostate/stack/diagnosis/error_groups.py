@@ -1,15 +1,14 @@
 """Failed traces, grouped by the origin of their error."""
 
-import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Hashable, Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.stack.diagnosis.error_search import Failures, FailureSearch
 from zerostate.stack.diagnosis.error_signature import Failure, Signature
+from zerostate.stack.diagnosis.failures import Failures, Mark, earliest_ns, has_mark
 from zerostate.stack.diagnosis.schemas import (
     AffectedEndpoint,
     ErrorGroup,
@@ -18,6 +17,8 @@ from zerostate.stack.diagnosis.schemas import (
 )
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.trace_analysis.changes.measure.arrays import encode
+from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.error_fingerprint import normalise_message
 
 TREND_STEPS: Final = 30
@@ -43,68 +44,75 @@ class Grouping(NamedTuple):
     examples: dict[str, Failure]
 
 
-async def error_groups(search: FailureSearch, window: Window) -> Grouping:
-    """Group the failed traces and logged exceptions of a window."""
-    return await asyncio.to_thread(_grouping, await search.search(window), window)
-
-
 def _step_ns(window: Window) -> int:
     return -((window.start_ns - window.end_ns) // TREND_STEPS)
 
 
-def _grouping(failures: Failures, window: Window) -> Grouping:
-    first_ns = int(failures.starts_ns.min(initial=window.start_ns))
+def error_groups(failures: Failures, window: Window) -> Grouping:
+    """Group the failed traces and logged exceptions of a window. Blocks."""
+    rows = failures.rows[failures.rows["cause"] >= 0]
+    first_ns = int(rows["start_ns"].min(initial=window.start_ns))
     # Log records may precede all spans.
     start_ns = min(window.start_ns, max(first_ns, window.requested_start_ns))
     window = replace(window, start_ns=start_ns)
-    members: defaultdict[Hashable, list[int]] = defaultdict(list)
-    for index in np.unique(failures.owners).tolist():
-        members[failures.diagnosed[index].fingerprint].append(index)
     groups, digests, examples = [], {}, {}
     with CPU_LIMITER:
-        for indices in members.values():
-            indices.sort(key=lambda index: _precedence(failures.diagnosed[index]))
-            groups.append(group := _group_json(indices, failures, window))
-            distinct = dict.fromkeys(failures.diagnosed[i].digest for i in indices)
+        for own in _by_group(rows, failures.causes):
+            groups.append(group := _group_json(own, failures, window))
+            causes = dict.fromkeys(own["cause"].tolist())
+            distinct = dict.fromkeys(failures.causes[at].digest for at in causes)
             digests[group["id"]] = tuple(distinct)[:_MAX_DIGESTS]
-            examples[group["id"]] = failures.diagnosed[indices[0]]
+            examples[group["id"]] = failures.failure(own[0])
+    is_analysed = has_mark(rows, Mark.DIAGNOSED) & ~has_mark(rows, Mark.LOGGED)
     groups.sort(key=lambda g: (_IMPACTS.index(g["impact"]), -g["count"], g["id"]))
     body: ErrorGroups = {
         "groups": groups,
         "startTimeUnixNano": str(window.start_ns),
         "stepNano": str(_step_ns(window)),
-        "analysedTraces": sum(each.impact != "logged" for each in failures.diagnosed),
+        "analysedTraces": int(is_analysed.sum()),
         "complete": failures.is_complete,
         "preview": False,
     }
     return Grouping(body, digests, examples)
 
 
-def _precedence(failure: Failure) -> tuple[bool, int]:
-    """Evidence of a crash is rare, and explains the other failures. Then newest first."""
-    return not failure.has_orphans, -failure.start_ns
+def _by_group(rows: Array, causes: Sequence[Failure]) -> list[Array]:
+    """Return the rows of each group, best example first.
+
+    Evidence of a crash is rare, and explains the other failures. Then the newest is best.
+    """
+    groups = encode((each.group_id for each in causes), {})[rows["cause"]]
+    is_crash = np.array([each.has_orphans for each in causes], bool)[rows["cause"]]
+    ranks = rows["start_ns"], is_crash, has_mark(rows, Mark.DIAGNOSED), groups
+    order = np.lexsort(ranks)[::-1]
+    starts = np.flatnonzero(np.diff(groups[order], prepend=-1))
+    return np.split(rows.take(order), starts)[1:]
 
 
-def _group_json(indices: list[int], failures: Failures, window: Window) -> ErrorGroup:
-    is_member = np.zeros(len(failures.diagnosed), bool)
-    is_member[indices] = True
-    rows = np.flatnonzero(is_member[failures.owners])
-    owners, weights = failures.owners[rows], failures.weights[rows]
-    starts_ns = failures.starts_ns[rows]
-    counts = np.bincount(owners, weights)
+def _totals(indices: Array, weights: Array) -> dict[int, float]:
+    """Return the weight of each index, in the order of their first rows."""
+    totals = np.bincount(indices, weights)
+    return {at: float(totals[at]) for at in dict.fromkeys(indices.tolist())}
+
+
+def _group_json(rows: Array, failures: Failures, window: Window) -> ErrorGroup:
+    weights, starts_ns, firsts_ns = rows["weight"], rows["start_ns"], earliest_ns(rows)
     precision: Precision = "exact"
-    if not failures.undercounted.isdisjoint(indices):
+    if failures.is_truncated or has_mark(rows, Mark.UNDERCOUNTED).any():
         precision = "lower_bound"
-    elif (
-        any(counts[i] > 1 and failures.diagnosed[i].impact != "logged" for i in indices)
-        or not failures.sampled.isdisjoint(indices)
-        or (weights != 1).any()
-    ):
+    elif has_mark(rows, Mark.ESTIMATED).any() or (weights != 1).any():
         precision = "estimated"
-    shares = counts[indices].tolist()
-    members = [failures.diagnosed[index] for index in indices]
-    first = members[0]
-    traced = [each for each in members if each.trace_id]
+    totals = _totals(rows["cause"], weights)
+    members, shares = [failures.causes[at] for at in totals], list(totals.values())
+    endpoints = {
+        endpoint: total
+        for at, total in _totals(rows["endpoint"], weights).items()
+        if (endpoint := failures.endpoints[at])
+    }
+    first, traced = members[0], rows[rows["trace_id"] != np.void(bytes(16))]
+    # Only a diagnosis knows the span, but the range may have none of its own.
+    diagnosed = traced[has_mark(traced, Mark.DIAGNOSED)]
+    samples = (diagnosed if len(diagnosed) else traced)[:MAX_SAMPLES]
     reported_by = window.name_of(first.signature.service)
     steps = (starts_ns.astype(float) - window.start_ns) // _step_ns(window)
     trend = np.bincount(
@@ -119,14 +127,14 @@ def _group_json(indices: list[int], failures: Failures, window: Window) -> Error
         "message": first.origin["message"],
         "frames": first.frames,
         "exceptionType": first.exception_type,
-        "endpoints": _endpoints(members, shares),
+        "endpoints": _endpoints(endpoints),
         "impact": min((each.impact for each in members), key=_IMPACTS.index),
         "count": round(float(weights.sum())),
         "precision": precision,
         "trend": trend.round(1).tolist(),
-        "firstSeenUnixNano": str(starts_ns.min()),
-        "lastSeenUnixNano": str(max(each.start_ns for each in members)),
-        "firstVersion": failures.diagnosed[owners[starts_ns.argmin()]].version,
+        "firstSeenUnixNano": str(firsts_ns.min()),
+        "lastSeenUnixNano": str(starts_ns.max()),
+        "firstVersion": failures.causes[rows["cause"][firsts_ns.argmin()]].version,
         "traceql": _query(members, shares, window),
         "samples": [
             {
@@ -134,7 +142,7 @@ def _group_json(indices: list[int], failures: Failures, window: Window) -> Error
                 "spanId": each.origin["spanId"],
                 "startTimeUnixNano": str(each.start_ns),
             }
-            for each in traced[:MAX_SAMPLES]
+            for each in map(failures.failure, samples)
         ],
     }
 
@@ -162,17 +170,13 @@ def _any_of(conditions: Sequence[list[str]]) -> str:
     return " && ".join([*shared, f"({' || '.join(rests)})"] if all(rests) else shared)
 
 
-def _endpoints(
-    members: Sequence[Failure], shares: Sequence[float]
-) -> list[AffectedEndpoint]:
+def _endpoints(totals: Mapping[tuple[str, str], float]) -> list[AffectedEndpoint]:
     """List the most affected requests and jobs, without the ids in their paths."""
-    distinct = {each.endpoint for each in members if each.endpoint}
-    variants = Counter((service, normalise_message(name)) for service, name in distinct)
+    general = {each: (each[0], normalise_message(each[1])) for each in totals}
+    variants = Counter(general.values())
     counts: Counter[tuple[str, str]] = Counter()
-    for each, share in zip(members, shares, strict=True):
-        if each.endpoint:
-            general = each.endpoint[0], normalise_message(each.endpoint[1])
-            counts[general if variants[general] > 1 else each.endpoint] += round(share)
+    for each, total in totals.items():
+        counts[general[each] if variants[general[each]] > 1 else each] += round(total)
     return [
         {"service": service, "name": name, "count": count}
         for (service, name), count in counts.most_common(_MAX_ENDPOINTS)

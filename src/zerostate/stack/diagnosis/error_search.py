@@ -13,9 +13,17 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
+from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser, TraceError
 from zerostate.stack.diagnosis.error_signature import Failure
+from zerostate.stack.diagnosis.failed_traces import (
+    attributed,
+    occurrences,
+    representatives,
+    unlisted,
+)
+from zerostate.stack.diagnosis.failures import Failures, Mark, has_mark
+from zerostate.stack.diagnosis.fitting import fitting_traces
 from zerostate.stack.diagnosis.logged_errors import (
     MAX_LOADED_SHAPES,
     Listing,
@@ -23,17 +31,20 @@ from zerostate.stack.diagnosis.logged_errors import (
     unexplained,
     with_logged_shapes,
 )
-from zerostate.stack.diagnosis.trace_cache import TraceCache
 from zerostate.stack.diagnosis.trace_sample import (
     MAX_READ_SPANS,
     Window,
     condition_of,
+    in_batches,
     within_budget,
 )
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.store import LogReader, Reader
-from zerostate.stack.store.aggregates.failure_shapes import LEVELS, SCHEMA
+from zerostate.stack.store import LogReader, Reader, Trace
+from zerostate.stack.store.aggregates.failure_shapes import SCHEMA
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.capabilities.analysis import TraceSize
+from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
+from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.conventions import first_text
@@ -41,7 +52,9 @@ from zerostate.trace_analysis.conventions import first_text
 MAX_EXACT_TRACES: Final = 100
 """Up to this many failed traces are all diagnosed."""
 
-MAX_DIAGNOSED_TRACES: Final = 200
+MAX_DIAGNOSED_TRACES: Final = 400
+"""The traces that a search loads while somebody waits, or while more are arriving."""
+
 SHAPE_SAMPLES: Final = 5
 
 SEARCH_TIMEOUT_S: Final = 15.0
@@ -64,54 +77,42 @@ MAX_CUT_NS: Final = 10 * MINUTE_NS
 _FAILED: Final = condition_of("status = error")
 
 
-class Failures(NamedTuple):
-    """The failed traces of a window. Each array has one element per attributed trace.
-
-    An exception that was logged outside a failed trace counts like a trace.
+class Part(NamedTuple):
+    """A time range whose failures are attributed only to its own traces and records.
 
     Attributes:
-        owners: The index of the diagnosed trace that represents the trace.
-        sampled: The indices of diagnosed traces whose shape has undiagnosed traces.
-        undercounted: The indices of diagnosed traces that may represent more traces.
-        is_complete: Whether every failed trace in the window was attributed.
-        has_gap: Whether a limit kept the search from listing all failures, or from
-            loading one that it had chosen to represent a shape.
-        has_log_gap: Whether that happened to log records.
+        earlier: The result of its last search, whose diagnoses are reused.
+        since_ns: The traces that failed before this time have not changed since then.
+        effort: The factor of `MAX_DIAGNOSED_TRACES`.
     """
 
-    diagnosed: Sequence[Failure]
-    owners: np.ndarray
-    starts_ns: np.ndarray
-    weights: np.ndarray
-    sampled: set[int]
-    undercounted: set[int]
-    is_complete: bool
-    has_gap: bool
-    has_log_gap: bool = False
-
-    def joined(self, other: "Failures") -> "Failures":
-        offset = len(self.diagnosed)
-        return Failures(
-            [*self.diagnosed, *other.diagnosed],
-            np.append(self.owners, other.owners + offset),
-            np.append(self.starts_ns, other.starts_ns),
-            np.append(self.weights, other.weights),
-            self.sampled | {index + offset for index in other.sampled},
-            self.undercounted | {index + offset for index in other.undercounted},
-            self.is_complete and other.is_complete,
-            self.has_gap or other.has_gap,
-            self.has_log_gap or other.has_log_gap,
-        )
+    start_ns: int
+    end_ns: int
+    earlier: Failures = Failures()
+    since_ns: int = 0
+    effort: int = 1
 
 
 @final
 class FailureSearch:
-    def __init__(self, reader: Reader, logs: LogReader | None, clock: Clock) -> None:
+    def __init__(self, reader: Reader, logs: LogReader | None) -> None:
+        self._reader, self._logs = reader, logs
         self._analysis = adapt_reader(reader).analysis
-        self._cache = TraceCache(reader, logs, clock)
-        self._logged = LoggedErrors(logs, self._analysis)
+        self._logged = LoggedErrors(logs)
+        self._diagnosers: dict[tuple[int, int], ErrorDiagnoser] = {}
 
     async def search(self, window: Window) -> Failures:
+        whole = Part(window.requested_start_ns, window.end_ns)
+        [failures] = await self.search_parts(window, [whole])
+        return failures.in_environment(window.environment)
+
+    async def search_parts(
+        self, window: Window, parts: Sequence[Part]
+    ) -> list[Failures]:
+        """Return the failures of each part of a window, with the queries of one search.
+
+        The result is empty if several parts are too many for one search.
+        """
         timeout_s = SEARCH_TIMEOUT_S
         table, is_truncated = SCHEMA.empty_table(), False
         if any(row.status == StatusCode.ERROR for row in window.rows):
@@ -121,9 +122,15 @@ class FailureSearch:
         logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
         if len(logged.table):
             table = await asyncio.to_thread(with_logged_shapes, table, logged.table)
-        failures = await self._search_traces(
-            window, table, logged, is_truncated=is_truncated
-        )
+        # The listing has only the first and the last failed span of a trace.
+        is_cut = is_truncated or logged.is_truncated or _skips_a_part(table, parts)
+        if is_cut and len(parts) > 1:
+            return []
+        drafts = await asyncio.to_thread(lambda: [_Draft(e, table) for e in parts])
+        diagnoser = self._diagnoser(window)
+        await self._diagnose_drafts(diagnoser, drafts)
+        extra = await self._unlisted(diagnoser, window, table) if is_truncated else []
+        records = logged.table
         if len(logged.table):
             # Whether the traces of older records failed is unknown.
             since_ns = min(table["last_ns"][-1:].to_pylist() or [window.end_ns])
@@ -131,7 +138,21 @@ class FailureSearch:
             rest = await asyncio.to_thread(unexplained, logged.table, table, since_ns)
             rest = await self._outside_cut_traces(window, rest, timeout_s)
             logged = Listing(rest, logged.is_truncated or is_truncated)
-        return failures.joined(await self._search_logs(window, logged))
+        found = []
+        for draft in drafts:
+            traces = await asyncio.to_thread(
+                draft.result, records, is_truncated=is_truncated
+            )
+            others = unlisted(extra), await self._search_logs(draft.part, logged)
+            found.append(await asyncio.to_thread(Failures.join, [traces, *others]))
+        return found
+
+    def _diagnoser(self, window: Window) -> ErrorDiagnoser:
+        """Repeated searches share the service at each address, whose lookup is slow."""
+        key = self._analysis.generation, window.end_ns
+        if key not in self._diagnosers:
+            self._diagnosers = {key: ErrorDiagnoser(self._logs, self._reader)}
+        return self._diagnosers[key]
 
     async def stack_trace(self, failure: Failure) -> str:
         """Load the stack trace of a failure; empty if it has none or is no longer stored."""
@@ -139,13 +160,12 @@ class FailureSearch:
         if failure.impact == "logged":
             service = failure.signature.service.name
             causes = await self._logged.records_at(service, failure.start_ns)
-            own = (
-                c for c in causes if Failure.of(c).fingerprint == failure.fingerprint
-            )
+            own = (c for c in causes if Failure.of(c).group_id == failure.group_id)
             cause = next(own, None)
         else:
             with suppress(TraceNotFoundError):
-                cause = await self._cache.diagnoser.diagnose(failure.trace_id)
+                diagnoser = ErrorDiagnoser(self._logs, self._reader)
+                cause = await diagnoser.diagnose(failure.trace_id)
         return first_text(cause.exception, "exception.stacktrace") if cause else ""
 
     async def _outside_cut_traces(
@@ -175,114 +195,181 @@ class FailureSearch:
             logged = logged.filter(pc.invert(is_cut))
         return logged
 
-    async def _search_logs(self, window: Window, logged: Listing) -> Failures:
-        table = logged.table
-        rows = await asyncio.to_thread(_representatives, table, [], 1)
-        chosen: list[int] = rows[:MAX_LOADED_SHAPES].tolist()
-        by_row = await self._logged.diagnose(table, chosen)
-        table = table.append_column("last_ns", table["time_ns"])
+    async def _search_logs(self, part: Part, logged: Listing) -> Failures:
+        table, earlier = _records_in(part, logged.table), part.earlier
+        if not (len(table) or logged.is_truncated):
+            return Failures()
+        is_known = has_mark(earlier.rows, Mark.LOGGED)
+        is_known &= has_mark(earlier.rows, Mark.DIAGNOSED)
+        known = {int(e["shape"]): earlier.failure(e) for e in earlier.rows[is_known]}
+        ordered = await asyncio.to_thread(
+            representatives, table, np.zeros(len(table), bool), 1
+        )
+        chosen: list[int] = ordered[:MAX_LOADED_SHAPES].tolist()
+        by_row = await self._logged.diagnose(table, chosen, known)
+        for name in ("first_ns", "last_ns"):
+            table = table.append_column(name, table["time_ns"])
         table = table.append_column("weight", [np.ones(len(table))])
+        rows = await asyncio.to_thread(occurrences, table)
+        rows["marks"] = Mark.LOGGED
         failures = await asyncio.to_thread(
-            _attribute,
-            table,
-            by_row,
-            [],
-            is_truncated=logged.is_truncated,
-            chosen_rows=chosen,
+            attributed, table, rows, by_row, chosen, is_truncated=logged.is_truncated
         )
-        # Unlike a trace, a record has the same cause as all others of its shape.
-        failures = failures._replace(sampled=set(), has_log_gap=failures.has_gap)
-        if not window.environment:
-            return failures
-        is_wanted = [f.environment == window.environment for f in failures.diagnosed]
-        is_kept = np.array(is_wanted, bool)[failures.owners]
-        return failures._replace(
-            owners=failures.owners[is_kept],
-            starts_ns=failures.starts_ns[is_kept],
-            weights=failures.weights[is_kept],
-        )
+        return failures._replace(has_log_gap=failures.has_gap)
 
-    async def _search_traces(
-        self, window: Window, table: pa.Table, logged: Listing, *, is_truncated: bool
-    ) -> Failures:
-        if not len(table) and not is_truncated:
-            return _attribute(table, {}, [], is_truncated=is_truncated)
-        samples = MAX_EXACT_TRACES if len(table) <= MAX_EXACT_TRACES else SHAPE_SAMPLES
-        rows = await asyncio.to_thread(
-            _representatives, table, self._cache.trace_ids(), samples
-        )
-        ids: list[bytes] = table["trace_id"].take(rows).to_pylist()
-        extra = []
-        if is_truncated:
-            extra = await asyncio.to_thread(_exemplars, window, table)
-        results = await self._diagnose(window, ids + extra, logged)
-        chosen = dict(zip(rows.tolist(), ids, strict=True))
-        return await asyncio.to_thread(
-            _attribute,
-            table,
-            {row: results[key] for row, key in chosen.items() if key in results},
-            [
-                failure
-                for failure in map(results.get, extra)
-                # Rollups have whole minutes, and so exceed the window.
-                if failure and window.start_ns <= failure.start_ns < window.end_ns
-            ],
-            is_truncated=is_truncated,
-            chosen_rows=list(chosen),
-        )
+    async def _diagnose_drafts(
+        self, diagnoser: ErrorDiagnoser, drafts: Sequence["_Draft"]
+    ) -> None:
+        ids = list(dict.fromkeys(key for each in drafts for key in each.open_rows))
+        sizes = await self._analysis.sizes(ids) if ids else {}
+        wanted: dict[bytes, TraceSize] = {}
+        # Newest first, because an address that is resolved also serves the earlier calls.
+        for draft in reversed(drafts):
+            wanted |= _affordable(draft.changed_traces(sizes), sizes)
+        failures = await self._diagnose(diagnoser, wanted)
+        for draft in drafts:
+            own = draft.open_rows.items()
+            draft.by_row |= {row: failures[key] for key, row in own if key in failures}
+
+    async def _unlisted(
+        self, diagnoser: ErrorDiagnoser, window: Window, table: pa.Table
+    ) -> list[Failure]:
+        ids = await asyncio.to_thread(_exemplars, window, table)
+        sizes = _affordable(ids, await self._analysis.sizes(ids))
+        failures = filter(None, (await self._diagnose(diagnoser, sizes)).values())
+        # Rollups have whole minutes, and so exceed the window.
+        return [e for e in failures if window.start_ns <= e.start_ns < window.end_ns]
 
     async def _diagnose(
-        self, window: Window, trace_ids: Sequence[bytes], logged: Listing
+        self, diagnoser: ErrorDiagnoser, sizes: Mapping[bytes, TraceSize]
     ) -> dict[bytes, Failure | None]:
-        sizes = await self._analysis.sizes(trace_ids)
-        large = [
-            key
-            for key in trace_ids
-            if key in sizes and sizes[key].span_count > MAX_READ_SPANS
-        ]
-        chosen = within_budget(
-            (key for key in trace_ids if key not in large), sizes, _MAX_LOADED_SPANS
-        )
-        chosen |= {key: sizes[key] for key in large[:_MAX_LARGE_TRACES]}
-        with_logs = await asyncio.to_thread(logged.traces_among, list(chosen))
-        return await self._cache.failures(chosen, with_logs, window.end_ns)
+        """Diagnose those of the traces that are still stored, and that can be loaded."""
+        failures: dict[bytes, Failure | None] = {}
+        for batch in in_batches(sizes):
+            with attempt(keep=False):
+                small = [e for e in batch if sizes[e].span_count <= MAX_READ_SPANS]
+                traces = await fitting_traces(self._analysis, small)
+                await asyncio.to_thread(diagnoser.addresses.observe, traces.values())
+                causes = {}
+                for key in batch:
+                    unloadable = suppress(TraceNotFoundError, TooManySpansError)
+                    with unloadable, attempt(keep=False):
+                        causes[key] = await (
+                            diagnoser.diagnose_loaded(traces[key])
+                            if key in traces
+                            else diagnoser.diagnose(key)
+                        )
+                failures |= await asyncio.to_thread(_failures_of, causes, traces)
+        return failures
 
 
-def _ranks(keys: np.ndarray) -> np.ndarray:
-    """Return the number of earlier elements that equal each element."""
-    order = np.argsort(keys, kind="stable")
-    positions = np.arange(len(keys))
-    is_first = np.diff(keys[order], prepend=-1) != 0
-    ranks = np.empty(len(keys), np.int64)
-    ranks[order] = positions - np.maximum.accumulate(positions * is_first)
-    return ranks
+@final
+class _Draft:
+    """The failed traces of a part, while they are being diagnosed.
 
-
-def _representatives(
-    table: pa.Table, cached: Sequence[bytes], samples: int
-) -> np.ndarray:
-    """Return the rows to diagnose: the newest of each shape, then further samples.
-
-    Shapes take turns with their siblings, so that one with countless variants does
-    not displace the others.
+    Attributes:
+        by_row: The diagnoses so far.
+        open_rows: The row of each chosen trace that is new or may have changed.
     """
-    by_operation, by_frames, by_message = (table[name].to_numpy() for name in LEVELS)
-    ranks = _ranks(by_message)
-    newest = np.flatnonzero(ranks == 0)
-    variant = _ranks(by_frames[newest])
-    distinct = newest[variant == 0]
-    is_cached = pc.is_in(table["trace_id"], pa.array(cached, pa.binary())).to_numpy()
-    is_further = (ranks > 0) & (is_cached | (ranks < samples))
-    further = np.flatnonzero(is_further)
-    further = further[np.argsort(~is_cached[further], kind="stable")]
-    turn = _ranks(by_message[further]) + 1
-    stages = (
-        (distinct, _ranks(by_operation[distinct])),
-        (newest[variant > 0], variant[variant > 0]),
-        (further[turn < samples], turn[turn < samples]),
-    )
-    ordered = [rows[np.argsort(turns, kind="stable")] for rows, turns in stages]
-    return np.concatenate(ordered)[:MAX_DIAGNOSED_TRACES]
+
+    def __init__(self, part: Part, listed: pa.Table) -> None:
+        self.part: Final = part
+        first_ns, last_ns = listed["first_ns"].to_numpy(), listed["last_ns"].to_numpy()
+        table = listed.filter((first_ns < part.end_ns) & (last_ns >= part.start_ns))
+        self._table, self._rows = table, occurrences(table)
+        self._known = self._earlier_diagnoses()
+        is_known = np.zeros(len(table), bool)
+        is_known[list(self._known)] = True
+        samples = MAX_EXACT_TRACES if len(table) <= MAX_EXACT_TRACES else SHAPE_SAMPLES
+        ordered = representatives(table, is_known, samples)
+        loads = np.cumsum(~is_known[ordered])
+        is_chosen = is_known[ordered] | (loads <= MAX_DIAGNOSED_TRACES * part.effort)
+        self._chosen: list[int] = ordered[is_chosen].tolist()
+        is_settled = is_known & (self._rows["last_ns"] < part.since_ns)
+        self.by_row = {row: self._known[row] for row in self._chosen if is_settled[row]}
+        self.open_rows: dict[bytes, int] = {
+            self._rows["trace_id"][row].tobytes(): row
+            for row in self._chosen
+            if not is_settled[row]
+        }
+
+    def _earlier_diagnoses(self) -> dict[int, Failure | None]:
+        """Return those of the traces whose shape is the same, and copy their earlier sizes."""
+        earlier, rows = self.part.earlier, self._rows
+        old = earlier.rows[~has_mark(earlier.rows, Mark.LOGGED)]
+        old = old[has_mark(old, Mark.DIAGNOSED)]
+        ids = pa.array(old["trace_id"].tolist(), pa.binary())
+        found = pc.index_in(self._table["trace_id"], ids).fill_null(-1).to_numpy()
+        at = np.flatnonzero(found >= 0)
+        at = at[old["shape"][found[at]] == rows["shape"][at]]
+        old = old[found[at]]
+        for name in TraceSize._fields:
+            rows[name][at] = old[name]
+        return {
+            row: earlier.failure(each) if each["cause"] >= 0 else None
+            for row, each in zip(at.tolist(), old, strict=True)
+        }
+
+    def changed_traces(self, sizes: Mapping[bytes, TraceSize]) -> list[bytes]:
+        """Return the traces to load, and reuse the diagnoses of the others."""
+        changed, stored = [], self._rows[list(TraceSize._fields)]
+        for key, row in self.open_rows.items():
+            if key not in sizes:
+                continue
+            failure = self._known.get(row)
+            is_same = row in self._known and stored[row].item() == sizes[key]
+            if is_same and not (failure and failure.is_provisional):
+                self.by_row[row] = failure
+            else:
+                stored[row] = sizes[key]
+                changed.append(key)
+        return changed
+
+    def result(self, records: pa.Table, *, is_truncated: bool) -> Failures:
+        own_ids = _records_in(self.part, records)["trace_id"].combine_chunks()
+        has_record = pc.is_in(self._table["trace_id"], own_ids).to_numpy()
+        for row, failure in self.by_row.items():
+            if failure and failure.is_from_log and not has_record[row]:
+                self._rows["marks"][row] |= int(Mark.QUOTES_OTHER_LOG)
+        by_row = dict(sorted(self.by_row.items()))
+        return attributed(
+            self._table, self._rows, by_row, self._chosen, is_truncated=is_truncated
+        )
+
+
+def _records_in(part: Part, records: pa.Table) -> pa.Table:
+    times_ns = records["time_ns"].to_numpy()
+    return records.filter((times_ns >= part.start_ns) & (times_ns < part.end_ns))
+
+
+def _skips_a_part(table: pa.Table, parts: Sequence[Part]) -> bool:
+    first_ns, last_ns = table["first_ns"].to_numpy(), table["last_ns"].to_numpy()
+    return any(((first_ns < e.start_ns) & (last_ns >= e.end_ns)).any() for e in parts)
+
+
+def _affordable(
+    trace_ids: Sequence[bytes], sizes: Mapping[bytes, TraceSize]
+) -> dict[bytes, TraceSize]:
+    stored = [key for key in trace_ids if key in sizes]
+    large = [key for key in stored if sizes[key].span_count > MAX_READ_SPANS]
+    small = (key for key in stored if sizes[key].span_count <= MAX_READ_SPANS)
+    chosen = within_budget(small, sizes, _MAX_LOADED_SPANS)
+    return chosen | {key: sizes[key] for key in large[:_MAX_LARGE_TRACES]}
+
+
+def _failures_of(
+    causes: Mapping[bytes, TraceError | None], traces: Mapping[bytes, Trace]
+) -> dict[bytes, Failure | None]:
+    failures: dict[bytes, Failure | None] = dict.fromkeys(causes)
+    for key, cause in causes.items():
+        if cause is not None:
+            rows = traces[key].spans if key in traces else ()
+            failed = (row for row in rows if row.span.status.code == StatusCode.ERROR)
+            names = {Service.of(row.origin.resource).environment for row in failed}
+            failure = Failure.of(cause)
+            environments = tuple(sorted({failure.environment, *names}))
+            failures[key] = failure._replace(environments=environments)
+    return failures
 
 
 def _exemplars(window: Window, table: pa.Table) -> list[bytes]:
@@ -291,53 +378,5 @@ def _exemplars(window: Window, table: pa.Table) -> list[bytes]:
     failing.sort(key=lambda row: row.durations.weight)
     ids = pa.array(dict.fromkeys(row.slowest.trace_id for row in failing), pa.binary())
     is_listed = pc.is_in(ids, table["trace_id"].combine_chunks())
-    unlisted: list[bytes] = ids.filter(pc.invert(is_listed)).to_pylist()
-    return unlisted[:MAX_EXEMPLARS]
-
-
-def _attribute(
-    table: pa.Table,
-    by_row: Mapping[int, Failure | None],
-    extra: Sequence[Failure],
-    *,
-    is_truncated: bool,
-    chosen_rows: Sequence[int] = (),
-) -> Failures:
-    failures = {row: failure for row, failure in by_row.items() if failure}
-    rows, diagnosed = np.array(list(failures), np.int64), list(failures.values())
-    by_operation, by_frames, by_message = (table[name].to_numpy() for name in LEVELS)
-    owners = np.full(len(table), -1)
-    owners[rows] = np.arange(len(rows))
-    is_open = np.ones(len(table), bool)
-    is_open[list(by_row)] = False
-    sampled = np.flatnonzero(np.isin(by_message[rows], by_message[is_open]))
-    any_message = np.flatnonzero([each.ignores_message for each in diagnosed])
-    for shapes, eligible in (
-        (by_message, np.arange(len(rows))),
-        (by_frames, any_message),
-    ):
-        ordered = eligible[np.argsort(shapes[rows[eligible]], kind="stable")]
-        keys, open_rows = shapes[rows[ordered]], np.flatnonzero(is_open)
-        first = keys.searchsorted(shapes[open_rows])
-        counts = keys.searchsorted(shapes[open_rows], "right") - first
-        matched, first, counts = (a[counts > 0] for a in (open_rows, first, counts))
-        # The samples of a shape may have different causes, and then share its traces.
-        owners[matched] = ordered[first + _ranks(first) % counts]
-        is_open[matched] = False
-    # The remaining traces resemble one without a cause, such as that of a cancelled task.
-    harmless = [row for row in by_row if row not in failures]
-    is_open &= ~np.isin(by_message, by_message[harmless])
-    starts_ns = table["last_ns"].to_numpy().copy()
-    starts_ns[rows] = [each.start_ns for each in diagnosed]
-    undercounted = np.flatnonzero(np.isin(by_operation[rows], by_operation[is_open]))
-    known, count = owners >= 0, len(diagnosed) + len(extra)
-    return Failures(
-        [*diagnosed, *extra],
-        np.append(owners[known], np.arange(len(diagnosed), count)),
-        np.append(starts_ns[known], np.array([f.start_ns for f in extra], np.uint64)),
-        np.append(table["weight"].to_numpy()[known], [f.weight for f in extra]),
-        set(sampled.tolist()),
-        set(range(count) if is_truncated else undercounted.tolist()),
-        not (is_truncated or is_open.any()),
-        is_truncated or bool(is_open[list(chosen_rows)].any()),
-    )
+    others: list[bytes] = ids.filter(pc.invert(is_listed)).to_pylist()
+    return others[:MAX_EXEMPLARS]

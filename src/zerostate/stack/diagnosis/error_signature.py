@@ -127,14 +127,17 @@ class Failure(NamedTuple):
     """The parts of a `TraceError` that error groups need, without its span.
 
     Attributes:
-        fingerprint: Equal for the members of a group.
-        digest: Identifies similar occurrences independently of the rules for `fingerprint`.
-        ignores_message: Whether `fingerprint` is independent of the error message.
+        group_id: A hash of the fingerprint, which the members of a group share.
+        digest: Identifies similar occurrences independently of the rules for `group_id`.
+        ignores_message: Whether `group_id` is independent of the error message.
         is_own: Whether the service at fault recorded the origin span.
         version: The version of the service that recorded the origin span.
+        environments: Those of the origin span and of the trace's other failed spans.
+        is_provisional: Whether later spans of other traces may identify the callee.
+        is_from_log: Whether the exception is that of a log record.
     """
 
-    fingerprint: Hashable
+    group_id: str
     digest: str
     ignores_message: bool
     signature: Signature
@@ -151,10 +154,9 @@ class Failure(NamedTuple):
     start_ns: int
     version: str
     weight: float
-
-    @property
-    def group_id(self) -> str:
-        return hashlib.sha256(repr(self.fingerprint).encode()).hexdigest()[:16]
+    environments: tuple[str, ...]
+    is_provisional: bool
+    is_from_log: bool
 
     @classmethod
     def of(cls, cause: TraceError) -> Self:
@@ -171,9 +173,9 @@ class Failure(NamedTuple):
         own = _ERROR_CLASS.search(error.line)
         name = own[0] if own else failure.exception_type.rpartition(".")[2]
         return failure._replace(
-            fingerprint=fingerprint,
+            group_id=_hash(fingerprint),
             # The spans of a program's different errors would have equal digests.
-            digest=hashlib.sha256(repr(fingerprint).encode()).hexdigest()[:16],
+            digest=_hash(fingerprint),
             ignores_message=False,
             title=shortened(f"{name or 'Error'} in {error.program or 'a program'}"),
             frames=[],
@@ -188,7 +190,7 @@ class Failure(NamedTuple):
         # The frames of a call without a response are the caller's, which is not at fault.
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
         return cls(
-            fingerprint=(cause.origin["service"], own[:2], *_details(cause, root)),
+            group_id=_hash((cause.origin["service"], own[:2], *_details(cause, root))),
             digest=_digest(cause),
             ignores_message=bool(cause.caller or root.is_located),
             signature=Signature.of(cause),
@@ -210,7 +212,14 @@ class Failure(NamedTuple):
             start_ns=span.start_ns,
             version=first_text(dict(resource.attributes), VERSION_KEY),
             weight=weight_of(span.trace_state),
+            environments=(own.environment,),
+            is_provisional=span.kind == SpanKind.CLIENT and not is_own,
+            is_from_log=bool(cause.exception) and not exception_events(span),
         )
+
+
+def _hash(value: Hashable) -> str:
+    return hashlib.sha256(repr(value).encode()).hexdigest()[:16]
 
 
 def _class_name(root: RootCause) -> str:
@@ -250,7 +259,7 @@ def _digest(cause: TraceError) -> str:
         first_text(attributes, *URL).partition("?")[0] if not cause.exception else "",
         *(_NUMBER.sub("", text[:_MAX_DIGEST_CHARS]) for text in texts),
     )
-    return hashlib.sha256(repr(parts).encode()).hexdigest()[:16]
+    return _hash(parts)
 
 
 def _title(cause: TraceError, root: RootCause, *, is_own: bool) -> str:

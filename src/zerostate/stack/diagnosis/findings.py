@@ -1,13 +1,19 @@
 """The findings of one stored trace, and those of a time range, ranked."""
 
 import asyncio
-import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import TYPE_CHECKING, Final, final
 
+from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
+from zerostate.stack.diagnosis.finding_tally import (
+    Requests,
+    Tally,
+    TraceTally,
+    tally_of,
+)
 from zerostate.stack.diagnosis.fitting import fitting_sample
 from zerostate.stack.diagnosis.latency_findings import LatencyAnalyser
 from zerostate.stack.diagnosis.schemas import (
@@ -22,19 +28,20 @@ from zerostate.stack.diagnosis.trace_sample import (
     MAX_READ_SPANS,
     Window,
     condition_of,
+    in_batches,
     within_budget,
 )
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, Trace
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.capabilities.analysis import TraceSize
-from zerostate.stack.store.capabilities.stored_results import Result
+from zerostate.stack.store.capabilities.analysis import Analysis, Sample, TraceSize
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
-from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.findings import SLOW_QUERY_NS
+
+if TYPE_CHECKING:
+    from zerostate.stack.store.model.service_identity import Service
 
 SAMPLED_TRACES: Final = 200
 
@@ -46,32 +53,8 @@ MAX_SLOWEST_TRACES: Final = 40
 
 MAX_FINDINGS: Final = 100
 
-MAX_TIMES: Final = 20
-"""Maximum number of a finding's request times, which are evenly spaced by rank."""
-
-_Key: TypeAlias = tuple[Service, str, str, str]
-"""Service, operation, kind and subject."""
-
-
-class _Digest(NamedTuple):
-    """What a ranking needs of a trace.
-
-    Attributes:
-        first_ns: The earliest span start time.
-        last_ns: The latest span start time.
-        requests: The number of requests of each service and operation.
-        expires_ns: When missing spans become a finding.
-    """
-
-    first_ns: int
-    last_ns: int
-    requests: list[tuple[tuple[Service, str], int]]
-    findings: list[tuple[Service, Finding]]
-    expires_ns: float
-
-    @property
-    def minutes(self) -> range:
-        return range(self.first_ns // MINUTE_NS, self.last_ns // MINUTE_NS + 1)
+_CACHE_BYTES: Final = 6 * 10**6
+"""Enough for the samples of a few views, which change little from one refresh to the next."""
 
 
 async def findings_of_trace(
@@ -103,14 +86,16 @@ async def findings_of_trace(
 
 @final
 class FindingRanker:
-    """Ranks the findings of a window, and adds to its stored results."""
-
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._clock = clock
         self._analysis = adapt_reader(reader).analysis
         self._latency = LatencyAnalyser(self._analysis, clock)
+        self._cache = LruCache[tuple[int, bytes, TraceSize], TraceTally](_CACHE_BYTES)
 
-    async def findings(self, window: Window, service: str = "") -> RankedFindings:
+    async def findings(
+        self, window: Window, service: str = "", stored: Tally | None = None
+    ) -> RankedFindings:
+        """Rank the findings of a window. A `stored` tally takes the place of its sample."""
         services = window.named(service)
         rows = [row for row in window.rows if row.identity in services]
         if not rows:
@@ -123,26 +108,31 @@ class FindingRanker:
             condition_of("kind != client"),
             condition_of(in_service) if service else None,
         )
-        sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
+        sample = Sample([], is_complete=False)
+        if stored is None:
+            sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
         known, other_ids = set(sample.trace_ids), []
         if not sample.is_complete:
             newest = await self._analysis.newest_traces(spans, RECENT_TRACES)
             other_ids = [key for key in newest if key not in known]
-        other_ids = _slowest(rows, {*known, *other_ids}) + other_ids
+        if stored is None:
+            other_ids = _slowest(rows, {*known, *other_ids}) + other_ids
         sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
         sampled, others = [
-            await self._digests(window, within_budget(ids, sizes, MAX_READ_SPANS))
+            await self._tallies(within_budget(ids, sizes, MAX_READ_SPANS))
             for ids in (sample.trace_ids, other_ids)
         ]
         # Rollups have whole minutes, and so exceed the window.
         inside = [
-            each
+            each.tally.weighted(0)
             for each in others.values()
             if each.first_ns < window.end_ns and each.last_ns >= window.start_ns
         ]
         is_exact = sample.is_complete and len(sampled) == len(known)
+        parts = [stored or Tally(), *(each.tally for each in sampled.values()), *inside]
+        tally = await asyncio.to_thread(Tally.sum, parts)
         findings = await asyncio.to_thread(
-            _aggregate, window, rows, list(sampled.values()), inside, is_exact=is_exact
+            _ranked, window, rows, tally, is_exact=is_exact
         )
         findings += await self._latency.findings(window, service, rows)
         findings.sort(
@@ -150,71 +140,38 @@ class FindingRanker:
         )
         return {
             "findings": findings[:MAX_FINDINGS],
-            "analysedTraces": len(sampled) + len(inside),
+            "analysedTraces": _trace_count(tally, rows),
             "preview": False,
         }
 
-    async def _digests(
-        self, window: Window, sizes: Mapping[bytes, TraceSize]
-    ) -> dict[bytes, _Digest]:
-        """Return the digests of traces in their order. A trace that changes gets a new key."""
-        results, now_ns = window.results, self._clock.wall_ns()
-        keys = {
-            trace_id: ("digest", trace_id, *size) for trace_id, size in sizes.items()
-        }
-        stored = (
-            await asyncio.to_thread(results.load, keys.values(), _Digest)
-            if results
-            else {}
-        )
-        digests = {
-            trace_id: digest
-            for trace_id, key in keys.items()
-            if (digest := stored.get(key)) and now_ns < digest.expires_ns
-        }
-
-        def analyse(traces: Mapping[bytes, Trace]) -> dict[bytes, _Digest]:
-            new = {key: _digest_of(trace, now_ns) for key, trace in traces.items()}
-            if results:
-                results.save(
-                    {keys[key]: Result(each, each.minutes) for key, each in new.items()}
-                )
-            return new
-
-        if missing := [each for each in sizes if each not in digests]:
-            with attempt(keep=False):
-                traces = await fitting_sample(self._analysis, missing)
-                digests |= await asyncio.to_thread(analyse, traces)
-        return {each: digests[each] for each in sizes if each in digests}
+    async def _tallies(
+        self, sizes: Mapping[bytes, TraceSize]
+    ) -> dict[bytes, TraceTally]:
+        """Return the tallies of traces in their order. A trace that changes gets a new key."""
+        generation, now_ns = self._analysis.generation, self._clock.wall_ns()
+        cached = {key: self._cache.get((generation, key, sizes[key])) for key in sizes}
+        found = {key: e for key, e in cached.items() if e and now_ns < e.expires_ns}
+        missing = {key: size for key, size in sizes.items() if key not in found}
+        for key, each in (await tallies_of(self._analysis, missing, now_ns)).items():
+            self._cache.put((generation, key, sizes[key]), each)
+            found[key] = each
+        return {key: found[key] for key in sizes if key in found}
 
 
-def _digest_of(trace: Trace, now_ns: int) -> _Digest:
-    with CPU_LIMITER:
-        analysed = AnalysedTrace.of(trace)
-        findings = analysed.findings(now_ns)
-    # A request counts once per problem, with the first and costliest of its findings.
-    entries = analysed.tree.entries
-    distinct = {(entries[f.spans[0]], f.kind, f.subject): f for f in reversed(findings)}
-    starts = [row.span.start_ns for row in analysed.rows]
-    requests = Counter(
-        (analysed.services[index], analysed.rows[index].span.name)
-        for index in set(entries.values())
-    )
-    has_orphans = any(
-        parent is None and analysed.rows[index].span.parent_span_id
-        for index, parent in analysed.tree.parents.items()
-    )
-    is_pending = has_orphans and now_ns < analysed.settled_ns
-    return _Digest(
-        min(starts),
-        max(starts),
-        list(requests.items()),
-        [
-            (analysed.services[entry], analysed.finding_json(finding))
-            for (entry, _, _), finding in distinct.items()
-        ],
-        float(analysed.settled_ns) if is_pending else math.inf,
-    )
+async def tallies_of(
+    analysis: Analysis, sizes: Mapping[bytes, TraceSize], now_ns: int
+) -> dict[bytes, TraceTally]:
+    """Analyse those of the traces that are still stored, and that fit into memory."""
+
+    def analyse(traces: Mapping[bytes, Trace]) -> dict[bytes, TraceTally]:
+        return {key: tally_of(trace, now_ns) for key, trace in traces.items()}
+
+    tallies: dict[bytes, TraceTally] = {}
+    for batch in in_batches(sizes):
+        with attempt(keep=False):
+            traces = await fitting_sample(analysis, batch)
+            tallies |= await asyncio.to_thread(analyse, traces)
+    return tallies
 
 
 def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]:
@@ -231,63 +188,44 @@ def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]
     return [each for each in ids if each not in known][:MAX_SLOWEST_TRACES]
 
 
-def _aggregate(
-    window: Window,
-    rows: Sequence[OperationMetrics],
-    sample: Sequence[_Digest],
-    others: Sequence[_Digest],
-    *,
-    is_exact: bool,
-) -> list[RankedFinding]:
-    """Group findings across traces. Only `sample` is extrapolated: `others` are biased.
+def _trace_count(tally: Tally, rows: Iterable[OperationMetrics]) -> int:
+    services = {row.identity for row in rows}
+    return sum(count for own, count in tally.traces if not services.isdisjoint(own))
 
-    `is_exact` means that `sample` has every stored trace.
-    """
+
+def _ranked(
+    window: Window, rows: Sequence[OperationMetrics], tally: Tally, *, is_exact: bool
+) -> list[RankedFinding]:
+    """Extrapolate the problems of the services of `rows`, unless `tally` has every trace."""
     calls: defaultdict[tuple[Service, str], float] = defaultdict(float)
     for row in rows:
         calls[row.identity, row.operation] += row.durations.weight
     services = {service for service, _ in calls}
     weighted = {row.identity for row in rows if row.durations.is_estimate}
-    requests: Counter[tuple[Service, str, bool]] = Counter()
-    groups: defaultdict[_Key, list[tuple[Finding, bool]]] = defaultdict(list)
-    times: defaultdict[_Key, list[int]] = defaultdict(list)
-    for position, digest in enumerate([*sample, *others]):
-        is_sampled = position < len(sample)
-        for entry, count in digest.requests:
-            requests[*entry, is_sampled] += count
-        for service, finding in digest.findings:
-            if service in services:
-                key = service, finding["operation"], finding["kind"], finding["subject"]
-                groups[key].append((finding, is_sampled))
-                times[key].append(digest.first_ns)
+    requests = {(each.service, each.operation): each for each in tally.requests}
     ranked: list[RankedFinding] = []
-    for key, members in groups.items():
-        service, operation, kind, _ = key
-        spaced = sorted(times[key])[:: math.ceil(len(members) / MAX_TIMES)]
-        typical = [member for member in members if member[1]] or members
-        typical.sort(key=lambda member: int(member[0]["criticalPathNano"]))
-        finding, is_sampled = typical[len(typical) // 2]
-        sampled = requests[service, operation, True]
-        total = float(len(members))
+    for problem in (each for each in tally.problems if each.service in services):
+        service, operation, kind, _ = problem.key
+        own = requests.get((service, operation), Requests(service, operation, 0, 0))
+        total, analysed = float(problem.analysed), own.analysed
         precision: Precision = "lower_bound"
-        analysed = sampled + requests[service, operation, False]
-        if is_sampled and is_exact and service not in weighted:
+        if problem.weight and is_exact and service not in weighted:
             precision = "exact"
-        elif is_sampled and sampled and kind != FindingKind.INCOMPLETE_TRACE:
-            total = max(total, calls[service, operation] * len(typical) / sampled)
+        elif problem.weight and own.weight and kind != FindingKind.INCOMPLETE_TRACE:
+            total = max(total, calls[service, operation] * problem.weight / own.weight)
             precision = "estimated"
         if kind == FindingKind.INCOMPLETE_TRACE:
-            analysed = len(sample) + len(others)
+            analysed = _trace_count(tally, rows)
         ranked.append(
             {
-                **finding,  # type: ignore[typeddict-item]  # it lacks the optional keys
+                **problem.example,  # type: ignore[typeddict-item]  # it lacks the optional keys
                 "service": window.name_of(service),
-                "affected": len(members),
-                "analysed": max(len(members), analysed),
+                "affected": problem.analysed,
+                "analysed": max(problem.analysed, analysed),
                 "count": round(total),
                 "precision": precision,
-                "totalNano": str(round(total * int(finding["criticalPathNano"]))),
-                "timesUnixNano": list(map(str, spaced)),
+                "totalNano": str(round(total * problem.cost_ns)),
+                "timesUnixNano": list(map(str, problem.times_ns)),
             }
         )
     return ranked

@@ -155,3 +155,10 @@ class Incidents(TypedDict):
     notice: str
     state: NotRequired[str]
     lastRequestUnixNano: NotRequired[str | None]
+
+
+class EvaluationState(TypedDict):
+    current: bool
+    ageSeconds: float
+    progress: NotRequired[float]
+    storedBytes: int

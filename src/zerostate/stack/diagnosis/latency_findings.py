@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from typing import Final, NamedTuple, final
 
+from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.stack.diagnosis.attributes.attribute_comparison import MIN_SPANS
 from zerostate.stack.diagnosis.latency_comparison import Comparison, Operation, Suspect
@@ -28,7 +29,6 @@ from zerostate.stack.store import Durations, OperationMetrics
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis
-from zerostate.stack.store.capabilities.stored_results import Result
 from zerostate.stack.store.context.omissions import has_omission
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.scales import Scale
@@ -60,6 +60,9 @@ median to confirm it. The rest is a margin for sampling. A mere long tail falls 
 _SLOW_TRACES: Final = 20
 _FAST_TRACES: Final = 30
 _MAX_TRIALS: Final = 3
+
+_CACHE_BYTES: Final = 10**6
+"""Enough for the investigations of dozens of views."""
 
 _RESAMPLE_NS: Final = 5 * MINUTE_NS
 """Age from which a request samples an operation again. At twice this age, all must be."""
@@ -108,6 +111,7 @@ class LatencyAnalyser:
     def __init__(self, analysis: Analysis, clock: Clock) -> None:
         self._analysis = analysis
         self._clock = clock
+        self._investigations = LruCache[Hashable, _Investigation](_CACHE_BYTES)
 
     async def findings(
         self, window: Window, service: str, rows: Sequence[OperationMetrics]
@@ -115,7 +119,7 @@ class LatencyAnalyser:
         """Return the findings of `rows`, which are those of `service` unless it is empty."""
         findings, now_ns = [], self._clock.wall_ns()
         scale = (window.end_ns - window.requested_start_ns).bit_length()
-        scope = "investigation", window.environment, service, scale
+        scope = self._analysis.generation, window.environment, service, scale
         explained: set[Operation] = set()
         max_age_ns, ranks = _RESAMPLE_NS, Counter[Operation]()
         for operation, modes in _bimodal(rows)[:MAX_OPERATIONS]:
@@ -124,7 +128,7 @@ class LatencyAnalyser:
                 continue
             key = *scope, operation, ranks[operation]
             finding = explanation = None
-            earlier = await asyncio.to_thread(_load, window, key)
+            earlier = self._investigations.get(key)
             is_valid = False
             if earlier and _is_steady(earlier, window, modes):
                 ages_ns = now_ns - earlier.at_ns, window.end_ns - earlier.end_ns
@@ -143,7 +147,7 @@ class LatencyAnalyser:
                 investigation = _Investigation(
                     now_ns, window.requested_start_ns, window.end_ns, modes, explanation
                 )
-                await asyncio.to_thread(_save, window, key, investigation)
+                self._investigations.put(key, investigation)
             if explanation and finding:
                 findings.append(finding)
                 explained.update(explanation.chain)
@@ -187,21 +191,6 @@ class LatencyAnalyser:
             if finding := await _confirm(self._analysis, window, explanation):
                 return explanation, finding
         return None
-
-
-def _load(window: Window, key: Hashable) -> _Investigation | None:
-    results = window.results
-    return results.load([key], _Investigation).get(key) if results else None
-
-
-def _save(window: Window, key: Hashable, investigation: _Investigation) -> None:
-    """Store an investigation until the minute of its example, or else its range, loses spans."""
-    if results := window.results:
-        minutes = range(window.start_ns // MINUTE_NS, window.end_ns // MINUTE_NS + 1)
-        if explanation := investigation.explanation:
-            minute = explanation.start_ns // MINUTE_NS
-            minutes = range(minute, minute + 1)
-        results.save({key: Result(investigation, minutes)})
 
 
 def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:

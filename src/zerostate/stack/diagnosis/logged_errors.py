@@ -12,7 +12,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate._base.caches import LruCache
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.diagnosis.error_origin import TraceError, exception_text, shortened
 from zerostate.stack.diagnosis.error_signature import Failure
@@ -28,7 +27,6 @@ from zerostate.stack.store.aggregates.exception_shapes import (
     ExceptionShapes,
 )
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
-from zerostate.stack.store.capabilities.analysis import Analysis
 from zerostate.stack.store.logged_exceptions import span_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.conventions import first_text
@@ -42,9 +40,6 @@ MAX_LOADED_SHAPES: Final = 100
 _MAX_SIMULTANEOUS: Final = 100
 """Number of a service's records with the same timestamp that are searched for a shape."""
 
-_CACHE_BYTES: Final = 2 * 10**6
-"""Enough for several times `MAX_LOADED_SHAPES`."""
-
 
 class Listing(NamedTuple):
     """The rows of `exception_shapes.SCHEMA` in a window, newest first."""
@@ -52,21 +47,11 @@ class Listing(NamedTuple):
     table: pa.Table
     is_truncated: bool
 
-    def traces_among(self, trace_ids: list[bytes]) -> set[bytes]:
-        """Return the traces that may have a logged exception."""
-        if self.is_truncated:
-            return set(trace_ids)
-        ids = self.table["trace_id"]
-        wanted = pc.is_in(ids, pa.array(trace_ids, ids.type))
-        return set(ids.filter(wanted).unique().to_pylist())
-
 
 @final
 class LoggedErrors:
-    def __init__(self, logs: LogReader | None, analysis: Analysis) -> None:
+    def __init__(self, logs: LogReader | None) -> None:
         self._logs = logs
-        self._analysis = analysis
-        self._cache = LruCache[tuple[int, int], Failure](_CACHE_BYTES)
 
     async def listing(self, window: Window, timeout_s: float) -> Listing:
         logs = cast("object", self._logs)
@@ -85,18 +70,16 @@ class LoggedErrors:
         return Listing(SCHEMA.empty_table(), is_truncated=True)
 
     async def diagnose(
-        self, table: pa.Table, rows: Sequence[int]
+        self, table: pa.Table, rows: Sequence[int], known: Mapping[int, Failure]
     ) -> dict[int, Failure]:
-        """Return the failure of each of the `rows`, given with distinct shapes."""
+        """Return the failure of each of the `rows`, given those `known` by shape."""
         failures = {}
         for row in rows:
             (listed,) = table[row : row + 1].to_pylist()
-            key = self._analysis.generation, listed["by_message"]
-            if (failure := self._cache.get(key)) is None:
+            if (failure := known.get(listed["by_message"])) is None:
                 if (log := await self._load(listed)) is None:
                     continue
                 failure = Failure.of(_cause(log))
-                self._cache.put(key, failure)
             failures[row] = failure._replace(
                 trace_id=listed["trace_id"],
                 start_ns=listed["time_ns"],

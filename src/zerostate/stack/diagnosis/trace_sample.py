@@ -1,7 +1,7 @@
 """Bounded samples of complete traces, and the scope of analyses based on them."""
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Self, cast
 
@@ -9,7 +9,6 @@ from zerostate.stack.diagnosis.fitting import fitting_sample
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader, Trace
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange, TraceSize
-from zerostate.stack.store.capabilities.stored_results import StoredResults
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.service_identity import (
     ENVIRONMENT_KEYS,
@@ -22,6 +21,9 @@ from zerostate.stack.traceql.syntax import Expression, Filter
 
 MAX_READ_SPANS: Final = 20_000
 """Maximum number of spans that one sample loads: about a second of CPU time."""
+
+_BATCH_SPANS: Final = 4_000
+"""The spans that `in_batches` lets a caller hold in memory at a time."""
 
 
 def quoted(text: str) -> str:
@@ -40,7 +42,6 @@ class Window:
     Attributes:
         start_ns: The start of the range, or of the stored data if that is later.
         requested_start_ns: The start of the range. Log records may precede all spans.
-        results: The stored results of earlier analyses.
     """
 
     start_ns: int
@@ -49,7 +50,6 @@ class Window:
     rows: tuple[OperationMetrics, ...]
     names: dict[Service, str]
     requested_start_ns: int = 0
-    results: StoredResults | None = None
 
     @classmethod
     async def load(
@@ -99,7 +99,7 @@ class Window:
 
     def spans(self, *conditions: Expression | None) -> SpanRange:
         condition = all_of(*conditions, condition_of(self._in_environment()))
-        return SpanRange(condition, self.start_ns, self.end_ns - 1, self.results)
+        return SpanRange(condition, self.start_ns, self.end_ns - 1)
 
     def _in_environment(self) -> str:
         terms = (
@@ -118,6 +118,20 @@ def within_budget(
             chosen[key] = sizes[key]
             max_spans -= sizes[key].span_count
     return chosen
+
+
+def in_batches(sizes: Mapping[bytes, TraceSize]) -> Iterator[list[bytes]]:
+    """Yield the traces in their order, with few spans at a time or as a single trace."""
+    batch: list[bytes] = []
+    span_count = 0
+    for key, size in sizes.items():
+        if batch and span_count + size.span_count > _BATCH_SPANS:
+            yield batch
+            batch, span_count = [], 0
+        batch.append(key)
+        span_count += size.span_count
+    if batch:
+        yield batch
 
 
 async def sample_traces(analysis: Analysis, trace_ids: Sequence[bytes]) -> list[Trace]:

@@ -7,6 +7,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple, final
 
+import numpy as np
+
 from zerostate._base.caches import LruCache
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.records import decode_summary, encode_summary
@@ -17,12 +19,19 @@ from zerostate.trace_analysis.changes.measure.messages import (
     with_queue_cells,
 )
 from zerostate.trace_analysis.changes.measure.summaries import Summary
-from zerostate.trace_analysis.changes.thresholds import RESOLUTIONS_S, STEP_S
+from zerostate.trace_analysis.changes.thresholds import (
+    LOOKBACK_STEPS,
+    RESOLUTIONS_S,
+    STEP_S,
+)
 
 LOGS: Final = 0
 RUNNING: Final = 1
 """In place of a step length, these mark the summaries of log records and of running spans,
 which change independently of those of the stored spans."""
+
+COARSE_S: Final = RESOLUTIONS_S[2]
+"""The shortest step that old summaries keep, because holds learn from a week of them."""
 
 _CACHE_BYTES: Final = 24 * 10**6
 _MAX_SHARED_SERIES: Final = 50_000
@@ -41,11 +50,12 @@ class Minute(NamedTuple):
 
     Attributes:
         spans: The store's count of its spans; -1 if it has to be summarised again.
-        logs: The number of its log records of severity ERROR or higher.
+        logs: The number of its log records of severity ERROR or higher, or -1 likewise.
         running: A number that grows with its long-running requests and their time, or 0.
         reach_s: The latest end of its requests, whose spans it also depends on.
         stored_s: When it was summarised.
         is_pruned: Whether its spans have expired, and with them its finest summary.
+        is_coarse: Whether its steps below `COARSE_S` were dropped to save space.
     """
 
     spans: int = 0
@@ -55,6 +65,7 @@ class Minute(NamedTuple):
     reach_s: float = 0
     stored_s: float = 0
     is_pruned: bool = False
+    is_coarse: bool = False
 
 
 @final
@@ -67,6 +78,9 @@ class SummaryArchive:
             number: Minute._make(fields)
             for number, *fields in database.rows("select * from minutes")
         }
+        self.wanted: set[int] = set()
+        """The coarse minutes that a replay is waiting for."""
+        self._restored_s: dict[int, float] = {}
         self._numbers: list[int] = []
         self._cache = LruCache[tuple[int, int], Summary](_CACHE_BYTES)
         self._known = dict[Series, Series]()
@@ -89,7 +103,7 @@ class SummaryArchive:
         return not change.is_expired and self.has_spans(change.start_s)
 
     def has_spans(self, at_s: float) -> bool:
-        """Return whether the finest summary of a time exists."""
+        """Return whether the finest summary of a time exists, or can be restored."""
         minute = self.minutes.get(int(at_s // 60))
         return minute is not None and not minute.is_pruned
 
@@ -102,8 +116,36 @@ class SummaryArchive:
                 return number * 60
         return math.inf
 
+    def require(self, step_s: int, first_s: float, end_s: float) -> bool:
+        if step_s >= COARSE_S:
+            return True
+        # The cells of queues depend on the minutes around them.
+        margin_s = 2 * 60 * CONTEXT_MINUTES
+        first, last = (first_s - margin_s) // COARSE_S, (end_s + margin_s) // COARSE_S
+        missing = self._restorable(
+            self.numbers(first * COARSE_S, (last + 1) * COARSE_S)
+        )
+        self.wanted = self.wanted.union(missing)
+        return not missing
+
+    def _restorable(self, numbers: Iterable[int]) -> list[int]:
+        minutes = self.minutes
+        return [n for n in numbers if minutes[n].is_coarse and not minutes[n].is_pruned]
+
     def summary(self, step_s: int, first_s: float, end_s: float) -> Summary:
+        """Return the steps of a range. Coarse minutes have only steps of `COARSE_S` or more."""
         minutes = self.numbers(first_s, end_s)
+        if step_s >= COARSE_S:
+            return self._merged(step_s, minutes)
+        fine = self._fine(step_s, [n for n in minutes if not self.minutes[n].is_coarse])
+        if not (coarse := self._restorable(minutes)):
+            return fine
+        steps = sorted({each * 60 // COARSE_S for each in coarse})
+        others = Summary.join(list(self._blocks(COARSE_S, steps).values()))
+        is_wanted = np.isin(others.cells["start_s"] // 60, coarse)
+        return Summary.join([others._replace(cells=others.cells[is_wanted]), fine])
+
+    def _fine(self, step_s: int, minutes: Sequence[int]) -> Summary:
         if step_s == STEP_S:
             logged = [each for each in minutes if self.minutes[each].logs]
             running = [each for each in minutes if self.minutes[each].running]
@@ -113,12 +155,8 @@ class SummaryArchive:
             )
         own = [self.minutes[each] for each in minutes]
         is_sparse = sum(each.cells for each in own) < _MIN_STORED_CELLS * len(own)
-        if (
-            step_s == RESOLUTIONS_S[1]
-            and is_sparse
-            and not any(e.is_pruned for e in own)
-        ):
-            return self.summary(STEP_S, first_s, end_s).coarsened(step_s)
+        if is_sparse and not any(each.is_pruned for each in own):
+            return self._fine(STEP_S, minutes).coarsened(step_s)
         return self._merged(step_s, minutes)
 
     def _merged(self, step_s: int, minutes: Sequence[int]) -> Summary:
@@ -136,9 +174,12 @@ class SummaryArchive:
                     break
                 run.append(number)
             finer = self.summary(finer_s, run[0] * step_s, (run[-1] + 1) * step_s)
-            built = dict.fromkeys(run, Summary()) | dict(
-                finer.coarsened(step_s).split(step_s)
-            )
+            parts = dict(finer.coarsened(step_s).split(step_s))
+            built = {number: parts.get(number, Summary()) for number in run}
+            for number in run if step_s > COARSE_S else ():
+                own = self.numbers(number * step_s, (number + 1) * step_s)
+                if all(self.minutes[each].is_coarse for each in own):
+                    built[number] = built[number].rounded()
             with self._database.transaction():
                 self._put(step_s, built)
             found |= built
@@ -149,7 +190,7 @@ class SummaryArchive:
         self.minutes |= minutes
         rows = [(number, *minute) for number, minute in minutes.items()]
         self._database.write(
-            "replace into minutes values (?, ?, ?, ?, ?, ?, ?, ?)", rows
+            "replace into minutes values (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows
         )
 
     def replace_events(self, kind: int, summaries: Mapping[int, Summary]) -> None:
@@ -185,10 +226,58 @@ class SummaryArchive:
         """Drop the finest summaries of minutes, after merging them into the coarser ones."""
         for _, run in groupby(sorted(numbers), lambda each: each // 60):
             hour = next(run) // 60
-            for step_s in RESOLUTIONS_S[1:]:
-                self._merged(step_s, self.numbers(hour * 3_600, (hour + 1) * 3_600))
+            own = self.numbers(hour * 3_600, (hour + 1) * 3_600)
+            self._merged(60, [n for n in own if not self.minutes[n].is_coarse])
+            for step_s in RESOLUTIONS_S[2:]:
+                self._merged(step_s, own)
         self._delete([(STEP_S, each) for each in numbers])
         self.update({n: self.minutes[n]._replace(is_pruned=True) for n in numbers})
+
+    def block_sizes(self) -> list[tuple[int, int, int]]:
+        """Return the step length, the start and the bytes of each block of spans."""
+        return self._database.rows(
+            "select step_s, number * max(step_s, 60), length(content) from summaries"
+            " where step_s >= ?",
+            STEP_S,
+        )
+
+    def siblings(self, minute: int) -> list[int]:
+        """Return the summarised minutes in the same step of `COARSE_S`."""
+        start_s = minute * 60 // COARSE_S * COARSE_S
+        return self.numbers(start_s, start_s + COARSE_S)
+
+    def coarsen(self, step: int) -> None:
+        """Round a step of `COARSE_S`, and drop the finer summaries within it."""
+        own = self.siblings(step * COARSE_S // 60)
+        with self._database.transaction():
+            self._put(COARSE_S, {step: self._merged(COARSE_S, own).rounded()})
+            self._delete([(step_s, n) for step_s in RESOLUTIONS_S[:2] for n in own])
+            self._delete(
+                [(each, step * COARSE_S // each) for each in RESOLUTIONS_S[3:]]
+            )
+            self.update({n: self.minutes[n]._replace(is_coarse=True) for n in own})
+
+    def drop_long_steps(self, now_s: float) -> None:
+        """Drop the steps above `COARSE_S` that detection has passed. They can be merged again."""
+        statement = "select step_s, number from summaries where step_s > ? and number < ? / step_s - ?"
+        self._delete(
+            self._database.rows(statement, COARSE_S, now_s, LOOKBACK_STEPS + 2)
+        )
+
+    def restore(self, summaries: Mapping[int, Summary], now_s: float) -> None:
+        """Store the summaries of coarse minutes whose spans have not changed."""
+        with self._database.transaction():
+            self.replace_spans(summaries, now_s)
+            self.update(
+                {n: self.minutes[n]._replace(is_coarse=False) for n in summaries}
+            )
+        self._restored_s |= {each * 60 // COARSE_S: now_s for each in summaries}
+        self.wanted = self.wanted.difference(summaries)
+
+    def restored_since(self, first_s: float) -> set[int]:
+        """Return the steps of `COARSE_S` that were restored since a time, and forget others."""
+        self._restored_s = {n: s for n, s in self._restored_s.items() if s >= first_s}
+        return set(self._restored_s)
 
     def remove(self, numbers: Collection[int]) -> None:
         """Drop minutes, and the coarse steps that have no others."""
@@ -207,9 +296,13 @@ class SummaryArchive:
         self._delete(keys)
 
     def _invalidate(self, minutes: Iterable[int]) -> None:
-        self._delete(
-            {(s, each * 60 // s) for each in minutes for s in RESOLUTIONS_S[1:]}
-        )
+        keys = set[tuple[int, int]]()
+        for minute in minutes:
+            # A step that is being restored could not be merged again.
+            is_whole = not any(self.minutes[n].is_coarse for n in self.siblings(minute))
+            lengths_s = RESOLUTIONS_S[1:] if is_whole else RESOLUTIONS_S[1:2]
+            keys.update((each, minute * 60 // each) for each in lengths_s)
+        self._delete(keys)
 
     def _delete(self, keys: Collection[tuple[int, int]]) -> None:
         self._database.write(

@@ -65,9 +65,33 @@ create table results(
 )
 """
 
-_MIGRATIONS: Final = (_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE, "", "")
+_FEED_TABLES: Final = """
+drop table results;
+create table digests(
+    name text, length int, number int, revision text, sequence int, content blob not null,
+    primary key(name, length, number)
+);
+create table feed(
+    minute integer primary key, spans int, errors int, exceptions int,
+    arrived int, logged int, expired int, deleted int, changed_s real
+);
+insert into feed select minute, max(spans, 0) * (not is_pruned), logs, 0, 1, 0, 0, 0, stored_s
+    from minutes;
+alter table minutes add column is_coarse int default 0;
+create table presence_hours(
+    hour int, environment text, name text, namespace text, version text,
+    revision text, repository text, first_s real, last_s real, requests int,
+    minutes blob not null,
+    primary key(hour, environment, name, namespace, version, revision, repository)
+)
+"""
+
+_MIGRATIONS: Final = (
+    *(_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE),
+    *("", "", _FEED_TABLES),
+)
 """Version 4 has facts in place of sentences, and 5 has changes that holds keep from being
-incidents. `records` reads all three."""
+incidents. `records` reads all three. `Presence.upgrade` completes the migration to 6."""
 
 _PRAGMAS: Final = (
     "PRAGMA auto_vacuum = INCREMENTAL",
@@ -144,10 +168,20 @@ class Database:
 
     def scrub(self) -> None:
         """Remove deleted contents from the write-ahead log, and release their space."""
-        self.rows("PRAGMA incremental_vacuum")
+        with self._connected() as connection:
+            # As a single statement, it would release only one page.
+            connection.executescript("PRAGMA incremental_vacuum")
         [(is_busy, _, _)] = self.rows("PRAGMA wal_checkpoint(TRUNCATE)")
         if is_busy:
             raise StoreUnavailableError(f"{self._path} is being read by a backup")
+
+    def size_bytes(self) -> int:
+        """Return the size of the file and its write-ahead log, without waiting for a writer."""
+        total_bytes = 0
+        for suffix in _SUFFIXES[:2] if self._path else ():
+            with suppress(OSError):
+                total_bytes += Path(f"{self._path}{suffix}").stat().st_size
+        return total_bytes
 
     def recover(self) -> None:
         """Set the damaged file aside, and continue with its readable history in a new one."""

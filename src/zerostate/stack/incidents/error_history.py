@@ -1,79 +1,150 @@
-"""The upkeep of the error groups' history as telemetry arrives, expires or is deleted."""
+"""The stored failures of each period, and the history of error groups that follows from them."""
 
 import asyncio
 import math
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from contextvars import Context
 from time import monotonic
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 import numpy as np
 
-from zerostate.errors import QueryDeadlineError, StoreUnavailableError, ZeroStateError
-from zerostate.stack.diagnosis.error_search import Failures, FailureSearch
+from zerostate.errors import (
+    StoreError,
+    StoreUnavailableError,
+    ZeroStateError,
+)
+from zerostate.stack.diagnosis.error_search import MAX_CUT_NS, FailureSearch, Part
+from zerostate.stack.diagnosis.failures import Failures, Mark, has_mark
 from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.incidents.digests.table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.incidents.error_table import (
     PERIOD_NS,
     ErrorTable,
     Occurrences,
     Period,
 )
-from zerostate.stack.incidents.evaluator import INTERVAL_S, Evaluator
-from zerostate.stack.incidents.records import DamagedError
-from zerostate.stack.incidents.summariser import LIVE_S, RECENT_S, SLICE_S
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.feed import RECENT_S, Entry, FeedState
+from zerostate.stack.incidents.summariser import LIVE_S, SLICE_S
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.server.periodic import PERIODIC
-from zerostate.stack.store import LogQuery, Reader
+from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.trace_analysis.changes.measure.arrays import combine, encode
+from zerostate.stack.store.context.repeatable_reads import repeatable_reads
+from zerostate.trace_analysis.changes.measure.arrays import encode
 from zerostate.units import NS_PER_S
 
 READ_WAIT_S: Final = 10
 
-_MAX_SEARCH_SPANS: Final = 500_000
+_MAX_SEARCH_SPANS: Final = 250_000
 """Adjacent periods are searched together up to this size, which takes about a second."""
 
-_MAX_AWAITED_SPANS: Final = 4 * _MAX_SEARCH_SPANS
+_MAX_SEARCH_PERIODS: Final = 36
+
+_MAX_AWAITED_SPANS: Final = 2_000_000
 """A read does not wait for a larger backlog."""
+
+_PAST_EFFORT: Final = 10
+"""A current period is searched in many rounds, but a past one has only one search."""
+
+_UPKEEP_INTERVAL_S: Final = 60
+
+_REVISION: Final = 1
+"""Raise it if the rules of grouping or the fields of `Failures` change."""
+
+
+class _Due(NamedTuple):
+    """Why a period needs a search.
+
+    Attributes:
+        minute: The first minute whose failed traces may have changed.
+        is_near_deletion: Whether its diagnoses may quote deleted telemetry.
+    """
+
+    minute: int
+    is_near_deletion: bool = False
 
 
 @final
 class ErrorHistory:
-    """Keeps `table` up to date in rounds, in the database of an evaluator.
+    """Follows the change feed of an evaluator in rounds, and uses its database.
 
-    It also works without `run`, in the rounds that reads start.
+    Attributes:
+        cursor: The sequence number of the feed up to which all periods are searched.
+        success_s: When the last round began that left no backlog, or else the evaluator.
+        version: The `ChangeFeed.version` at that time.
     """
 
     def __init__(
         self, reader: Reader, search: FailureSearch, evaluator: Evaluator
     ) -> None:
-        self.table: Final = ErrorTable(evaluator.database)
+        database = evaluator.database
+        self.table: Final = ErrorTable(database)
+        self._digests = DigestTable(
+            database, "errors", _REVISION, Failures, Failures.merged
+        )
         self._reader, self._search, self._evaluator = reader, search, evaluator
         self._lock = asyncio.Lock()
         self._rounds: set[asyncio.Task[None]] = set()
         self._next_round: asyncio.Task[None] | None = None
-        self._backlog = 0
-        self._examined: tuple[object, object] | None = None
-        """The span counts and the arrivals that the table covers."""
-        self._has_counted_logs = False
+        self._feed = FeedState({}, {}, 0, -1)
+        self._sequences: dict[int, int] = {}
+        self._due: dict[int, _Due] = {}
+        self._upkeep_s = -math.inf
+        self.is_behind = True
+        self.cursor, self.success_s = 0, evaluator.started_s
+        self.version: object = ()
 
-    async def run(self) -> None:
-        try:
-            await PERIODIC.repeat("error_history", self._upkeep, INTERVAL_S)
-        finally:
-            for each in self._rounds:
-                each.cancel()
+    @property
+    def backlog(self) -> int:
+        """The spans that remain to be searched."""
+        return sum(
+            1
+            + sum(
+                self._feed.counts.get(n, 0) for n in _minutes(period) if n >= due.minute
+            )
+            for period, due in list(self._due.items())
+        )
+
+    def stop(self) -> None:
+        for each in self._rounds:
+            each.cancel()
+
+    async def is_ready(self, *, waits: bool) -> bool:
+        """Like `catch_up`. Without `waits`, it suffices that the last round had no backlog."""
+        if waits or not self._evaluator.is_scheduled:
+            return await self.catch_up()
+        return not self.is_behind
+
+    async def failures(self, window: Window, *, is_ready: bool) -> Failures:
+        """Return the stored failures of a window, or search it if they are not ready."""
+        start_ns, end_ns = window.requested_start_ns, window.end_ns
+
+        def stored() -> Failures | None:
+            periods = range(start_ns // PERIOD_NS, (end_ns - 1) // PERIOD_NS + 1)
+            parts = [
+                e.between(start_ns, end_ns) for e in self._digests.covering(periods)
+            ]
+            if not all(parts):
+                return None
+            whole = Failures.join(list(filter(None, parts)))
+            return whole.in_environment(window.environment).distinct()
+
+        # The rounds report a database that fails.
+        with suppress(StoreError), self._evaluator.reporting_damage():
+            if is_ready and (failures := await asyncio.to_thread(stored)):
+                return failures
+        return await self._search.search(window)
 
     async def catch_up(self, timeout_s: float = READ_WAIT_S) -> bool:
         """Wait until the table covers all acknowledged data, and return whether it does."""
-        if self._backlog <= _MAX_AWAITED_SPANS or timeout_s == math.inf:
+        if self.backlog <= _MAX_AWAITED_SPANS or timeout_s == math.inf:
             with suppress(TimeoutError, ZeroStateError):
                 async with asyncio.timeout(timeout_s if timeout_s < math.inf else None):
-                    await self._round()
-                    while self._backlog:
-                        await self._round()
+                    await self.advance()
+                    while self.is_behind:
+                        await self.advance()
                     return True
         return False
 
@@ -84,30 +155,14 @@ class ErrorHistory:
             ZeroStateError: A query or a write failed.
         """
         async with self._lock:
-            periods = await asyncio.to_thread(self.table.periods)
-            # A period may have gained as many spans as it lost.
-            since_s = self._now_s() - RECENT_S
-            recent = {
-                number: Period()
-                for number, each in periods.items()
-                if each.searched_s > since_s and not each.is_expired
-            }
-            await asyncio.to_thread(self.table.store, recent)
-            self._examined, self._has_counted_logs = None, False
-            await self._refresh(math.inf, is_deleting=True)
+            feed = await self._evaluator.feed.poll(follows_deletion=True)
+            await asyncio.to_thread(self._follow, feed)
+            with self._evaluator.reporting_damage():
+                await asyncio.to_thread(self._mark_distant_quotes)
+            await self._repairing(math.inf)
             await asyncio.to_thread(self.table.erase_unsearchable)
 
-    async def _upkeep(self) -> float | None:
-        self._examined = None  # The evaluator may have rebuilt the database.
-        await self._round()
-        if self._backlog:
-            return 0
-        if math.isfinite(keep_s := max(self._evaluator.retention)):
-            oldest_ns = int((self._now_s() - keep_s) * NS_PER_S)
-            await asyncio.to_thread(self.table.expire, oldest_ns)
-        return None
-
-    async def _round(self) -> None:
+    async def advance(self) -> None:
         """Wait for a round that starts after this call. All waiting callers share it."""
         if (task := self._next_round) is None:
             # A round belongs to no request, so the limits of its first reader must not apply.
@@ -120,127 +175,191 @@ class ErrorHistory:
     async def _locked_round(self) -> None:
         async with self._lock:
             self._next_round = None
-            try:
-                await self._refresh(SLICE_S, is_deleting=False)
-            except DamagedError as error:
-                self._evaluator.damage = error
-                if not await self._evaluator.catch_up():
-                    raise StoreUnavailableError(str(error)) from error
-                self._examined = None
-                await self._refresh(SLICE_S, is_deleting=False)
+            await self._repairing(SLICE_S)
+
+    async def _repairing(self, slice_s: float) -> None:
+        evaluator, is_current = self._evaluator, False
+        start_s, version = self._now_s(), evaluator.feed.version
+        try:
+            with evaluator.reporting_damage():
+                await self._refresh(slice_s)
+            if damage := evaluator.damage:
+                if not await evaluator.catch_up():
+                    raise StoreUnavailableError(str(damage)) from damage
+                await self._refresh(slice_s)
+            is_current = (
+                not self._due and self._feed.epoch == evaluator.feed.state.epoch
+            )
+        finally:
+            self.is_behind = not is_current
+        if is_current:
+            self.cursor = self._feed.sequence
+            self.success_s, self.version = start_s, version
 
     def _now_s(self) -> float:
         return self._evaluator.clock.wall_ns() / NS_PER_S
 
-    async def _refresh(self, slice_s: float, *, is_deleting: bool) -> None:
+    async def _refresh(self, slice_s: float) -> None:
         """Search the periods that have changed, newest first, and a backlog for `slice_s`."""
-        sources, deadline_s = self._evaluator.sources, math.inf
-        counts, arrivals = await sources.samples.minute_counts(), sources.arrivals()
-        if arrivals is not None and self._examined == (counts, arrivals):
-            return
-        stored = await asyncio.to_thread(self.table.periods)
-        current = await self._current_periods(counts, stored, is_deleting=is_deleting)
-        is_deleting |= self._evaluator.is_deleting()
-        deleted_from = -math.inf if is_deleting else math.inf
-        if arrivals is None and not is_deleting:
-            # Another stack may have deleted spans. The database expires only the oldest.
-            oldest_s = self._now_s() - self._evaluator.retention.keep_s
-            deleted_from = oldest_s * NS_PER_S / PERIOD_NS + 1
-        expired, due = _changes(stored, current, deleted_from)
-        for number in await asyncio.to_thread(self.table.periods_with_gaps):
-            if number not in expired and _may_retry(number, stored, self._now_s()):
-                due.setdefault(number, current[number])
-        if expired:
-            await asyncio.to_thread(self.table.store, expired)
-        while due and monotonic() < deadline_s:
-            self._backlog = sum(each.spans + 1 for each in due.values())
-            batch = _next_batch(due, current)
-            if (min(batch) + 1) * PERIOD_NS < (self._now_s() - LIVE_S) * NS_PER_S:
+        await asyncio.to_thread(self._follow, await self._evaluator.feed.poll())
+        now_s, deadline_s = self._now_s(), math.inf
+        if now_s - self._upkeep_s >= _UPKEEP_INTERVAL_S:
+            await asyncio.to_thread(self._retry_gaps, now_s)
+        while self._due and monotonic() < deadline_s:
+            batch = self._next_batch()
+            if not _is_live(batch[0], now_s):
                 deadline_s = min(deadline_s, monotonic() + slice_s)
-            await self._search_periods(batch)
-        self._backlog = sum(each.spans + 1 for each in due.values())
-        if not due:
-            self._examined, self._has_counted_logs = (counts, arrivals), True
+                self._upkeep_s = -math.inf
+            with repeatable_reads():
+                await self._search_periods(batch, now_s)
+        if not self._due and now_s - self._upkeep_s >= _UPKEEP_INTERVAL_S:
+            await asyncio.to_thread(self._tidy, now_s)
 
-    async def _current_periods(
-        self,
-        counts: Mapping[int, int],
-        stored: Mapping[int, Period],
-        *,
-        is_deleting: bool,
-    ) -> dict[int, Period]:
-        now_s, spans = self._now_s(), Counter[int]()
-        for minute, count in counts.items():
-            spans[minute * MINUTE_NS // PERIOD_NS] += count
-        # Counting reads all records, so later rounds cover only the periods of new spans.
-        active = [
-            number
-            for number, count in spans.items()
-            if number not in stored
-            or stored[number].spans != count
-            or stored[number].searched_s > now_s - RECENT_S
-        ]
-        first = min([int((now_s - RECENT_S) * NS_PER_S) // PERIOD_NS, *active])
-        first = max(0, first) if self._has_counted_logs else 0
-        logs = Counter({n: each.logs for n, each in stored.items() if n < first})
-        if reader := self._evaluator.sources.logs:
-            query = LogQuery(has_exception=True, start_ns=first * PERIOD_NS)
-            try:
-                for steps in (await reader.volume(query, PERIOD_NS)).values():
-                    logs.update({first + step: count for step, count in steps.items()})
-            except QueryDeadlineError:
-                if is_deleting:  # The stored counts would hide the deleted records.
-                    raise
-                logs = Counter({n: each.logs for n, each in stored.items()})
-        return {
-            number: Period(spans[number], logs[number], searched_s=now_s)
-            for number in {*spans, *logs, *stored}
-        }
+    def _follow(self, feed: FeedState) -> None:
+        cursor, due = self._feed.sequence, dict(self._due)
+        if feed.epoch != self._feed.epoch:
+            cursor, self.cursor, self._sequences = 0, 0, self._digests.sequences()
+            due = {
+                number: _Due(0)
+                for number, each in self.table.periods().items()
+                if (each.spans or each.logs) and number not in self._sequences
+            }
+        for minute, entry in feed.changes_since(cursor).items():
+            for number in _affected_periods(minute, feed):
+                known = max(self._sequences.get(number, 0), cursor)
+                is_used = number in self._sequences or any(_totals(number, feed)[:2])
+                if is_used and entry.sequence > known:
+                    old = due.get(number, _Due(minute))
+                    is_near_deletion = old.is_near_deletion or entry.deleted > known
+                    due[number] = _Due(min(old.minute, minute - 1), is_near_deletion)
+        self._feed, self._due = feed, due
 
-    async def _search_periods(self, periods: Mapping[int, Period]) -> None:
-        numbers = sorted(periods)
-        times_ns = numbers[0] * PERIOD_NS, (numbers[-1] + 1) * PERIOD_NS
-        failures = await self._search.search(await Window.load(self._reader, times_ns))
-        if failures.is_complete or len(numbers) == 1:
-            found = await asyncio.to_thread(list, _occurrences(failures, numbers))
+    def _mark_distant_quotes(self) -> None:
+        for number in self._sequences:
+            failures = self._digests.get(number)
+            if failures and has_mark(failures.rows, Mark.QUOTES_OTHER_LOG).any():
+                self._due[number] = _Due(0, is_near_deletion=True)
+
+    def _retry_gaps(self, now_s: float) -> None:
+        if numbers := self.table.periods_with_gaps():
+            stored = self.table.periods()
+            retried = (each for each in numbers if _may_retry(each, stored, now_s))
+            self._due = dict.fromkeys(retried, _Due(0)) | self._due
+
+    def _tidy(self, now_s: float) -> None:
+        self._digests.merge_settled([n for n in self._sequences if _is_live(n, now_s)])
+        retention = self._evaluator.retention
+        if math.isfinite(keep_s := max(retention.keep_s, retention.keep_incidents_s)):
+            self.table.expire(int((now_s - keep_s) * NS_PER_S))
+        self._upkeep_s = now_s
+
+    def _next_batch(self) -> list[int]:
+        """Return the newest due periods that have no other telemetry between them."""
+        batch, spans, newest = list[int](), 0, max(self._due)
+        for number in range(newest, newest - _MAX_SEARCH_PERIODS, -1):
+            spans += _totals(number, self._feed).spans
+            if batch and spans > _MAX_SEARCH_SPANS:
+                break
+            if number in self._due:
+                batch.append(number)
+            elif number in self._sequences:
+                break
+        return batch[::-1]
+
+    async def _search_periods(self, numbers: Sequence[int], now_s: float) -> None:
+        parts = await asyncio.to_thread(lambda: [self._part(n, now_s) for n in numbers])
+        window = await Window.load(self._reader, (parts[0].start_ns, parts[-1].end_ns))
+        if not (results := await self._search.search_parts(window, parts)):
+            middle = len(numbers) // 2
+            for half in (numbers[middle:], numbers[:middle]):
+                await self._search_periods(half, now_s)
+            return
+        found, gaps = dict(zip(numbers, results, strict=True)), []
+        for number, failures in found.items():
             if failures.has_log_gap:
                 # Any service may have logged the records that are missing.
-                found.append((numbers[0], Occurrences.gap(numbers[0])))
+                gaps.append((number, Occurrences.gap(number)))
             elif failures.has_gap:
-                found += await _gaps(self._reader, numbers[0])
-            await asyncio.to_thread(self.table.store, periods, found)
-            return
-        middle = len(numbers) // 2
-        for half in (numbers[middle:], numbers[:middle]):
-            await self._search_periods({number: periods[number] for number in half})
+                gaps += await _gaps(self._reader, number)
+        await asyncio.to_thread(self._store, found, gaps, now_s)
+
+    def _part(self, number: int, now_s: float) -> Part:
+        due, earlier = self._due[number], self._digests.get(number)
+        if earlier is None or due.is_near_deletion:
+            earlier = Failures()
+        elif _last(number, self._feed).expired > self._sequences.get(number, 0):
+            # The record that represents a shape may be gone.
+            earlier = earlier.where(~has_mark(earlier.rows, Mark.LOGGED))
+        effort = 1 if earlier.data and _is_live(number, now_s) else _PAST_EFFORT
+        start_ns, since_ns = number * PERIOD_NS, max(0, due.minute) * MINUTE_NS
+        return Part(start_ns, start_ns + PERIOD_NS, earlier, since_ns, effort)
+
+    def _store(
+        self,
+        found: Mapping[int, Failures],
+        gaps: Sequence[tuple[int, Occurrences]],
+        now_s: float,
+    ) -> None:
+        stored, feed = self.table.periods(min(found), max(found)), self._feed
+        periods = {n: self._period(n, stored.get(n, Period()), now_s) for n in found}
+        digests = {
+            number: found[number].condensed() if each.spans or each.logs else None
+            for number, each in periods.items()
+        }
+        occurrences = [(n, e) for n, own in found.items() for e in _occurrences(own)]
+        with self._evaluator.database.transaction():
+            # The sequence numbers of a database that has been rebuilt start over.
+            if feed.epoch == self._evaluator.feed.state.epoch:
+                self.table.store(periods, [*occurrences, *gaps])
+                self._digests.store(digests, feed.sequence)
+        for number, digest in digests.items():
+            del self._due[number]
+            self._sequences[number] = feed.sequence
+            if digest is None:
+                del self._sequences[number]
+
+    def _period(self, number: int, old: Period, now_s: float) -> Period:
+        new, last = _totals(number, self._feed), _last(number, self._feed)
+        known = self._sequences.get(number, 0)
+        # The feed knows nothing of the time before an upgrade or a recovery.
+        has_shrunk = not known and (new.spans < old.spans or new.logs < old.logs)
+        is_expired = old.is_expired or last.expired > known or has_shrunk
+        is_replaced = last.deleted > max(known, last.expired)
+        return new._replace(is_expired=is_expired and not is_replaced, searched_s=now_s)
 
 
-def _changes(
-    stored: Mapping[int, Period], current: Mapping[int, Period], deleted_from: float
-) -> tuple[dict[int, Period], dict[int, Period]]:
-    """Return the periods that retention has reduced, and those that need a search.
+def _minutes(period: int) -> range:
+    return range(period * PERIOD_MINUTES, (period + 1) * PERIOD_MINUTES)
 
-    A loss in period `deleted_from` or later is due to a deletion.
+
+def _entries(period: int, feed: FeedState) -> list[Entry]:
+    return [feed.entries[each] for each in _minutes(period) if each in feed.entries]
+
+
+def _totals(period: int, feed: FeedState) -> Period:
+    entries = _entries(period, feed)
+    return Period(sum(e.spans for e in entries), sum(e.exceptions for e in entries))
+
+
+def _last(period: int, feed: FeedState) -> Entry:
+    """Return the highest sequence numbers among the minutes of a period."""
+    return Entry._make(map(max, zip(Entry(), *_entries(period, feed), strict=True)))
+
+
+def _affected_periods(minute: int, feed: FeedState) -> range:
+    """Return the periods whose failures may depend on the telemetry of a minute.
+
+    A failed span has parents before it, and a logged exception on either side.
     """
-    expired, due = {}, {}
-    for number, new in current.items():
-        old = stored.get(number, Period())
-        if (new.spans, new.logs) == (old.spans, old.logs):
-            continue
-        has_shrunk = new.spans < old.spans or new.logs < old.logs
-        has_grown = new.spans > old.spans or new.logs > old.logs
-        if has_shrunk and number >= deleted_from:
-            due[number] = new
-        elif has_grown:
-            due[number] = new._replace(is_expired=old.is_expired or has_shrunk)
-        else:
-            expired[number] = new._replace(is_expired=True, searched_s=old.searched_s)
-    # A new span may explain a log record of the next or the previous period.
-    for number in {each + step for each in due for step in (-1, 1)}:
-        old = stored.get(number, Period())
-        if old.logs and not old.is_expired and number not in expired:
-            due.setdefault(number, current[number])
-    return expired, due
+    entry, reach = feed.entries[minute], MAX_CUT_NS // MINUTE_NS
+    previous = (minute - reach) // PERIOD_MINUTES
+    has_logs = entry.exceptions or entry.deleted or _totals(previous, feed).logs
+    first = previous if has_logs else (minute - 1) // PERIOD_MINUTES
+    return range(first, (minute + reach) // PERIOD_MINUTES + 1)
+
+
+def _is_live(period: int, now_s: float) -> bool:
+    return (period + 1) * PERIOD_NS >= (now_s - LIVE_S) * NS_PER_S
 
 
 def _may_retry(number: int, stored: Mapping[int, Period], now_s: float) -> bool:
@@ -255,20 +374,6 @@ def _may_retry(number: int, stored: Mapping[int, Period], now_s: float) -> bool:
     return now_s - period.searched_s >= max(RECENT_S, age_s)
 
 
-def _next_batch(
-    due: dict[int, Period], current: Mapping[int, Period]
-) -> dict[int, Period]:
-    """Remove the newest periods from `due` that have no other telemetry between them."""
-    newest, spans = max(due), 0
-    batch: dict[int, Period] = {}
-    for number in sorted((each for each in current if each <= newest), reverse=True):
-        spans += current[number].spans
-        if number not in due or (batch and spans > _MAX_SEARCH_SPANS):
-            break
-        batch[number] = due.pop(number)
-    return batch
-
-
 async def _gaps(reader: Reader, number: int) -> list[tuple[int, Occurrences]]:
     """Return a gap for each service that has failed spans in a period."""
     start_ns = number * PERIOD_NS
@@ -279,26 +384,18 @@ async def _gaps(reader: Reader, number: int) -> list[tuple[int, Occurrences]]:
     return [(number, each) for each in gaps]
 
 
-def _occurrences(
-    failures: Failures, numbers: Sequence[int]
-) -> Iterator[tuple[int, Occurrences]]:
-    if not len(failures.owners):
-        return
-    keys: dict[tuple[str, str, str, str], int] = {}
+def _occurrences(failures: Failures) -> Iterator[Occurrences]:
+    rows, keys = (
+        failures.rows[failures.rows["cause"] >= 0],
+        dict[tuple[str, str, str, str], int](),
+    )
     own = (
         (each.group_id, each.environment, each.signature.service.name, each.version)
-        for each in failures.diagnosed
+        for each in failures.causes
     )
-    codes = encode(own, keys)[failures.owners]
+    codes = encode(own, keys)[rows["cause"]]
     # SQLite's integers are signed.
-    starts_ns = failures.starts_ns.clip(0, np.iinfo(np.int64).max).astype(np.int64)
-    # The origin of an error may precede the periods of the trace's other failed spans.
-    places = np.searchsorted(numbers, starts_ns // PERIOD_NS).clip(0, len(numbers) - 1)
-    examples, groups = combine(places, codes)
-    firsts_ns, lasts_ns = starts_ns[examples], starts_ns[examples]
-    np.minimum.at(firsts_ns, groups, starts_ns)
-    np.maximum.at(lasts_ns, groups, starts_ns)
-    known = list(keys)
-    for row, first_ns, last_ns in zip(examples, firsts_ns, lasts_ns, strict=True):
-        key = known[int(codes[row])]
-        yield numbers[places[row]], Occurrences(*key, int(first_ns), int(last_ns))
+    starts_ns = rows["start_ns"].clip(0, np.iinfo(np.int64).max)
+    for key, code in keys.items():
+        times_ns = starts_ns[codes == code]
+        yield Occurrences(*key, int(times_ns.min()), int(times_ns.max()))

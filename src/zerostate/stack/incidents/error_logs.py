@@ -1,6 +1,5 @@
 """Summaries of the log records of severity ERROR or higher, by service and template."""
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
@@ -47,14 +46,6 @@ def _query(first: int, last: int) -> LogQuery:
     )
 
 
-async def error_counts(logs: LogReader, first: int, last: int) -> Counter[int]:
-    """Count the records of each minute in an inclusive range."""
-    counts = Counter[int]()
-    for steps in (await logs.volume(_query(first, last), MINUTE_NS)).values():
-        counts.update({first + step: count for step, count in steps.items()})
-    return counts
-
-
 def _batches(minutes: Sequence[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
     batch: list[int] = []
     wanted, total = set(minutes), 0
@@ -73,7 +64,7 @@ def _batches(minutes: Sequence[int], counts: Mapping[int, int]) -> Iterator[list
 async def summarise_errors(
     logs: LogReader, minutes: Sequence[int], counts: Mapping[int, int]
 ) -> dict[int, Summary]:
-    """Return the summary of each of the minutes, given `error_counts`."""
+    """Return the summary of each of the minutes, given the records in each minute."""
     summaries = dict.fromkeys(minutes, Summary())
     for batch in _batches(minutes, counts):
         query = _query(batch[0], batch[-1])

@@ -6,9 +6,10 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple, Self, final
 
 from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.digests.table import PERIOD_MINUTES
 from zerostate.units import NS_PER_S
 
-PERIOD_NS: Final = 600 * NS_PER_S
+PERIOD_NS: Final = PERIOD_MINUTES * 60 * NS_PER_S
 """The unit in which telemetry is searched again when it changes."""
 
 _COLUMNS: Final = "id, environment, service, version, first_ns, last_ns"
@@ -61,8 +62,9 @@ class ErrorTable:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def periods(self) -> dict[int, Period]:
-        rows = self._database.rows("select * from error_periods")
+    def periods(self, first: int = 0, last: int = 2**62) -> dict[int, Period]:
+        statement = "select * from error_periods where period between ? and ?"
+        rows = self._database.rows(statement, first, last)
         return {number: Period(*fields) for number, *fields in rows}
 
     def store(

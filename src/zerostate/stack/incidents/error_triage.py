@@ -6,7 +6,6 @@ so the decision follows its occurrences to another id.
 """
 
 import asyncio
-import dataclasses
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -60,20 +59,22 @@ class ErrorTriage:
     def __init__(self, reader: Reader, evaluator: Evaluator) -> None:
         self._clock, self._store = evaluator.clock, evaluator.sources.triage
         self._evaluator = evaluator
-        self.search: Final = FailureSearch(reader, evaluator.sources.logs, self._clock)
+        self.search: Final = FailureSearch(reader, evaluator.sources.logs)
         self.history: Final = ErrorHistory(reader, self.search, evaluator)
 
     def decisions(self) -> Mapping[str, Entry]:
         return self._store.entries(_DECISIONS)
 
-    async def groups(self, window: Window) -> Grouping:
-        """Return the groups with their `status` and `history`, and store their regressions."""
-        results = await self._evaluator.stored.open()
-        window = dataclasses.replace(window, results=results)
-        grouping = await error_groups(self.search, window)
+    async def groups(self, window: Window, *, waits: bool = True) -> Grouping:
+        """Return the groups with their `status` and `history`, and store their regressions.
+
+        Without `waits`, they are those of the last round.
+        """
+        is_complete = await self.history.is_ready(waits=waits)
+        failures = await self.history.failures(window, is_ready=is_complete)
+        grouping = await asyncio.to_thread(error_groups, failures, window)
         if not grouping.digests:
             return grouping
-        is_complete = await self.history.catch_up()
         try:
             totals = await asyncio.to_thread(
                 self.history.table.totals, grouping.digests
@@ -84,7 +85,7 @@ class ErrorTriage:
         decisions = dict(self.decisions())
         _adopt(decisions, grouping)
         resolved = _times_ns(decisions, "resolved", totals)
-        regressed = await self._regressions(resolved)
+        regressed = await self._regressions(resolved, waits=waits)
         _mark_regressed(decisions, resolved, regressed)
         if decisions != self.decisions() and not self._store.is_read_only:
 
@@ -109,9 +110,11 @@ class ErrorTriage:
         ]
         return grouping._replace(body=grouping.body | {"groups": groups})
 
-    async def history_of(self, group_id: str) -> ErrorGroupHistory:
+    async def history_of(
+        self, group_id: str, *, waits: bool = True
+    ) -> ErrorGroupHistory:
         """Return the history of a group. It has no environments if it has expired."""
-        is_complete = await self.history.catch_up()
+        is_complete = await self.history.is_ready(waits=waits)
         totals = await asyncio.to_thread(self.history.table.totals, [group_id])
         if await asyncio.to_thread(self.history.table.after_gaps, totals):
             is_complete = False
@@ -149,19 +152,21 @@ class ErrorTriage:
         recent = (each for each in found.values() if each.at_ns >= since_ns)
         return sorted(recent, key=attrgetter("at_ns", "group_id"))
 
-    async def _regressions(self, resolved_ns: Mapping[str, int]) -> dict[str, int]:
+    async def _regressions(
+        self, resolved_ns: Mapping[str, int], *, waits: bool = False
+    ) -> dict[str, int]:
         """Return the first known time at which each group recurred after it was resolved."""
         return {
             key: min(
                 each.first_ns if each.first_ns > resolved_ns[key] else each.last_ns
                 for each in own
             )
-            for key, own in (await self._recurrences(resolved_ns)).items()
+            for key, own in (await self._recurrences(resolved_ns, waits=waits)).items()
             if own
         }
 
     async def _recurrences(
-        self, times_ns: Mapping[str, int]
+        self, times_ns: Mapping[str, int], *, waits: bool = False
     ) -> dict[str, list[Occurrences]]:
         """Return the occurrences after a time, without those of outdated instances."""
         table, presence = self.history.table, self._evaluator.presence
@@ -169,7 +174,7 @@ class ErrorTriage:
         if not any(each.version for own in found.values() for each in own):
             return found
         # The evaluator knows which versions are running.
-        if not await self._evaluator.catch_up():
+        if not await self._evaluator.is_ready(waits=waits):
             return {}
 
         def earliest() -> dict[str, list[Occurrences]]:

@@ -3,8 +3,8 @@
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from dataclasses import dataclass, replace
 from time import monotonic
@@ -14,16 +14,20 @@ from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.incidents.acceptances import accepted_times_s
 from zerostate.stack.incidents.assessment import Assessment, Results
+from zerostate.stack.incidents.coarsening import (
+    coarsen,
+    oldest_affordable_s,
+)
 from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.digests.findings import StoredFindings
 from zerostate.stack.incidents.expired_text import TextEraser
+from zerostate.stack.incidents.feed import ChangeFeed, FeedState
 from zerostate.stack.incidents.presence import Presence
 from zerostate.stack.incidents.records import DamagedError
-from zerostate.stack.incidents.result_table import ResultTable
 from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.summariser import RECENT_S, Summariser
+from zerostate.stack.incidents.summariser import Offer, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.server.periodic import PERIODIC
 from zerostate.trace_analysis.changes.detector.progress import with_acceptance
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.replay import Replay
@@ -32,16 +36,12 @@ from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S
 from zerostate.units import NS_PER_S
 
-INTERVAL_S: Final = 60
-"""The longest time between rounds. A read starts one at once, so nobody waits for this."""
-
 READ_WAIT_S: Final = 15
 _BACKLOG_WAIT_S: Final = 1
 _MAX_AWAITED_SPANS: Final = 2_000_000
 """A read waits for a round, unless so many spans remain that it would time out anyway."""
 
 _UPKEEP_INTERVAL_S: Final = 60
-
 
 _log: Final = logging.getLogger(__name__)
 
@@ -51,6 +51,7 @@ class Retention(NamedTuple):
 
     keep_s: float = math.inf
     keep_incidents_s: float = math.inf
+    disk_bytes: float = math.inf
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,18 +77,15 @@ class _State:
     """The contents of the database. After any error, they are loaded again."""
 
     def __init__(
-        self, database: Database, sources: Sources, problems: Problems
+        self, database: Database, sources: Sources, problems: Problems, offer: Offer
     ) -> None:
-        self.summariser = Summariser(database, sources, problems)
+        self.summariser = Summariser(database, sources, problems, offer)
         self.assessment = Assessment(database, sources, self.summariser, problems)
         self.explainer = self.assessment.explainer
         self.changes = database.facts("changes", Change)
         self.accepted: dict[str, list[float]] = {}
         self.upkeep_s = -math.inf
         self.needs_scrub = False
-        stored_s = (each.stored_s for each in self.summariser.archive.minutes.values())
-        self.quiet_s = max(stored_s, default=0) - RECENT_S
-        """The start of the last round before any deletion that is under way."""
 
     def eraser(self) -> TextEraser:
         changes = self.changes.values()
@@ -98,8 +96,12 @@ class _State:
 class Evaluator:
     """Keeps the stored incidents up to date with the telemetry, in rounds.
 
-    Share one instance among all readers. It also works without `run`, in the rounds that
-    reads start.
+    Share one instance among all readers.
+
+    Attributes:
+        is_scheduled: Whether a `Scheduler` runs rounds. Without one, every read starts its own.
+        listeners: The events that the scheduler sets after each round.
+        version: The `ChangeFeed.version` that `results` cover.
     """
 
     def __init__(
@@ -114,19 +116,24 @@ class Evaluator:
         self.retention = retention or Retention()
         self.presence: Final = Presence(self.database)
         self.surveys: Final = Surveys(self.database, sources.evidence)
-        self.stored: Final = ResultTable(self.database, sources)
+        self._problems = Problems()
+        self.feed: Final = ChangeFeed(
+            self.database, sources, clock, self.retention.keep_s
+        )
+        self.findings: Final = StoredFindings(
+            self.database, sources, self.feed, clock, self._problems
+        )
         self.results = Results()
-        self.is_deleting: Callable[[], bool] = lambda: False
-        """Whether spans may be missing through a deletion that `erase_deleted` has yet to see."""
+        self.is_scheduled = False
+        self.listeners: Final[list[asyncio.Event]] = []
+        self.version: object = ()
         self.damage: DamagedError | None = None
         """Damage that another user of the database has found, which the next round repairs."""
         self.started_s: Final = self._now_s()
         self._health = Health(success_s=self.started_s)
         self._state: _State | None = None
-        self._problems = Problems()
         self._round: asyncio.Task[None] | None = None
         self._started_rounds = self._last_complete = 0
-        self._last_start_s = -math.inf
         self._erasures = self._done_erasures = 0
         self._is_closed = self._must_erase_text = False
 
@@ -136,31 +143,57 @@ class Evaluator:
         backlog = state.summariser.backlog + state.explainer.backlog if state else 0
         return replace(self._health, backlog_spans=backlog)
 
-    async def run(self) -> None:
-        """Evaluate until cancelled."""
+    @property
+    def cursor(self) -> int:
+        return self._state.summariser.cursor if self._state else 0
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether no round has ended yet, or the last one has failed or left a backlog."""
+        return not 0 < self._last_complete == self._health.rounds
+
+    @property
+    def owes_upkeep(self) -> bool:
+        is_due = self._state is not None and self._state.upkeep_s == -math.inf
+        return is_due and not self.feed.is_deleting()
+
+    def progress(self, backlog_spans: int) -> float:
+        """Return the share of the stored spans that an unfinished evaluation has covered."""
+        total = sum(self.feed.state.counts.values())
+        return min(max(0, 1 - backlog_spans / total), 0.99) if total else 0
+
+    async def advance(self) -> None:
+        """Run a round that starts after this call. `health` has its outcome."""
+        if self._round:
+            await asyncio.wait([self._round])
+        await asyncio.wait([self._current_round()])
+
+    def subscribe(self) -> asyncio.Event:
+        self.listeners.append(event := asyncio.Event())
+        return event
+
+    def stop(self) -> None:
+        self._is_closed = True
+        if self._round:
+            self._round.cancel()
+
+    @contextmanager
+    def reporting_damage(self) -> Iterator[None]:
+        """Suppress a `DamagedError` of the database, and have the next round repair it."""
         try:
-            await PERIODIC.repeat("incidents", self._run_due, INTERVAL_S)
-        finally:
-            self._is_closed = True
-            if self._round:
-                self._round.cancel()
-
-    async def _run_due(self) -> float:
-        """Run a round unless a read has just done so, and return the time until the next."""
-        if not self._idle_s():
-            await asyncio.wait([self._current_round()])
-        if self._health.problem:
-            raise StoreUnavailableError(self._health.problem)
-        return self._idle_s()
-
-    def _idle_s(self) -> float:
-        if self.health.backlog_spans:
-            return 0
-        return max(0, self._last_start_s + INTERVAL_S - monotonic())
+            yield
+        except DamagedError as error:
+            self.damage = error
 
     def close(self) -> None:
         self._is_closed = True
         self.database.close()
+
+    async def is_ready(self, *, waits: bool) -> bool:
+        """Like `catch_up`. Without `waits`, it suffices that the last round had no backlog."""
+        if waits or not self.is_scheduled:
+            return await self.catch_up()
+        return not self.is_behind
 
     async def catch_up(self, timeout_s: float = READ_WAIT_S) -> bool:
         """Wait until the results cover all acknowledged data, and return whether they do."""
@@ -185,10 +218,6 @@ class Evaluator:
             StoreUnavailableError: A round failed.
         """
         self._erasures += 1
-        try:
-            await asyncio.to_thread(self.stored.erase)
-        except DamagedError as error:
-            self.damage = error
         await self._finish_erasure()
 
     async def erase_history(self) -> None:
@@ -226,19 +255,19 @@ class Evaluator:
     def _current_round(self) -> asyncio.Task[None]:
         if self._round is None or self._round.done():
             self._started_rounds += 1
-            self._last_start_s = monotonic()
             # A round belongs to no request, so the limits of its first reader must not apply.
             self._round = asyncio.create_task(self._attempt(), context=Context())
         return self._round
 
     async def _attempt(self) -> None:
         now_s, problem, number = self._now_s(), "", self._started_rounds
+        start_s, version = monotonic(), self.feed.version
         try:
             try:
                 await self._evaluate(now_s)
             except DamagedError as error:
                 _log.warning("%s; rebuilding it from the stored telemetry", error)
-                await asyncio.to_thread(self._rebuild)
+                await self.feed.rebuild(self._rebuild)
                 # Others may have found the same damage in the meantime.
                 self.damage = None
                 await self._evaluate(now_s)
@@ -253,13 +282,14 @@ class Evaluator:
                 _log.exception("cannot evaluate incidents")
         old = self.health
         is_complete = not problem and not old.backlog_spans
-        self._last_complete = number if is_complete else self._last_complete
+        if is_complete:
+            self._last_complete, self.version = number, version
         self._health = Health(
             success_s=now_s if is_complete else old.success_s,
             problem=problem,
             rounds=old.rounds + 1,
             failures=old.failures + (1 if problem else 0),
-            busy_s=old.busy_s + monotonic() - self._last_start_s,
+            busy_s=old.busy_s + monotonic() - start_s,
         )
 
     def _rebuild(self) -> None:
@@ -277,49 +307,32 @@ class Evaluator:
         self._problems.now_s = now_s
         if self._state is None:
             self._state = await asyncio.to_thread(
-                _State, self.database, self.sources, self._problems
+                _State, self.database, self.sources, self._problems, self.findings.offer
             )
         state, erasures = self._state, self._erasures
         is_upkeep_due = now_s - state.upkeep_s >= min(
             _UPKEEP_INTERVAL_S, self.retention.keep_s / 10
         )
-        is_shared = self.sources.arrivals() is None
-        if erasures > self._done_erasures:
-            await asyncio.to_thread(state.summariser.drop_expired)
-            # A minute may have gained as many spans as it lost, or been read in between.
-            minutes = state.summariser.archive.minutes
-            touched = {
-                n
-                for n, e in minutes.items()
-                if e.stored_s >= state.quiet_s - 2 * INTERVAL_S
-            }
-            touched.update(await state.summariser.shrunken())
-            await self._forget(state, sorted(touched), now_s)
-            # After a recovery, explanations exist for minutes that have no summary yet.
-            unknown = set(await self.sources.samples.minute_counts()) - minutes.keys()
-            await asyncio.to_thread(state.explainer.forget, unknown)
+        is_erasing = erasures > self._done_erasures
+        feed = await self.feed.poll(follows_deletion=is_erasing)
+        await asyncio.to_thread(self._follow, state, feed)
+        if is_erasing:
+            await asyncio.to_thread(self._erase_unsearchable, state)
             await state.explainer.forget_logs()
-            await asyncio.to_thread(self.surveys.keep, ())
-            await asyncio.to_thread(state.assessment.forget_withdrawn)
+            await self.findings.drop_removed()
             self._done_erasures = erasures
-        elif is_upkeep_due and is_shared and math.isfinite(self.retention.keep_s):
-            # Another stack may have deleted spans. The database expires only the oldest.
-            oldest = (now_s - self.retention.keep_s) // 60 + 1
-            deleted = [n for n in await state.summariser.shrunken() if n > oldest]
-            await self._forget(state, deleted, now_s)
         has_changed = await state.summariser.refresh(now_s)
         has_changed |= await asyncio.to_thread(self._detect, state, now_s)
         if self._must_erase_text:
             await asyncio.to_thread(self._erase_text, state)
-        if is_upkeep_due and not (self.health.backlog_spans or self.is_deleting()):
+        if self.health.backlog_spans:
+            state.upkeep_s = -math.inf
+        elif is_upkeep_due and not self.feed.is_deleting():
             state.upkeep_s = now_s
-            await state.summariser.note_expired_logs(now_s)
             has_changed |= await asyncio.to_thread(self._expire, state, now_s)
-            counts = await self.sources.samples.minute_counts()
-            state.needs_scrub |= await asyncio.to_thread(self.stored.expire, counts)
         await self._assess(state, now_s, has_changed=has_changed)
-        if not self.is_deleting():
-            state.quiet_s = now_s
+        if is_upkeep_due and not self.health.backlog_spans:
+            await asyncio.to_thread(self._coarsen, state, now_s)
         if state.needs_scrub:
             # After a backup has finished reading, a later round succeeds.
             with suppress(StoreUnavailableError):
@@ -341,15 +354,33 @@ class Evaluator:
             results, early_spans=sum(ahead), problems=self._problems.recent()
         )
 
-    async def _forget(
-        self, state: _State, minutes: Sequence[int], now_s: float
-    ) -> None:
-        if minutes:
-            await asyncio.to_thread(state.explainer.forget, minutes)
-            await asyncio.to_thread(self.surveys.keep, ())
-            await state.summariser.forget(minutes, now_s)
-            await asyncio.to_thread(state.assessment.forget_withdrawn)
-            state.needs_scrub = True
+    def _follow(self, state: _State, feed: FeedState) -> None:
+        cursor = state.summariser.cursor
+        changes = feed.changes_since(cursor).items()
+        if deleted := [minute for minute, each in changes if each.deleted > cursor]:
+            self._forget(state, deleted)
+        state.summariser.follow(feed)
+
+    def _erase_unsearchable(self, state: _State) -> None:
+        summariser = state.summariser
+        summariser.drop_expired()
+        mixed = summariser.partly_expired()
+        # After a recovery, explanations exist for minutes that have no summary yet.
+        unknown = summariser.counts.keys() - summariser.archive.minutes.keys()
+        self._forget(state, [*mixed, *unknown])
+        summariser.forget(mixed)
+
+    def _forget(self, state: _State, minutes: Sequence[int]) -> None:
+        state.explainer.forget(minutes)
+        self.surveys.keep(())
+        state.assessment.forget_withdrawn()
+        state.needs_scrub = True
+
+    def _coarsen(self, state: _State, now_s: float) -> None:
+        dropped, remaining = coarsen(state.summariser, state.changes.values(), now_s)
+        state.needs_scrub |= dropped > 0
+        if remaining:
+            state.upkeep_s = -math.inf
 
     def _detect(self, state: _State, now_s: float) -> bool:
         summariser, accepted = state.summariser, accepted_times_s(self.sources.triage)
@@ -380,12 +411,13 @@ class Evaluator:
             raise StoreUnavailableError("the stack is stopping")
 
     def _expire(self, state: _State, now_s: float) -> bool:
-        keep_s, keep_incidents_s = self.retention
-        has_changed = state.summariser.expire(now_s - keep_s)
+        keep_s, keep_incidents_s, disk_bytes = self.retention
         archive, oldest_s = (
             state.summariser.archive,
             now_s - max(keep_s, keep_incidents_s),
         )
+        affordable_s = oldest_affordable_s(archive, disk_bytes, now_s)
+        has_changed = state.summariser.expire(now_s - keep_s, affordable_s)
         witnessed_s = state.assessment.judge.witnessed_s
 
         def is_kept(change: Change) -> bool:

@@ -13,9 +13,10 @@ from zerostate.errors import ZeroStateError
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.error_logs import log_episode
 from zerostate.stack.incidents.expired_text import TextEraser
+from zerostate.stack.incidents.feed import RECENT_S
 from zerostate.stack.incidents.investigator import Inquiry, Investigator
 from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.summariser import RECENT_S, SLICE_S, Summariser
+from zerostate.stack.incidents.summariser import SLICE_S, Summariser
 from zerostate.trace_analysis.changes.detector.records import Change, Hold
 from zerostate.trace_analysis.changes.episodes import Chart, Episode
 from zerostate.trace_analysis.changes.holds.excuses import excused

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, final
 
 import numpy as np
 
+from zerostate.stack.incidents.archive import COARSE_S
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.sources import Sources
@@ -187,7 +188,9 @@ class _Past:
 
     def has_summaries(self, change: Change) -> bool:
         minute = self._minutes.get(int(change.start_s // 60))
-        return minute is not None and not (minute.is_pruned and change.step_s == STEP_S)
+        if minute is None or (minute.is_coarse and change.step_s < COARSE_S):
+            return False
+        return not (minute.is_pruned and change.step_s == STEP_S)
 
     def version(self, start_s: float, end_s: float) -> tuple[float, int]:
         """Return a value that grows if a rule could see new telemetry, and not if any expires."""

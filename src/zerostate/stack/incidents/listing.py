@@ -62,20 +62,28 @@ class IncidentListing:
         )
 
     async def incidents(
-        self, times: tuple[int, int], service: str = "", environment: str = ""
+        self,
+        times: tuple[int, int],
+        service: str = "",
+        environment: str = "",
+        *,
+        waits: bool = True,
     ) -> schemas.Incidents:
         """Return the incidents that overlap a range: ongoing ones first, then the newest.
 
-        `service` selects those that it causes or suffers from.
+        `service` selects those that it causes or suffers from. Without `waits`, this and
+        the other methods return the results of the last round.
         """
-        is_current = await self.evaluator.catch_up()
+        is_current = await self.evaluator.is_ready(waits=waits)
         return await asyncio.to_thread(
             self._body, times, service, environment, is_current=is_current
         )
 
-    async def incident(self, incident_id: str) -> schemas.Incident | None:
+    async def incident(
+        self, incident_id: str, *, waits: bool = True
+    ) -> schemas.Incident | None:
         """Return an incident, or None if the id is invalid or the incident has expired."""
-        found = await self._find(incident_id)
+        found = await self._find(incident_id, waits=waits)
         if found:
             return self.encode([found], self._now_s())[0]
         record = self.record(incident_id)
@@ -85,9 +93,11 @@ class IncidentListing:
         body = incident_json(incident, episode.chart, self._now_s())
         return body | {"status": "withdrawn"}
 
-    async def changes(self, incident_id: str) -> ConcurrentChanges | None:
+    async def changes(
+        self, incident_id: str, *, waits: bool = True
+    ) -> ConcurrentChanges | None:
         """Return the logs and metrics that changed with an incident, or None like `incident`."""
-        if (found := await self._find(incident_id)) is None:
+        if (found := await self._find(incident_id, waits=waits)) is None:
             return None
         now_s, (incident, _) = self._now_s(), found
         body = incident_json(*found, now_s)
@@ -164,8 +174,11 @@ class IncidentListing:
             raise InvalidQueryError(f"incident {incident_id} has already ended")
         return found[0]
 
-    async def _find(self, incident_id: str) -> tuple[Incident, Chart] | None:
-        await self.evaluator.catch_up()
+    async def _find(
+        self, incident_id: str, *, waits: bool = True
+    ) -> tuple[Incident, Chart] | None:
+        # A link may be followed before the first round, or come from another stack.
+        await self.evaluator.is_ready(waits=waits or not self.record(incident_id))
         return self._resolve(incident_id)
 
     def _resolve(self, incident_id: str) -> tuple[Incident, Chart] | None:
@@ -182,15 +195,17 @@ class IncidentListing:
             record = next((e for e in live if incident_id in e.aliases), None)
         return record or results.records.get(_closest_id(incident_id, results))
 
-    async def transitions(self, incident_id: str) -> schemas.Transitions | None:
+    async def transitions(
+        self, incident_id: str, *, waits: bool = True
+    ) -> schemas.Transitions | None:
         """Return the history of an incident, or None like `incident`."""
-        await self.evaluator.catch_up()
+        await self._find(incident_id, waits=waits)
         record = self.record(incident_id)
         return transitions_json(record) if record else None
 
     async def aliases(self, incident_id: str, ids: Iterable[str]) -> set[str]:
         """Return those of `ids` that lead to the same incident as `incident_id`."""
-        await self.evaluator.catch_up()
+        await self._find(incident_id, waits=False)
         record = self.record(incident_id)
         return {each for each in ids if record and self.record(each) is record}
 
@@ -264,7 +279,8 @@ class IncidentListing:
             state, notice = "failed", f"Incidents cannot be evaluated: {problem}."
         elif not is_current:
             state = "lagging"
-            notice = "The evaluation has not caught up with the spans, so incidents may be missing."
+            done = self.evaluator.progress(self.evaluator.health.backlog_spans)
+            notice = f"The evaluation has not caught up with the spans ({done:.0%} done), so incidents may be missing."
         elif results.problems:
             notice = f"An internal error stopped {listed(results.problems)}, so incidents may be missing or incomplete. The stack's log has the details."
         elif len(found) > MAX_INCIDENTS:

@@ -35,7 +35,7 @@ from zerostate.trace_analysis.changes.measure.spans import Origin
 from zerostate.trace_analysis.changes.measure.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
-FORMAT_VERSION: Final = 5
+FORMAT_VERSION: Final = 6
 
 _Value = TypeVar("_Value")
 
@@ -303,10 +303,12 @@ class _Summary(_Array):
     series: list[_Series]
     cells: bytes
     messages: bytes
+    is_transposed: bool = False
 
 
 FACTS: Final[dict[str, type]] = {
     "changes": _Change,
+    "cursors": int,
     "episodes": _Explained,
     "charts": _Charted,
     "holds": _Judgement,
@@ -339,10 +341,13 @@ PARTS: Final[dict[type, type]] = {
 
 _COUNTERPARTS: Final = PARTS | {record: kind for kind, record in PARTS.items()}
 
+_SERIES_FIELDS: Final = attrgetter(*_Series.__struct_fields__)
+"""Summaries have many thousands of series, for which `_copy` is too slow."""
+
 
 def encode_fact(name: str, value: object) -> bytes:
     record = FACTS[name]
-    return pack(value if record is float else _copy(value, record))
+    return pack(value if record in (int, float) else _copy(value, record))
 
 
 def decode_fact(name: str, content: bytes, kind: type[_Value]) -> _Value:
@@ -351,23 +356,31 @@ def decode_fact(name: str, content: bytes, kind: type[_Value]) -> _Value:
 
 
 def encode_summary(summary: Summary) -> bytes:
-    series = [_copy(each, _Series) for each in summary.series]
-    return pack(_Summary(series, summary.cells.tobytes(), summary.messages.tobytes()))
+    series = list(starmap(_Series, map(_SERIES_FIELDS, summary.series)))
+    # The bytes at one offset of all cells are alike, so they compress better together.
+    cells = _transposed(summary.cells.tobytes(), (len(summary.cells), CELL.itemsize))
+    return pack(_Summary(series, cells, summary.messages.tobytes(), is_transposed=True))
 
 
 def decode_summary(content: bytes) -> Summary:
     record = unpack(content, _Summary)
-    # A replay reads many thousands of series, for which `_copy` is too slow.
+    cells = record.cells
+    if record.is_transposed:
+        cells = _transposed(cells, (CELL.itemsize, len(cells) // CELL.itemsize))
     fields = map(attrgetter(*Series._fields), record.series)
     return Summary(
         list(starmap(Series, fields)),
-        np.frombuffer(record.cells, CELL),
+        np.frombuffer(cells, CELL),
         np.frombuffer(record.messages, MESSAGE),
     )
 
 
+def _transposed(data: bytes, shape: tuple[int, int]) -> bytes:
+    return np.frombuffer(data, np.uint8).reshape(shape).T.tobytes()
+
+
 def pack(value: object) -> bytes:
-    """Encode a record or a cached result. The compression includes a checksum."""
+    """Encode a record or a digest. The compression includes a checksum."""
     return zlib.compress(msgspec.msgpack.encode(value, enc_hook=_plain), 1)
 
 

@@ -16,13 +16,15 @@ _TABLES: Final = (
     "minutes",
     "summaries",
     "presence",
+    "presence_hours",
 )
 
 # It is unknown which rows are missing, so all stored telemetry is evaluated again.
 _RESETS: Final = (
-    "delete from facts where kind = 'position'",
+    "delete from facts where kind in ('position', 'cursors')",
     "delete from minutes where not is_pruned",
     "delete from presence where minute not in (select minute from minutes)",
+    "delete from presence_hours where hour not in (select minute / 60 from minutes)",
     (
         "delete from summaries where not exists (select 1 from minutes"
         " where minute >= number * max(1, step_s / 60)"
@@ -30,7 +32,7 @@ _RESETS: Final = (
     ),
     "delete from error_periods where period not in (select period from errors)",
     "insert or ignore into error_periods select period, 1, 0, 0, 0 from errors",
-    # No count equals this, so a period is either searched again or found to have expired.
+    # A period is then taken to have expired only if it has no spans left.
     "update error_periods set spans = 0.5 where spans > 0",
 )
 
@@ -39,10 +41,13 @@ def salvage(damaged: Path, target: sqlite3.Connection) -> None:
     """Copy the readable rows that the telemetry may be unable to restore to an empty database."""
     with transaction(target):
         for table in _TABLES:
+            columns = [e[1] for e in target.execute(f"pragma table_info({table})")]
             for row in _rows(damaged, table):
                 if is_readable(table, row):
                     marks = ", ".join("?" * len(row))
-                    insert = f"insert or ignore into {table} values ({marks})"  # noqa: S608  # constants
+                    # A file of an earlier version lacks the last columns.
+                    names = ", ".join(columns[: len(row)])
+                    insert = f"insert or ignore into {table}({names}) values ({marks})"  # noqa: S608  # constants
                     target.execute(insert, row)
         for statement in _RESETS:
             target.execute(statement)

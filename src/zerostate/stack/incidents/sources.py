@@ -1,15 +1,22 @@
 """The telemetry and the decisions from which incidents are evaluated."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import LogReader
 from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.triage.store import TriageStore
+
+
+class Journals(NamedTuple):
+    spans: Journal
+    logs: Journal
+    metrics: Journal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,8 +24,7 @@ class Sources:
     """The inputs of the evaluator.
 
     Attributes:
-        arrivals: Returns a value that changes when log records or data points are stored, or
-            None if other processes store them too.
+        journals: Those of the store, or None if other processes write to it too.
     """
 
     samples: SpanSamples
@@ -27,7 +33,12 @@ class Sources:
     logs: LogReader | None = None
     metrics: MetricStore | None = None
     running: RunningSpans | None = None
-    arrivals: Callable[[], object] = lambda: None
+    journals: Journals | None = None
+
+    def arrivals(self) -> object:
+        """Return a value that changes with the logs and the metrics, or None if it is unknown."""
+        journals = self.journals
+        return journals and (journals.logs.version, journals.metrics.version)
 
     @property
     def evidence(self) -> EvidenceReader:

@@ -1,6 +1,7 @@
 """The charges of the requests that start in given minutes."""
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -29,6 +30,10 @@ _MAX_BATCH_MINUTES: Final = 720
 _CACHE_BYTES: Final = 48 * 10**6
 _CACHED_MINUTES: Final = 25
 """An open incident is explained again in every round, from this many recent minutes."""
+
+_OPEN_BYTES: Final = 16 * 10**6
+_OPEN_MINUTES: Final = 3
+"""The newest minutes, whose charges are kept so that new spans extend them."""
 
 _NAME_BYTES: Final = 400
 
@@ -60,9 +65,22 @@ def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[
 class SpanReader:
     """The charges of a minute do not depend on the other minutes of its batch."""
 
-    def __init__(self, samples: SpanSamples, problems: Problems) -> None:
-        self._samples, self._problems = samples, problems
+    def __init__(
+        self, samples: SpanSamples, problems: Problems, *, extends: bool = False
+    ) -> None:
+        """With `extends`, the caller must report all changes to `outdate`."""
+        self._samples, self._problems, self._extends = samples, problems, extends
         self._cache = LruCache[int, Charges](_CACHE_BYTES)
+        self._open = LruCache[int, tuple[Charges, float]](_OPEN_BYTES)
+        """The charges of each minute, and the earliest start of the spans that they lack."""
+
+    def outdate(self, minute: int, since_s: float) -> None:
+        """Note that the spans of a minute's requests have changed from a time on."""
+        if since_s <= minute * 60:
+            self._open.discard(minute)
+        elif known := self._open.get(minute):
+            entry = known[0], min(known[1], since_s)
+            self._open.put(minute, entry, _size_bytes(known[0]))
 
     async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Charges:
         """Return the charges of one of the `batches` from the store."""
@@ -73,7 +91,10 @@ class SpanReader:
         return Charges.join([await self.read(e, counts) for e in halves if all(halves)])
 
     async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Charges:
-        first_s, end_s = batch[0] * 60, (batch[-1] + 1) * 60
+        first_s, end_s, kept = batch[0] * 60, (batch[-1] + 1) * 60, []
+        if (known := self._open.get(batch[0])) and known[1] < math.inf:
+            first_s = max(first_s, _first_affected_s(*known, batch[0]))
+            kept = [known[0].where(known[0].rows["request_start_s"] < first_s)]
         spans = await self._spans(first_s, end_s)
         starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
         is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
@@ -83,7 +104,19 @@ class SpanReader:
             spans = await self._spans(first_s, reach_s)
         for minute in batch:
             self._cache.discard(minute)
-        return await asyncio.to_thread(_charges, spans, first_s, end_s, self._problems)
+
+        def measure() -> Charges:
+            with CPU_LIMITER:
+                charges = _charges(spans, first_s, end_s, self._problems)
+                charges = Charges.join([*kept, charges]) if kept else charges
+                for minute in batch[:-_OPEN_MINUTES]:
+                    self._open.discard(minute)
+                for minute in batch[-_OPEN_MINUTES:] if self._extends else ():
+                    own = _of_minute(charges, minute)
+                    self._open.put(minute, (own, math.inf), _size_bytes(own))
+                return with_shared_operations(charges)
+
+        return await asyncio.to_thread(measure)
 
     async def window(
         self, first_s: int, end_s: int, counts: Mapping[int, int], now_s: float
@@ -101,10 +134,9 @@ class SpanReader:
 
     def _remember(self, batch: Sequence[int], charges: Charges) -> None:
         minutes = charges.rows["request_start_s"] // 60
-        names = len(charges.series) + len(charges.labels) + len(charges.origins)
         for minute in batch:
             part = replace(charges, rows=charges.rows.compress(minutes == minute))
-            self._cache.put(minute, part, part.rows.nbytes + _NAME_BYTES * names)
+            self._cache.put(minute, part, _size_bytes(part))
 
     async def _spans(self, first_s: float, end_s: float) -> Spans:
         # A request that ends within the margin may have a child one margin later.
@@ -139,11 +171,31 @@ def _measurable(spans: Spans, problems: Problems) -> Charges:
 
 
 def _charges(spans: Spans, first_s: int, end_s: int, problems: Problems) -> Charges:
-    with CPU_LIMITER:
-        charges = _measurable(spans, problems)
-        rows = charges.rows
-        is_long = rows["request_time_s"] > MAX_REQUEST_S
-        rows["time_s"][is_long & charges.has_signal(Signal.OWN)] = np.nan
-        starts_s = rows["request_start_s"]
-        own = rows.compress((starts_s >= first_s) & (starts_s < end_s))
-        return with_shared_operations(replace(charges, rows=own))
+    charges = _measurable(spans, problems)
+    rows = charges.rows
+    is_long = rows["request_time_s"] > MAX_REQUEST_S
+    rows["time_s"][is_long & charges.has_signal(Signal.OWN)] = np.nan
+    starts_s = rows["request_start_s"]
+    return replace(
+        charges, rows=rows.compress((starts_s >= first_s) & (starts_s < end_s))
+    )
+
+
+def _first_affected_s(charges: Charges, since_s: float, minute: int) -> int:
+    """Return the start of the first step with a request to which new spans may belong."""
+    starts_s = charges.rows["request_start_s"]
+    is_near = starts_s + charges.rows["request_time_s"] + MARGIN_S >= since_s
+    first_s = starts_s[is_near].min(initial=min(since_s, minute * 60 + 59))
+    return int(first_s) // MARGIN_S * MARGIN_S
+
+
+def _of_minute(charges: Charges, minute: int) -> Charges:
+    """Select a minute, without the names of others, which would otherwise accumulate."""
+    own = charges.where(charges.rows["request_start_s"] // 60 == minute).compacted()
+    used, own.rows["label"] = np.unique(own.rows["label"], return_inverse=True)
+    return replace(own, labels=[own.labels[each] for each in used.tolist()])
+
+
+def _size_bytes(charges: Charges) -> int:
+    names = len(charges.series) + len(charges.labels) + len(charges.origins)
+    return charges.rows.nbytes + _NAME_BYTES * names

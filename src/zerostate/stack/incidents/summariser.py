@@ -4,28 +4,24 @@ import asyncio
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
-from typing import Final, final
+from typing import Final, TypeAlias, final
 
 import numpy as np
 
 from zerostate.stack.incidents.archive import LOGS, RUNNING, Minute, SummaryArchive
 from zerostate.stack.incidents.database import Database
-from zerostate.stack.incidents.error_logs import error_counts, summarise_errors
+from zerostate.stack.incidents.error_logs import summarise_errors
+from zerostate.stack.incidents.feed import FIRST_SEQUENCE, Entry, FeedState
 from zerostate.stack.incidents.hanging_requests import HangingRequests
 from zerostate.stack.incidents.presence import Presence
 from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.span_reader import MARGIN_S, SpanReader, batches
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import LogQuery
 from zerostate.trace_analysis.changes.detector.replay import Position
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.measure.charges import Charges
 from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
-from zerostate.units import NS_PER_S
-
-RECENT_S: Final = 600
-"""Logs and metrics of an import are awaited for this long after its spans."""
 
 SLICE_S: Final = 5
 """A backlog is summarised for this long, and then evaluated, so that new data does not wait."""
@@ -36,6 +32,9 @@ in every round, so a busy stack would never get to the backlog."""
 
 _STALE: Final = -1
 
+Offer: TypeAlias = Callable[[Sequence[int], Charges, FeedState], None]
+"""Receives the minutes that have been read, so that no other consumer reads them again."""
+
 
 @final
 class Summariser:
@@ -45,116 +44,153 @@ class Summariser:
 
     Attributes:
         counts: The spans of each minute, as last reported by the store.
-        backlog: The spans that remain to be summarised.
+        cursor: The sequence number up to which the changes of the feed are marked.
     """
 
     def __init__(
-        self, database: Database, sources: Sources, problems: Problems
+        self, database: Database, sources: Sources, problems: Problems, offer: Offer
     ) -> None:
         """Load the stored state. Blocks."""
         self._database, self._sources = database, sources
-        self._problems = problems
+        self._problems, self._offer = problems, offer
         self.archive: Final = SummaryArchive(database)
         self.presence: Final = Presence(database)
-        self.reader: Final = SpanReader(sources.samples, problems)
+        self.presence.upgrade()
+        self.reader: Final = SpanReader(sources.samples, problems, extends=True)
         self.position = database.facts("position", Position).get("", Position())
         self.counts: Mapping[int, int] = {}
-        self.backlog = 0
+        self.cursor = database.facts("cursors", int).get("summaries", FIRST_SEQUENCE)
         self.hanging = HangingRequests(sources.running)
-        self._pending: set[int] | None = None
-        self._arrivals: object = object()
-        self._oldest_log_s = 0.0
+        self._feed = FeedState({}, {}, 0, 0)
+        self._pending: set[int] = set()
+        self._pending_logs: set[int] = set()
+        self._due_spans = 0
+
+    @property
+    def backlog(self) -> int:
+        """The spans that remain to be summarised."""
+        return self._due_spans + sum(self.counts.get(n, 1) for n in self.archive.wanted)
 
     def is_pending(self, first_s: float, last_s: float) -> bool:
         """Return whether spans of a range have yet to be summarised."""
         minutes = range(int(first_s // 60), int(last_s // 60) + 1)
-        return any(each in minutes for each in self._pending or ())
+        return any(each in minutes for each in self._pending)
 
     def save_position(self) -> None:
         self._database.update_facts("position", {}, {"": self.position})
 
+    def follow(self, feed: FeedState) -> None:
+        """Mark the minutes that have changed, and those whose requests have new spans. Blocks."""
+        minutes, cursor, is_first = (
+            self.archive.minutes,
+            self.cursor,
+            not self._feed.sequence,
+        )
+        self._feed, self.counts = feed, feed.counts
+        changes = feed.changes_since(0 if is_first else cursor)
+        grown = {
+            number: feed.earliest_arrival_s(number, cursor)
+            for number, each in changes.items()
+            if each.spans and _has_grown(minutes.get(number), each, cursor)
+        }
+        if changes:
+            with self._database.transaction():
+                affected = self._with_dependants(grown)
+                self.invalidate(affected, affected)
+                self.forget([n for n, each in changes.items() if each.deleted > cursor])
+                self._database.update_facts("cursors", {}, {"summaries": feed.sequence})
+        self.cursor = feed.sequence
+        self._pending.update(grown)
+        self._pending_logs.update(
+            n
+            for n, each in changes.items()
+            if each.errors > minutes.get(n, Minute()).logs
+        )
+        if is_first:
+            self._pending.update(n for n, e in minutes.items() if e.spans == _STALE)
+            self._pending_logs.update(n for n, e in minutes.items() if e.logs == _STALE)
+
     async def refresh(self, now_s: float) -> bool:
         """Summarise what has changed, newest first. Return whether anything has."""
-        counts = await self._sources.samples.minute_counts()
-        if counts is not self.counts or self._pending is None:
-            earlier, self.counts = self.counts, counts
-            self._pending = await asyncio.to_thread(self._mark_stale, earlier)
-        # A minute from a clock that is ahead waits until its time has come.
-        due = {each for each in self._pending if each * 60 <= now_s}
-        self.backlog = sum(counts.get(each, 0) for each in due)
-        has_changed, deadline_s = bool(due), math.inf
-        while due and monotonic() < deadline_s:
-            batch = next(batches(due, counts))
+        has_changed, deadline_s = False, math.inf
+        while (due := self._due(now_s)) and monotonic() < deadline_s:
+            batch, has_changed = next(batches(due, self.counts)), True
             if batch[0] * 60 < now_s - LIVE_S:
                 deadline_s = min(deadline_s, monotonic() + SLICE_S)
-            charges = await self.reader.read(batch, counts)
-            later = await asyncio.to_thread(self._store, batch, charges, now_s)
-            self._pending = (self._pending | later).difference(batch)
-            due = (due | {each for each in later if each * 60 <= now_s}).difference(
-                batch
-            )
-            self.backlog = sum(counts.get(each, 0) for each in due)
-        arrivals = self._sources.arrivals()
-        if has_changed or arrivals is None or arrivals != self._arrivals:
-            self._arrivals = arrivals
-            with self._problems.isolate("the summary of log records"):
-                minutes = self._recent_minutes(now_s)
-                has_changed |= await self._refresh_logs(minutes, now_s)
-        return await self._refresh_running(now_s) or has_changed
+            charges = await self.reader.read(batch, self.counts)
+            await asyncio.to_thread(self._store, batch, charges, now_s)
+        await self._restore(now_s, min(deadline_s, monotonic() + SLICE_S))
+        with self._problems.isolate("the summary of log records"):
+            has_changed |= await self._refresh_logs(now_s)
+        has_changed |= await self._refresh_running(now_s)
+        self._due(now_s)
+        return has_changed
 
-    def _mark_stale(self, earlier: Mapping[int, int]) -> set[int]:
-        """Return the minutes to summarise, including those whose requests have new spans."""
-        minutes, counts = self.archive.minutes, self.counts
-        # A count also falls when copies are merged, so it need not reach the summarised one.
-        grown = [
-            number
-            for number, count in counts.items()
-            if number not in minutes
-            or count > min(minutes[number].spans, earlier.get(number, count))
-            if minutes.get(number, Minute()).spans != _STALE
-            or count > earlier.get(number, 0)
-        ]
-        # A few late spans must not replace the summary of a minute whose spans have expired.
-        grown = [
-            n
-            for n in grown
-            if n not in minutes
-            or not minutes[n].is_pruned
-            or 2 * counts[n] >= minutes[n].spans
-        ]
-        self.invalidate([*grown, *self._dependants(grown)])
-        return {*grown, *(n for n, each in minutes.items() if each.spans == _STALE)}
+    def _due(self, now_s: float) -> list[int]:
+        """Return the pending minutes, except those of a clock that is ahead, and count them."""
+        due = [each for each in self._pending if each * 60 <= now_s]
+        self._due_spans = sum(self.counts.get(each, 1) for each in due)
+        return due
 
-    def _dependants(self, changed: Collection[int]) -> set[int]:
-        """Return the other minutes whose requests may have parents or children in `changed`."""
-        minutes, found = self.archive.minutes, set()
-        for number in changed:
-            earlier = range(number - 2 - MAX_REQUEST_S // 60, number)
-            found |= {
-                each
-                for each in earlier
-                if each in minutes and minutes[each].reach_s + MARGIN_S >= number * 60
-            }
-        return found.difference(changed)
+    async def _restore(self, now_s: float, deadline_s: float) -> None:
+        archive = self.archive
+        archive.wanted = {
+            n for n in archive.wanted if archive.minutes.get(n, Minute()).is_coarse
+        }
+        while archive.wanted and monotonic() < deadline_s:
+            batch = next(batches(archive.wanted, self.counts))
+            charges = await self.reader.read(batch, self.counts)
+            summaries = await asyncio.to_thread(self._summaries, batch, charges)
+            await asyncio.to_thread(archive.restore, summaries, now_s)
 
-    def invalidate(self, numbers: Iterable[int]) -> None:
-        """Have minutes summarised again, unless their spans have expired. Blocks."""
-        minutes = self.archive.minutes
+    def _with_dependants(self, changed_s: Mapping[int, float]) -> dict[int, float]:
+        """Add the minutes whose requests may have spans among the changes, with their times."""
+        minutes, found = self.archive.minutes, dict(changed_s)
+        for number, since_s in changed_s.items():
+            for each in range(number - 2 - MAX_REQUEST_S // 60, number):
+                if each in minutes and minutes[each].reach_s + MARGIN_S >= since_s:
+                    found[each] = min(since_s, found.get(each, since_s))
+        return found
+
+    def invalidate(
+        self, numbers: Iterable[int], since_s: Mapping[int, float] | None = None
+    ) -> None:
+        """Have minutes summarised again, unless their spans have expired. Blocks.
+
+        `since_s` has the time before which the spans of a minute are unchanged.
+        """
+        minutes, numbers = self.archive.minutes, set(numbers)
+        for number in numbers:
+            self.reader.outdate(number, since_s[number] if since_s else 0)
+        # A coarse step cannot be corrected in part.
+        coarse = self._coarse_siblings(numbers)
+        refined = {n: minutes[n]._replace(is_coarse=False) for n in coarse}
         stale = {
-            number: minutes[number]._replace(spans=_STALE)
-            for number in numbers
+            number: minutes[number]._replace(spans=_STALE, is_coarse=False)
+            for number in numbers | coarse
             if number in minutes and minutes[number].spans != _STALE
             if not minutes[number].is_pruned
         }
-        if stale:
+        if stale or refined:
             with self._database.transaction():
-                self.archive.update(stale)
+                self.archive.update(refined | stale)
+        self._pending.update(stale)
 
-    def _store(self, batch: Sequence[int], charges: Charges, now_s: float) -> set[int]:
-        """Store the summaries of a batch, and return the later minutes that it outdates."""
-        summaries = dict.fromkeys(batch, Summary())
+    def _coarse_siblings(self, numbers: Iterable[int]) -> set[int]:
+        archive = self.archive
+        siblings = {each for number in numbers for each in archive.siblings(number)}
+        return {each for each in siblings if archive.minutes[each].is_coarse}
+
+    def _summaries(self, batch: Sequence[int], charges: Charges) -> dict[int, Summary]:
+        found = {}
         with CPU_LIMITER, self._problems.isolate("the summary of some minutes"):
-            summaries |= dict(summarise(charges).split(60))
+            found = dict(summarise(charges).split(60))
+        return {number: found.get(number, Summary()) for number in batch}
+
+    def _store(self, batch: Sequence[int], charges: Charges, now_s: float) -> None:
+        """Store the summaries of a batch, and mark the later minutes that it outdates."""
+        summaries = self._summaries(batch, charges)
+        self._offer(batch, charges, self._feed)
         reaches_s = _reaches_s(charges, batch)
         old = {number: self.archive.minutes.get(number, Minute()) for number in batch}
         new = {
@@ -179,47 +215,30 @@ class Summariser:
         with self._database.transaction():
             self.archive.update(new)
             self.invalidate(later)
-            self.presence.remove(batch)
-            self.presence.add(charges)
+            self.presence.replace(batch, charges)
             with CPU_LIMITER:
-                changed = self.archive.replace_spans(
-                    {n: summaries[n] for n in batch}, now_s
-                )
+                changed = self.archive.replace_spans(summaries, now_s)
             self._outdate(changed)
-        return {each for each in later if self.archive.minutes[each].spans == _STALE}
+        self._pending.difference_update(batch)
 
     def _outdate(self, minutes: Iterable[int]) -> None:
         self.position.invalidate((each * 60, each * 60 + 60) for each in minutes)
         self.save_position()
 
-    def _recent_minutes(self, now_s: float) -> tuple[int, int]:
-        """Return the range of the last minutes, and of those that were just summarised."""
-        recent = (
-            n for n, e in self.archive.minutes.items() if e.stored_s > now_s - RECENT_S
-        )
-        return min([int(now_s - RECENT_S) // 60, *recent]), int(now_s) // 60
-
-    async def _refresh_logs(
-        self,
-        minutes: tuple[int, int],
-        now_s: float,
-        differs: Callable[[int, int], bool] = int.__gt__,
-    ) -> bool:
-        logs = self._sources.logs
-        if logs is None:
+    async def _refresh_logs(self, now_s: float) -> bool:
+        # Those of a backlog are summarised with its spans.
+        due = sorted(n for n in self._pending_logs - self._pending if n * 60 <= now_s)
+        if not (due and (logs := self._sources.logs)):
             return False
-        counts, known = await error_counts(logs, *minutes), self.archive.minutes
-        numbers = {
-            *counts,
-            *self.archive.numbers(minutes[0] * 60, minutes[1] * 60 + 60),
+        entries, known = self._feed.entries.items(), self.archive.minutes
+        counts = {
+            n: e.errors for n, e in entries if e.errors and due[0] <= n <= due[-1]
         }
-        old = {number: known.get(number, Minute(stored_s=now_s)) for number in numbers}
-        changed = sorted(n for n in numbers if differs(counts[n], old[n].logs))
-        if not changed:
-            return False
-        summaries = await summarise_errors(logs, changed, counts)
-        new = {number: old[number]._replace(logs=counts[number]) for number in changed}
+        summaries = await summarise_errors(logs, due, counts)
+        old = {number: known.get(number, Minute(stored_s=now_s)) for number in due}
+        new = {n: each._replace(logs=counts.get(n, 0)) for n, each in old.items()}
         await asyncio.to_thread(self._store_events, LOGS, new, summaries)
+        self._pending_logs.difference_update(due)
         return True
 
     async def _refresh_running(self, now_s: float) -> bool:
@@ -243,82 +262,80 @@ class Summariser:
     ) -> None:
         with self._database.transaction():
             self.archive.update(minutes)
+            self.invalidate(self._coarse_siblings(minutes))
             self.archive.replace_events(kind, summaries)
             self._outdate(minutes)
 
-    async def note_expired_logs(self, now_s: float) -> None:
-        """Remember where the log records begin, so that a deletion can tell them from its own."""
-        if self._sources.logs and any(
-            each.logs for each in self.archive.minutes.values()
-        ):
-            page = await self._sources.logs.find(LogQuery(oldest_first=True, limit=1))
-            if not page.is_partial:
-                times_s = (each.record.time_ns / NS_PER_S for each in page.logs)
-                self._oldest_log_s = min(times_s, default=now_s)
-
     def drop_expired(self) -> None:
         """Drop the summaries of expired telemetry, which a deletion cannot search. Blocks."""
-        minutes = self.archive.minutes
+        self.expire(-math.inf)
+        minutes, entries = self.archive.minutes, self._feed.entries
         pruned = [number for number, each in minutes.items() if each.is_pruned]
         unlogged = {
             number: each._replace(logs=0)
             for number, each in minutes.items()
-            if each.logs
+            if each.logs > 0
             and not each.is_pruned
-            and (number + 1) * 60 <= self._oldest_log_s
+            and not entries.get(number, Entry()).errors
         }
         with self._database.transaction():
             self.archive.update(unlogged)
+            self.invalidate(self._coarse_siblings([*unlogged, *pruned]))
             self.archive.replace_events(
                 LOGS, dict.fromkeys([*unlogged, *pruned], Summary())
             )
             self.archive.remove(pruned)
             self.presence.remove(pruned)
 
-    async def shrunken(self) -> list[int]:
-        """Return the minutes that have lost spans or log records since they were summarised."""
-        counts, minutes = (
-            await self._sources.samples.minute_counts(),
-            self.archive.minutes,
-        )
-        found = {
-            n
-            for n, e in minutes.items()
-            if counts.get(n, 0) < e.spans and not e.is_pruned
-        }
-        logged = [number for number, each in minutes.items() if each.logs]
-        if logged and self._sources.logs:
-            logs = await error_counts(self._sources.logs, min(logged), max(logged))
-            found |= {
-                number for number in logged if logs[number] < minutes[number].logs
-            }
-        return sorted(found)
+    def partly_expired(self) -> list[int]:
+        """Return the minutes whose summaries describe both stored and expired telemetry."""
+        return [
+            number
+            for number, each in self._feed.entries.items()
+            if each.expired and (own := self.archive.minutes.get(number))
+            if each.spans < own.spans or each.errors < own.logs
+        ]
 
-    async def forget(self, numbers: Sequence[int], now_s: float) -> None:
-        """Summarise minutes again from the telemetry that a deletion has left."""
-        stale = {*numbers, *self._dependants(numbers), *(each + 1 for each in numbers)}
-        await asyncio.to_thread(self.invalidate, stale)
-        self._pending = None
-        await self._refresh_logs((numbers[0], numbers[-1]), now_s, int.__ne__)
+    def forget(self, numbers: Collection[int]) -> None:
+        """Have minutes summarised again from the telemetry that a deletion has left. Blocks."""
+        minutes = self.archive.minutes
+        logged = [each for each in numbers if each in minutes and minutes[each].logs]
+        with self._database.transaction():
+            affected = self._with_dependants({each: each * 60 for each in numbers})
+            self.invalidate([*affected, *(each + 1 for each in numbers)])
+            self.archive.update({n: minutes[n]._replace(logs=_STALE) for n in logged})
+        self._pending_logs.update(logged)
 
-    def expire(self, oldest_s: float) -> bool:
-        """Coarsen the minutes whose spans are gone, and drop the old ones among them. Blocks."""
+    def expire(self, oldest_s: float, affordable_s: float = 0) -> bool:
+        """Prune the minutes whose spans are gone, and drop the old ones among them. Blocks."""
         minutes = self.archive.minutes
         gone = [
             n for n, e in minutes.items() if n not in self.counts and e.spans != _STALE
         ]
         old = {n for n in gone if min(n * 60 + 60, minutes[n].stored_s) < oldest_s}
+        old.update(each for each in gone if each * 60 < affordable_s)
         pruned = [
             n
             for n in gone
             if n not in old and minutes[n].spans and not minutes[n].is_pruned
         ]
+        for number in (*old, *pruned):
+            self.reader.outdate(number, 0)
         if old or pruned:
             with self._database.transaction():
                 self.archive.prune(pruned)
                 self.archive.remove(old)
                 self.presence.remove(old)
         return bool(old or pruned)
+
+
+def _has_grown(summarised: Minute | None, entry: Entry, cursor: int) -> bool:
+    if summarised is None:
+        return True
+    # A few late spans must not replace the summary of a minute whose spans have expired.
+    if summarised.is_pruned:
+        return 2 * entry.spans >= summarised.spans
+    return entry.arrived > cursor
 
 
 def _reaches_s(charges: Charges, batch: Sequence[int]) -> dict[int, float]:

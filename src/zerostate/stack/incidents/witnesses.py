@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple, final
 
+from zerostate.stack.incidents.feed import RECENT_S
 from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.summariser import RECENT_S, Summariser
+from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.store import LogQuery
 from zerostate.trace_analysis.changes.detector.records import Change, Hold
 from zerostate.trace_analysis.changes.facts import define

@@ -348,6 +348,14 @@ export interface ErrorSample {
   startTimeUnixNano: string;
 }
 
+export interface EvaluationState {
+  current: boolean;
+  ageSeconds: number;
+  /** the current phase, or the one in which the task stopped */
+  progress?: number;
+  storedBytes: number;
+}
+
 export interface ExampleSpan {
   traceId: string;
   spanId: string;

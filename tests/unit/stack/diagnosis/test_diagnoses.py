@@ -9,6 +9,7 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from kit.stack.traffic import during, traffic
 from zerostate.stack.diagnosis import error_search, latency_findings
+from zerostate.stack.incidents import error_history
 from zerostate.stack.otlp import Event, SpanKind
 
 _RANGE = {"start": str(T0_NS), "end": str(T0_NS + 60 * 10**9)}
@@ -101,6 +102,7 @@ def test_burst_does_not_hide_error_that_differs_only_in_its_stack_trace():
 
 def test_error_with_countless_messages_leaves_room_for_others(monkeypatch):
     monkeypatch.setattr(error_search, "MAX_DIAGNOSED_TRACES", 5)
+    monkeypatch.setattr(error_history, "_PAST_EFFORT", 1)
     burst = [_failure(n, "user " + "x" * n) for n in range(2, 30)]
 
     body = _get("errors", of_service("shop", _failure(1, "full", "OSError"), *burst))

@@ -57,7 +57,7 @@ async def _errors(stack):
     errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
     assert await errors.history.catch_up(inf)
     window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
-    return (await error_groups(errors.search, window))[0]
+    return error_groups(await errors.search.search(window), window).body
 
 
 def test_sample_has_the_first_traces_that_fit():
@@ -128,14 +128,14 @@ def test_request_diagnoses_more_errors_than_fit_at_once():
         reader = stack.store.reader
         window = await Window.load(reader, (T0_NS, T0_NS + MINUTE_NS))
         with ResultMemory(2 * _SHARE_BYTES).request():
-            return await FailureSearch(reader, None, stack.clock).search(window)
+            return await FailureSearch(reader, None).search(window)
 
     chats = (
         replace(each, name=name)
         for each, name in zip(_chats(12), "abcdefghijkl", strict=True)
     )
 
-    assert len(_run(scenario, *chats).diagnosed) == 12
+    assert len(_run(scenario, *chats).causes) == 12
 
 
 def test_errors_of_traces_that_do_not_fit_are_still_counted(monkeypatch):

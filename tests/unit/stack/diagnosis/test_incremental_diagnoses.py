@@ -132,9 +132,8 @@ def test_traces_are_loaded_again_only_after_a_change_or_deletion(tmp_path, monke
             await store.write(_callees([2]))
             assert await loads() == [2, 2]
             store.reader.invalidate()
-            loaded.clear()
-            await _get(app, "errors")
-            assert sorted(loaded) == [1, 2]
+            await _erase(store, Deletion(KeySet([trace_id(1)])))
+            assert await loads() == [2, 2]
 
     asyncio.run(run())
 

@@ -12,6 +12,7 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.diagnosis import error_search, fitting, logged_errors
 from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.incidents import error_history
 from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.error_table import (
     PERIOD_NS,
@@ -76,6 +77,7 @@ def test_skipped_trace_concerns_the_next_day_of_the_failing_services(monkeypatch
 
 def test_shapes_beyond_the_sample_are_no_gap(monkeypatch):
     monkeypatch.setattr(error_search, "MAX_DIAGNOSED_TRACES", 1)
+    monkeypatch.setattr(error_history, "_PAST_EFFORT", 1)
     spans = of_service("api", _failed(1, "first", 0), _failed(2, "second", 0))
 
     assert _run(_incomplete, spans) == set()
@@ -103,7 +105,7 @@ def test_gap_of_a_timeout_is_searched_again_with_a_delay(monkeypatch):
         states = []
         for delay_s in (60, 7_200):
             stack.clock.now_s += delay_s
-            await errors.history._upkeep()
+            await errors.history.advance()
             states.append(await _incomplete(stack, errors))
         return states
 

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from kit.stack.incidents import expire
 from kit.stack.logs import exception_record, log_request
 from kit.stack.spans import T0_NS, batch, of_service, span
 from unit.stack.incidents.test_error_triage import exception, with_stack
@@ -104,19 +105,19 @@ def test_history_outlasts_its_spans_while_the_error_continues(with_stack):
         group = await _old_and_new(stack)
         history = stack.triage.history
         # Outside a deletion, a loss of spans is retention.
-        await _erase(stack, 1)
-        await history._upkeep()
+        await expire(stack, [span(1, 1).trace_id])
+        await history.advance()
         assert (await stack.groups())[0]["history"] == group["history"]
         # A deletion cannot search the expired spans, so their names go.
         await history.erase_deleted()
         [erased] = await stack.groups()
         assert erased["firstSeenUnixNano"] == group["firstSeenUnixNano"]
         assert erased["firstVersion"] == ""
-        await _erase(stack, 2)
-        await history._upkeep()
+        await expire(stack, [span(2, 1).trace_id])
+        await history.advance()
         assert (await stack.triage.history_of(group["id"]))["environments"]
         stack.clock.advance(2 * DAY_S)
-        await history._upkeep()
+        await history.advance()
         assert (await stack.triage.history_of(group["id"]))["environments"] == []
 
     with_stack(scenario)
@@ -152,8 +153,8 @@ def test_backlog_shrinks_while_new_spans_take_an_entire_slice(with_stack, monkey
             stack.clock.advance(3_600)
         for _ in range(3):
             await stack.fail("KeyError")
-            await stack.triage.history._round()
-        assert stack.triage.history._backlog == 0
+            await stack.triage.history.advance()
+        assert stack.triage.history.backlog == 0
 
     with_stack(scenario)
 
@@ -172,7 +173,7 @@ def test_damage_that_the_history_finds_too_fails_no_round(with_stack, monkeypatc
         monkeypatch.setattr(ErrorTable, "periods", Mock(side_effect=damage))
         monkeypatch.setattr(evaluator, "_rebuild", rebuild_while_reported_again)
 
-        await history._upkeep()
+        await history.advance()
 
         assert evaluator.health.failures == 0
         assert history.table.periods()
@@ -185,8 +186,16 @@ def test_database_of_format_1_gains_the_history(with_stack, tmp_path):
         await _old_and_new(stack)
         stack.listing.evaluator.close()
         with closing(sqlite3.connect(tmp_path / "incidents.db")) as db:
+            for table in (
+                "errors",
+                "error_periods",
+                "digests",
+                "feed",
+                "presence_hours",
+            ):
+                db.execute(f"drop table {table}")
             db.executescript(
-                "drop table errors; drop table error_periods; drop table results;"
+                "alter table minutes drop column is_coarse; delete from facts;"
                 "pragma user_version=1"
             )
         stack.restart()
@@ -272,6 +281,11 @@ def test_deletion_fails_if_the_logged_exceptions_cannot_be_counted(
 
     async def scenario(stack):
         await _old_and_new(stack)
+        ids = {"trace_id": span(1, 1).trace_id}
+        record = exception_record("KeyError", "", T0_NS, **ids)
+        await stack.store.log_writer.write_protobuf(log_request(record))
+        await stack.groups()
+        await _erase(stack, 1)
         monkeypatch.setattr(stack.listing.evaluator.sources.logs, "volume", time_out)
         with pytest.raises(QueryDeadlineError):
             await stack.triage.history.erase_deleted()
@@ -286,8 +300,8 @@ def test_deletion_erases_the_environments_that_only_expired_spans_had(with_stack
         stack.clock.advance(DAY_S)
         await stack.fail("KeyError", environment="production")
         [group] = await stack.groups()
-        await _erase(stack, 1)
-        await stack.triage.history._upkeep()
+        await expire(stack, [span(1, 1).trace_id])
+        await stack.triage.history.advance()
         await stack.triage.history.erase_deleted()
         remaining = await stack.triage.environments(group["id"])
         assert [each["environment"] for each in remaining] == ["production"]
@@ -336,8 +350,8 @@ def test_a_round_searches_one_slice_of_a_backlog(with_stack, monkeypatch):
         for _ in range(3):
             await stack.fail("KeyError")
             stack.clock.advance(3_600)
-        await stack.triage.history._round()
+        await stack.triage.history.advance()
         assert len(searches) == 1
-        assert stack.triage.history._backlog
+        assert stack.triage.history.backlog
 
     with_stack(scenario)

@@ -7,7 +7,7 @@ from math import inf
 
 import pytest
 
-from kit.stack.incidents import brief, briefs, erase, stored, watched
+from kit.stack.incidents import brief, briefs, erase, expire, stored, watched
 from kit.stack.recording import Recording, records
 from zerostate.stack.incidents import archive
 from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
@@ -45,7 +45,7 @@ def test_incident_outlives_its_spans_for_the_longer_retention(retention, kept_s)
         async with watched(spans.batch(), retention=retention) as stack:
             [incident] = await stack.incidents(400)
             assert not stack.listing.evaluator.has_expired_history()
-            await erase(stack, traces.values())
+            await expire(stack, traces.values())
             assert await stack.incidents(600) == [incident]
             assert stack.listing.evaluator.has_expired_history()
             stack.restart()
@@ -63,7 +63,7 @@ def test_summaries_expire_after_the_retention_of_spans():
     async def run():
         async with watched(spans.batch(), retention=Retention(1_000, 5_000)) as stack:
             await stack.body(400)
-            await erase(stack, traces.values())
+            await expire(stack, traces.values())
             assert (await stack.body(900))["analysedMinutes"] == 4
             later = await stack.body(1_400)
             assert (later["analysedMinutes"], later["lastRequestUnixNano"]) == (0, None)
@@ -90,7 +90,7 @@ def test_open_incident_outlasts_both_retention_periods():
             for now_s in range(1_500, 4_501, 1_500):
                 await stack.store.write(spans.batch(now_s - 1_500, now_s))
                 await stack.body(now_s)
-                await erase(stack, [traces[at] for at in range(0, now_s - 1_020, 20)])
+                await expire(stack, [traces[at] for at in range(0, now_s - 1_020, 20)])
                 [incident] = await stack.incidents(now_s + 100)
             assert brief(incident) == ("mysql", "ongoing", 300, None, 210, 210)
             assert " failed with refused; " in incident["summary"]
@@ -107,7 +107,7 @@ def test_baseline_outlives_its_spans():
     async def run():
         async with watched(spans.batch(end_s=900)) as stack:
             await stack.body(1_000)
-            await erase(stack, traces.values())
+            await expire(stack, traces.values())
             await stack.body(2_000)
             stack.restart()
             await stack.store.write(spans.batch(900))
@@ -160,7 +160,7 @@ def test_deletion_in_progress_is_not_taken_for_expiry():
     async def run():
         async with watched(spans.batch()) as stack:
             await stack.body(1_000)
-            stack.listing.evaluator.is_deleting = lambda: True
+            stack.listing.evaluator.feed.is_deleting = lambda: True
             await erase(stack, traces.values())
             await stack.body(2_000)
             await stack.listing.evaluator.erase_deleted()
@@ -235,7 +235,7 @@ def test_incidents_without_spans_survive_damage_that_shows_later(monkeypatch):
     async def run():
         async with watched(spans.batch()) as stack:
             [incident] = await stack.incidents(400)
-            await erase(stack, traces.values())
+            await expire(stack, traces.values())
             await stack.body(500)
             _damage(stack.directory / INCIDENTS_FILE, "summaries")
             await stack.store.write(Recording().serve("web GET", [590]).batch())
@@ -305,7 +305,7 @@ def test_replay_keeps_an_incident_whose_spans_have_expired():
     async def run():
         async with watched(spans.batch()) as stack:
             [incident] = await stack.incidents(400)
-            await erase(stack, traces.values())
+            await expire(stack, traces.values())
             await stack.body(500)
             await stack.store.write(Recording().serve("shop GET", [-100]).batch())
             assert await stack.incidents(510) == [incident]
@@ -341,7 +341,7 @@ def test_round_during_a_deletion_does_not_take_it_for_expiry():
     async def run():
         async with watched(spans.batch(end_s=170)) as stack:
             await stack.body(170)
-            stack.listing.evaluator.is_deleting = lambda: True
+            stack.listing.evaluator.feed.is_deleting = lambda: True
             await erase(stack, [traces[at] for at in range(135, 165)])
             await stack.store.write(spans.batch(170, 175))
             await stack.body(300)
@@ -361,7 +361,7 @@ def test_deletion_drops_the_summaries_of_evicted_spans_but_not_their_incidents()
             await stack.store.logs.write_protobuf(records("failed", range(100, 140)))
             await stack.body(9_100)
             logs = await stack.store.eraser.find_logs(LogQuery(), 1_000)
-            await erase(stack, [*traces.values(), secret.trace_id], logs.counts)
+            await expire(stack, [*traces.values(), secret.trace_id], logs.counts)
             await stack.body(9_900)
             await erase(stack, [other.trace_id])
             await stack.listing.evaluator.erase_deleted()
@@ -381,7 +381,7 @@ def test_late_span_does_not_replace_the_summary_of_an_evicted_minute():
     async def run():
         async with watched(spans.batch(end_s=200), retention=Retention(10**5)) as stack:
             await stack.body(300)
-            await erase(stack, traces.values())
+            await expire(stack, traces.values())
             await stack.body(700)
             await stack.store.write(spans.batch(200))
             return await stack.incidents(800)

@@ -5,14 +5,23 @@ from contextlib import asynccontextmanager
 from itertools import count
 from types import SimpleNamespace
 
+import httpx
 import pytest
+from starlette.applications import Starlette
 
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording, gauge
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.api.routes import query_routes
 from zerostate.stack.diagnosis.evidence import EvidenceReader
-from zerostate.stack.incidents import evaluator, explainer, span_reader, summariser
-from zerostate.stack.incidents.evaluator import INTERVAL_S
+from zerostate.stack.incidents import (
+    explainer,
+    scheduler,
+    span_reader,
+    summariser,
+)
+from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.incidents.scheduler import INTERVAL_S, POLL_INTERVAL_S, Scheduler
 from zerostate.stack.server import periodic
 from zerostate.trace_analysis.changes.detector import replay
 
@@ -41,7 +50,7 @@ def timer(monkeypatch):
     # The store's tasks must keep the real function.
     own = SimpleNamespace(**vars(asyncio) | {"sleep": timer.sleep})
     monkeypatch.setattr(periodic, "asyncio", own)
-    monkeypatch.setattr(evaluator, "monotonic", lambda: timer.now_s)
+    monkeypatch.setattr(scheduler, "monotonic", lambda: timer.now_s)
     return timer
 
 
@@ -55,7 +64,9 @@ async def _running(*batches):
     """Yield a `Watched`, its evaluator, and the task that runs it."""
     async with watched(*batches) as stack:
         stack.clock.now_s = 200
-        task = asyncio.create_task(stack.listing.evaluator.run())
+        stack.errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
+        runner = Scheduler(stack.listing.evaluator, stack.errors.history)
+        task = asyncio.create_task(runner.run())
         try:
             yield stack, stack.listing.evaluator, task
         finally:
@@ -63,26 +74,71 @@ async def _running(*batches):
             await asyncio.wait([task])
 
 
-def test_incidents_are_found_at_intervals_without_a_reader(timer):
+def test_round_starts_after_new_data_or_the_interval(timer):
     async def run():
         async with _running() as (stack, running, _):
-            assert await timer.sleeps_s.get() == INTERVAL_S
+            has_results = running.subscribe()
+            assert await timer.sleeps_s.get() == POLL_INTERVAL_S
+            has_results.clear()
+            await timer.wake(1)
+            assert (running.health.rounds, has_results.is_set()) == (1, False)
             await stack.store.write(_outage().batch())
-            assert (running.health.rounds, len(running.results.incidents)) == (1, 0)
-            assert await timer.wake(INTERVAL_S) == INTERVAL_S
-            assert (running.health.rounds, len(running.results.incidents)) == (2, 1)
+            await timer.wake(2)
+            assert (len(running.results.incidents), has_results.is_set()) == (1, True)
+            await timer.wake(1 + INTERVAL_S)
+            assert running.health.rounds == 2
+            await timer.wake(2 + INTERVAL_S)
+            assert running.health.rounds == 3
 
     asyncio.run(run())
 
 
-def test_read_postpones_the_next_round(timer):
+def test_expensive_rounds_do_not_start_early(timer, monkeypatch):
+    async def expensive(_):
+        starts_s.append(timer.now_s)
+        timer.now_s += 2
+
+    starts_s = []
+    monkeypatch.setattr(Scheduler, "advance", expensive)
+
     async def run():
-        async with _running() as (_, running, _):
+        async with _running() as (stack, _, _):
             await timer.sleeps_s.get()
-            timer.now_s = 15
-            assert await running.catch_up()
-            assert await timer.wake(INTERVAL_S) == 15
-            assert running.health.rounds == 2
+            while timer.now_s < 3 * INTERVAL_S:
+                stack.store.journal.note_write()
+                await timer.wake(timer.now_s + 1)
+
+    asyncio.run(run())
+
+    assert starts_s == [0, 3, 3 + INTERVAL_S, 3 + 2 * INTERVAL_S]
+
+
+def test_only_a_request_that_waits_starts_a_round(timer):
+    async def run():
+        async with _running() as (stack, running, _):
+            routes = query_routes(
+                stack.store.reader,
+                stack.clock,
+                errors=stack.errors,
+                finder=stack.listing,
+            )
+            transport = httpx.ASGITransport(Starlette(routes=routes))
+            client = httpx.AsyncClient(transport=transport, base_url="http://s/api/zs")
+
+            async def views(**params):
+                incidents, errors, state = [
+                    (await client.get(name, params=params)).json()
+                    for name in ("incidents", "errors", "evaluation")
+                ]
+                counts = len(incidents["incidents"]), len(errors["groups"])
+                return *counts, state["current"], state["ageSeconds"]
+
+            await timer.sleeps_s.get()
+            await stack.store.write(_outage().batch())
+            stack.clock.now_s += 7
+            assert await views(wait="false") == (0, 0, False, 7)
+            assert running.health.rounds == 1
+            assert await views() == await views(wait="false") == (1, 1, True, 0)
 
     asyncio.run(run())
 

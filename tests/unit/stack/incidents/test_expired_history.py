@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, closing
 import pytest
 
 from kit.stack.deletion import files_with
-from kit.stack.incidents import briefs, erase, watched
+from kit.stack.incidents import briefs, expire, watched
 from kit.stack.recording import Recording, records
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.app.incident_backup import copy_incidents
@@ -41,7 +41,7 @@ async def history():
     add_outage(spans, 8_000, "carol")
     async with watched(spans.batch()) as stack:
         await stack.body(8_400)
-        await erase(stack, expired)
+        await expire(stack, expired)
         incidents = await stack.incidents(9_000)
         assert len(incidents) == 3
         yield stack, incidents
@@ -176,7 +176,7 @@ def test_recovery_during_a_deletion_restores_no_deleted_text():
     async def run():
         async with watched(spans.batch()) as stack:
             await stack.body(1_000)
-            await erase(stack, traces)
+            await expire(stack, traces)
             stack.listing.evaluator.damage = DamagedError("malformed")
             await stack.listing.evaluator.erase_deleted()
             assert files_with(stack.directory, "alice") == [KEPT]
@@ -210,7 +210,7 @@ def test_erased_outage_that_is_still_open_recovers():
     async def run():
         async with watched(spans.batch(end_s=2_900)) as stack:
             await stack.body(2_800)
-            await erase(stack, [each.trace_id for each in traces[:180]])
+            await expire(stack, [each.trace_id for each in traces[:180]])
             await stack.body(2_900)
             await erase_history(stack)
             await stack.store.write(spans.batch(2_900))
@@ -236,7 +236,7 @@ def test_erasure_covers_logged_errors_and_stopped_jobs():
             await stack.store.logs.write_protobuf(logs)
             await stack.body(9_000)
             matches = await stack.store.eraser.find_logs(LogQuery(), 100)
-            await erase(stack, [each.trace_id for each in traces], matches.counts)
+            await expire(stack, [each.trace_id for each in traces], matches.counts)
             before = await stack.incidents(9_100)
             assert [each["symptom"] for each in before] == ["logging_errors", "silent"]
             await erase_history(stack)

@@ -27,6 +27,7 @@ from zerostate.trace_analysis.changes.wording import TEMPLATES
 
 CLASSES = {
     "changes": Change,
+    "cursors": int,
     "episodes": _Explained,
     "charts": _Charted,
     "holds": Judgement,
@@ -138,10 +139,16 @@ def test_released_rows_are_read_and_written_without_loss(directory, tmp_path):
         (old, records.encode_fact(name, records.decode_fact(name, old, CLASSES[name])))
         for name, old in facts
     ]
-    pairs += [
-        (old, records.encode_summary(records.decode_summary(old)))
-        for (old,) in summaries
-    ]
+    for (old,) in summaries:
+        new = records.decode_summary(
+            records.encode_summary(records.decode_summary(old))
+        )
+        fields = [
+            list(map(list, new.series)),
+            new.cells.tobytes(),
+            new.messages.tobytes(),
+        ]
+        assert fields == msgspec.msgpack.decode(zlib.decompress(old))
 
     assert {"changes", "episodes"} <= dict(facts).keys()
     for pair in pairs:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kit.stack.incidents import erase, stored, watched
+from kit.stack.incidents import erase, expire, stored, watched
 from kit.stack.reasons import FAULT, logged, metric, requests, slow, slowdown
 from kit.stack.recording import Recording
 from zerostate.errors import StoreUnavailableError
@@ -184,7 +184,7 @@ def test_value_of_deleted_traces_leaves_the_reasons(now_s):
         async with watched(spans.batch()) as stack:
             assert await _kinds(stack, now_s) == ["attribute"]
             assert b"alice" in stored(stack)
-            await erase(stack, traces)
+            await expire(stack, traces)
             await stack.listing.evaluator.erase_deleted()
             assert b"alice" not in stored(stack)
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kit.stack.incidents import briefs, erase, mechanism, stored, watched
+from kit.stack.incidents import briefs, erase, expire, mechanism, stored, watched
 from kit.stack.reasons import (
     FAULT,
     TIMES,
@@ -333,7 +333,7 @@ def test_deletion_removes_a_logged_exception_after_its_spans_have_expired():
             await stack.store.logs.write_protobuf(records)
             assert "with KeyError: secret" in str(await stack.incidents(1_000))
             await stack.body(8_000)
-            await erase(stack, traces=traces.values())
+            await expire(stack, traces=traces.values())
             await stack.body(9_000)
             found = await stack.store.eraser.find_logs(LogQuery(words=("lookup",)), 100)
             await erase(stack, logs=found.counts)

@@ -14,6 +14,7 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.access.audit import record_triage
 from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.responses import json_response, v3_errors
+from zerostate.stack.api.shared_views import waits
 from zerostate.stack.diagnosis.schemas import ErrorGroup, ErrorGroupState
 from zerostate.stack.incidents.error_triage import STATES, ErrorTriage, find_group
 from zerostate.stack.store import Reader
@@ -53,7 +54,7 @@ class ErrorGroupsApi:
         statuses = _STATUSES[_choice(params, "status", _STATUSES, "all")]
         order = _ORDERS[_choice(params, "sort", _ORDERS, "impact")]
         window = await parse_window(params, self._reader, self._clock.wall_ns())
-        grouping = await self._triage.groups(window)
+        grouping = await self._triage.groups(window, waits=waits(request))
         service = params.get("service", "")
         names = {service, *window.named(service).values()}
         groups = [
@@ -72,7 +73,7 @@ class ErrorGroupsApi:
 
     async def _history(self, request: Request) -> Response:
         key = request.path_params["group_id"].lower()
-        return json_response(await self._triage.history_of(key))
+        return json_response(await self._triage.history_of(key, waits=waits(request)))
 
     async def _decide(self, request: Request) -> Response:
         params = request.query_params

@@ -1,6 +1,6 @@
 """Findings endpoints: those of one trace, and those of a time range, ranked."""
 
-from dataclasses import replace
+from contextlib import suppress
 from typing import final
 
 from starlette.requests import Request
@@ -8,11 +8,13 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
+from zerostate.errors import StoreError
 from zerostate.semconv import spans
 from zerostate.stack.api.native.task_network.jobs import JobsApi
 from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import json_response, v3_errors
+from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.diagnosis.explained_findings import explaining_incident
 from zerostate.stack.diagnosis.findings import FindingRanker, findings_of_trace
@@ -64,12 +66,21 @@ class FindingsApi:
     async def _ranked(self, request: Request) -> Response:
         params = request.query_params
         window = await parse_window(params, self._reader, self._clock.wall_ns())
-        window = replace(window, results=await self._finder.evaluator.stored.open())
-        body = await self._ranker.findings(window, params.get("service", ""))
+        evaluator, stored = self._finder.evaluator, None
+        # The evaluator reports a database that fails.
+        with suppress(StoreError), evaluator.reporting_damage():
+            if waits(request):
+                await evaluator.feed.poll()
+            stored = await evaluator.findings.tally(
+                window.requested_start_ns, window.end_ns
+            )
+        body = await self._ranker.findings(window, params.get("service", ""), stored)
         param = get_param(params, "incidents")
-        if param and parse_bool(*param):
+        if param and parse_bool(*param) and body["findings"]:
             times = window.start_ns, window.end_ns
-            found = await self._finder.incidents(times, "", window.environment)
+            found = await self._finder.incidents(
+                times, "", window.environment, waits=waits(request)
+            )
             body["findings"] = [
                 each | {"incidentId": key}
                 if (key := explaining_incident(each, found["incidents"]))

@@ -11,6 +11,7 @@ from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.access.audit import actor_name, record_triage
 from zerostate.stack.api.responses import json_response, v3_errors
+from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.diagnosis.incident_schemas import Incident
 from zerostate.stack.incidents.acknowledgements import OPEN
@@ -59,6 +60,7 @@ class IncidentsApi:
             range_ns(params, self._clock.wall_ns()),
             params.get("service", ""),
             params.get("environment", ""),
+            waits=waits(request),
         )
         return json_response(body)
 
@@ -66,11 +68,15 @@ class IncidentsApi:
         return json_response(await self._find(request))
 
     async def _changes(self, request: Request) -> Response:
-        body = await self._finder.changes(request.path_params["incident_id"])
+        body = await self._finder.changes(
+            request.path_params["incident_id"], waits=waits(request)
+        )
         return json_response(_found(body))
 
     async def _transitions(self, request: Request) -> Response:
-        body = await self._finder.transitions(request.path_params["incident_id"])
+        body = await self._finder.transitions(
+            request.path_params["incident_id"], waits=waits(request)
+        )
         return json_response(_found(body))
 
     async def _decide(self, action: str, request: Request) -> Response:
@@ -88,7 +94,11 @@ class IncidentsApi:
             self.decisions += 1
 
     async def _find(self, request: Request) -> Incident:
-        return _found(await self._finder.incident(request.path_params["incident_id"]))
+        return _found(
+            await self._finder.incident(
+                request.path_params["incident_id"], waits=waits(request)
+            )
+        )
 
 
 def _found(body: _Body | None) -> _Body:

@@ -9,7 +9,6 @@ from typing import Final, NamedTuple, Protocol, TypeAlias, final
 import pyarrow as pa
 
 from zerostate.stack.store.aggregates.failure_shapes import failed_traces_of
-from zerostate.stack.store.capabilities.stored_results import StoredResults
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.evaluation.matching import all_of
@@ -48,16 +47,11 @@ _MEDIAN: Final = MetricsFunction(
 
 
 class SpanRange(NamedTuple):
-    """The spans that match a condition and start in an inclusive range.
-
-    Attributes:
-        results: Where an analysis may find and store its results for parts of the range.
-    """
+    """The spans that match a condition and start in an inclusive range."""
 
     condition: Expression | None
     first_ns: int
     last_ns: int
-    results: StoredResults | None = None
 
     def query(self, limit: int) -> TraceQuery:
         return TraceQuery(

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Protocol, final
 
@@ -42,14 +42,6 @@ class SpanSamples(Protocol):
 
         The result is the same object until it changes. The copies of a span MAY be counted
         until they are merged.
-        """
-
-    @property
-    def unsealed_minutes(self) -> Collection[int]:
-        """The minutes of the last `minute_counts` that have spans in a memtable.
-
-        Their counts do not identify their spans: copies may still be merged, and a scope of
-        `repeatable_reads` may not see the newest.
         """
 
     async def of_period(self, first_ns: int, last_ns: int) -> Spans:
@@ -140,8 +132,6 @@ def _origin(origin: SpanOrigin) -> Origin:
 @final
 class PlainSamples:
     """The reference implementation, for any `Reader`."""
-
-    unsealed_minutes: Final = ()
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader

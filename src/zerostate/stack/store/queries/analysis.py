@@ -34,7 +34,6 @@ from zerostate.stack.store.queries.backend import (
 )
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.failed_spans import failed_traces_query
-from zerostate.stack.store.queries.period_tables import period_tables
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
 from zerostate.stack.store.queries.titles import find_titles
@@ -138,44 +137,18 @@ def _sizes(
     return {key: TraceSize(count, total_ns) for key, count, total_ns in rows}
 
 
-class _TruncatedError(Exception):
-    """The failed traces of a range exceed a limit. `table` has the newest."""
-
-    def __init__(self, parts: Sequence[pa.Table]) -> None:
-        self.table: Final = merge_failed_traces(parts)
-
-
 def _failed_traces(
     spans: SpanRange, limit: int, timeout_s: float, snapshot: BackendSnapshot
 ) -> FailedTraces:
     snapshot = snapshot.with_deadline(monotonic() + timeout_s)
-    compute = partial(_all_failed_traces, snapshot, limit)
-    parts: list[pa.Table] = []
-    try:
-        for part in period_tables(spans, "failed", compute):
-            parts.append(_since(part, spans.first_ns))
-            if sum(map(len, parts)) > limit:
-                return merge_failed_traces(parts)[:limit], True
-    except _TruncatedError as error:
-        parts.append(_since(error.table, spans.first_ns))
-        return merge_failed_traces(parts)[:limit], True
-    return merge_failed_traces(parts), False
 
-
-def _since(table: pa.Table, first_ns: int) -> pa.Table:
-    return table.filter(table["last_ns"].to_numpy() >= first_ns)
-
-
-def _all_failed_traces(
-    snapshot: BackendSnapshot, limit: int, spans: SpanRange
-) -> pa.Table:
     def shapes(part: BackendSelection) -> pa.Table:
         query = partial(failed_traces_query, snapshot.dialect, MAX_FAILED_TRACES + 1)
         with suppress(TooManySpansError):
             return part.table(*query(grouped=True), SCHEMA)
         return part.table(*query(grouped=False), SCHEMA)
 
-    parts: list[pa.Table] = []
+    parts, is_truncated = list[pa.Table](), False
     try:
         for part in snapshot.partial_results(spans, "failed", shapes):
             if (inside := _inside(part, spans)) is None:
@@ -186,15 +159,13 @@ def _all_failed_traces(
                 break
             parts.append(inside)
             # The statement's own limit may have cut off traces in the range.
-            if len(part) > MAX_FAILED_TRACES:
-                raise _TruncatedError(parts)
-            if sum(map(len, parts)) > limit:
+            is_truncated = len(part) > MAX_FAILED_TRACES
+            if is_truncated or sum(map(len, parts)) > limit:
                 break
-    except (QueryDeadlineError, TooManySpansError) as error:
-        raise _TruncatedError(parts) from error
-    if sum(map(len, parts)) > limit:
-        raise _TruncatedError(parts)
-    return pa.concat_tables([SCHEMA.empty_table(), *parts])
+    except (QueryDeadlineError, TooManySpansError):
+        is_truncated = True
+    is_truncated |= sum(map(len, parts)) > limit
+    return merge_failed_traces(parts)[:limit], is_truncated
 
 
 def _inside(part: pa.Table, spans: SpanRange) -> pa.Table | None:
@@ -227,12 +198,9 @@ def _split(
         values = rows.reshape(-1, len(_HISTOGRAM_NAMES)).T
         return pa.table(list(values), _HISTOGRAM_NAMES)
 
-    def of_range(period: SpanRange) -> pa.Table:
-        parts = snapshot.partial_results(period, (by, step_ns), histograms)
-        return _steps_inside(list(parts), period)
-
     snapshot = snapshot.with_deadline(monotonic() + DEFAULT_TIMEOUT_S)
-    table = _steps_inside(list(period_tables(spans, (by, step_ns), of_range)), spans)
+    parts = snapshot.partial_results(spans, (by, step_ns), histograms)
+    table = _steps_inside(list(parts), spans)
     is_met, buckets, steps, weights, totals_ns, offsets_ns = (
         column.to_numpy() for column in table.columns
     )
@@ -245,7 +213,7 @@ def _split(
 
 
 def _step_ns(spans: SpanRange) -> int:
-    """Return a step that, in a range long enough to have periods, never crosses their ends."""
+    """Return a step that similar ranges share, and with it their cached histograms."""
     most_ns, step_ns = (spans.last_ns - spans.first_ns) // _MIN_STEPS, 5 * MINUTE_NS
     while step_ns > max(1, most_ns):
         step_ns //= 2
@@ -263,7 +231,7 @@ def _steps_inside(parts: Sequence[pa.Table], spans: SpanRange) -> pa.Table:
     is_inside = (starts_ns >= spans.first_ns - NS_PER_US) & (
         starts_ns <= spans.last_ns + NS_PER_US
     )
-    # That tolerance must not admit the first step of the next period.
+    # That tolerance must not admit the first step after the range.
     is_inside &= steps < spans.last_ns - NS_PER_US
     return table.filter(is_inside)
 

@@ -1,7 +1,7 @@
 """The `SpanSamples` of SQL backends. Python reads each distinct combination of attributes once."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from time import monotonic
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
@@ -113,10 +113,6 @@ class SqlSamples(ABC):
 
     @abstractmethod
     async def minute_counts(self) -> Mapping[int, int]: ...
-
-    @property
-    def unsealed_minutes(self) -> Collection[int]:
-        return ()
 
     @abstractmethod
     def read_period(

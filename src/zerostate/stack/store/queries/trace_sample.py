@@ -13,7 +13,6 @@ from zerostate.stack.store.queries.backend import (
     BackendSelection,
     BackendSnapshot,
 )
-from zerostate.stack.store.queries.period_tables import period_tables
 
 _TIMEOUT_S: Final = 10
 """After a timeout, the next request continues from the parts that are cached."""
@@ -45,21 +44,11 @@ def sample_of(spans: SpanRange, limit: int, snapshot: BackendSnapshot) -> Sample
     def lowest(part: BackendSelection) -> pa.Table:
         return part.table(_statement(snapshot.dialect, size), {}, _SCHEMA)
 
-    def sufficient(parts: list[pa.Table], period: SpanRange) -> pa.Table:
-        table = _merged(parts, period, size)
-        if _cut(table, size) < _ALL_RANKS and len(table["trace_id"].unique()) < limit:
-            exact = snapshot.select_range(
-                period.first_ns, period.last_ns, period.condition
-            )
-            return _merged([lowest(exact)], period, size)
-        return table
-
-    def of_range(period: SpanRange) -> pa.Table:
-        parts = snapshot.partial_results(period, ("sample", size), lowest)
-        return sufficient(list(parts), period)
-
-    parts = list(period_tables(spans, ("sample", size), of_range))
-    table = sufficient(parts, spans) if len(parts) > 1 else parts[0]
+    parts = snapshot.partial_results(spans, ("sample", size), lowest)
+    table = _merged(list(parts), spans, size)
+    if _cut(table, size) < _ALL_RANKS and len(table["trace_id"].unique()) < limit:
+        exact = snapshot.select_range(spans.first_ns, spans.last_ns, spans.condition)
+        table = _merged([lowest(exact)], spans, size)
     ids = list(dict.fromkeys(table["trace_id"].to_pylist()))
     return Sample(ids[:limit], _cut(table, size) == _ALL_RANKS and len(ids) <= limit)
 

@@ -27,6 +27,9 @@ class Archive(History, Protocol):
     def batch_end_s(self, step_s: int, first_s: float) -> float:
         """Return the time up to which the cells from `first_s` can be held in memory."""
 
+    def require(self, step_s: int, first_s: float, end_s: float) -> bool:
+        """Return whether a range has its steps. If not, they are restored for a later round."""
+
     def can_replay(self, change: Change) -> bool:
         """Return whether the summaries from which a change was found still exist."""
 
@@ -91,12 +94,16 @@ class Replay:
                 if first_s < done_s:
                     is_due = end_s - first_s >= newest_s - end_s
                     (stale if is_due else waiting).append((first_s, end_s))
-            if waiting:
-                position.stale[step_s] = waiting
             stale.append((min(done_s, until_s), math.inf))
             while stale:
-                own, reached_s = self._replay(own, result, step_s, stale, until_s)
-                stale = [each for each in stale if each[1] > reached_s]
+                if replayed := self._replay(own, result, step_s, stale, until_s):
+                    own, reached_s = replayed
+                    stale = [each for each in stale if each[1] > reached_s]
+                else:
+                    first_s, end_s = stale.pop(0)
+                    waiting.append((first_s, min(end_s, until_s)))
+            if waiting:
+                position.stale[step_s] = sorted(waiting)
             position.done_s[step_s] = until_s
             position.invalidate(_differences(old, own, self._now_s), step_s)
             result = [*result, *own]
@@ -109,8 +116,11 @@ class Replay:
         step_s: int,
         stale: Sequence[Interval],
         until_s: float,
-    ) -> tuple[list[Change], float]:
-        """Evaluate from the first stale period until the result agrees with `old` again."""
+    ) -> tuple[list[Change], float] | None:
+        """Evaluate from the first stale period until the result agrees with `old` again.
+
+        Return None if summaries have to be restored first.
+        """
         since_s = int(stale[0][0] // step_s * step_s)
         lookback_s, grid_s = LOOKBACK_STEPS * step_s, CHECKPOINT_STEPS * step_s
         if since_s >= until_s:
@@ -129,6 +139,10 @@ class Replay:
             end_s = self._archive.batch_end_s(step_s, since_s)
             end_s = min(end_s, max(stale_s, 2 * since_s - stale[0][0]), until_s)
             end_s = min((end_s // grid_s + 1) * grid_s, until_s)
+            if not self._archive.require(step_s, since_s - lookback_s, end_s):
+                # As much again is restored, so that a long replay starts over only a few times.
+                self._archive.require(step_s, end_s, 2 * end_s - stale[0][0])
+                return None
             period = Period(
                 step_s=step_s,
                 since_s=since_s,

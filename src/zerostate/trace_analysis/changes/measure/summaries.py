@@ -96,6 +96,17 @@ class Summary(NamedTuple):
         """Merge the cells into longer steps, and drop the messages."""
         return type(self)(self.series, merge_cells(self.cells, step_s))
 
+    def rounded(self) -> Self:
+        """Round times down to an eighth of a second, and means by up to 0.4 %, to save space."""
+        cells = self.cells.copy()
+        last_s = np.floor(last_starts_s(cells) * 8) / 8
+        cells["start_s"] = np.floor(cells["start_s"] * 8) / 8
+        cells["length_s"] = last_s - cells["start_s"]
+        for name in ("time_s", "request_time_s"):
+            fractions, exponents = np.frexp(cells[name])
+            cells[name] = np.ldexp(np.round(fractions * 256) / 256, exponents)
+        return self._replace(cells=cells)
+
     def split(self, length_s: int) -> Iterator[tuple[int, Self]]:
         """Yield the number and the summary of each period that has any rows.
 

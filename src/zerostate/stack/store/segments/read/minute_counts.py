@@ -39,7 +39,6 @@ class MinuteCounts:
         self._state: tuple[object, list[int]] = None, []
         self._on_disk: dict[int, int] = {}
         self._counts: dict[int, int] = {}
-        self.unsealed = frozenset[int]()
 
     async def current(self) -> Mapping[int, int]:
         async with self._lock:
@@ -58,7 +57,6 @@ class MinuteCounts:
                         self._in_memory, version.memtables
                     )
                 counts.update(unsealed)
-                self.unsealed = frozenset(unsealed)
                 if self._counts != (changed := dict(counts)):
                     self._counts = changed
                 self._state = ref(version), sizes

@@ -5,7 +5,7 @@ takes to run.
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final, cast, final
 from weakref import ref
@@ -104,11 +104,6 @@ class SegmentSamples(SqlSamples):
     @override
     async def minute_counts(self) -> Mapping[int, int]:
         return await self._counts.current()
-
-    @property
-    @override
-    def unsealed_minutes(self) -> Collection[int]:
-        return self._counts.unsealed
 
     @override
     def read_period(

@@ -1,0 +1,1 @@
+"""The stored digests of periods, from which error groups and findings are added up."""
