@@ -3,7 +3,8 @@
 
 /** @import { Key } from "./base/keyboard.js" */
 /** @import { Page } from "./base/page.js" */
-import { listenForPartial } from "./base/api.js";
+import { listenForPartial, setStoredReader } from "./base/api.js";
+import { storedReader } from "./base/evaluation.js";
 import { notice } from "./base/dom.js";
 import { parseTraceId } from "./base/format.js";
 import { listenForKeys } from "./base/keyboard.js";
@@ -50,6 +51,7 @@ async function render() {
   navigation.abort();
   navigation = new AbortController();
   showWarnings({ partial: "" });
+  setStoredReader(storedReader(view, navigation.signal, render));
   const url = new URL(location.href);
   const page = { view, url, signal: navigation.signal, navigate };
   const path = routePath(url).replace(/(.)\/$/, "$1");

@@ -17,10 +17,10 @@ const LOW_DISK_BYTES = 1e9;
 /** @param {Page} page */
 export function show(page) {
   setTitle("Status");
-  const responses = Promise.all([getJson("/api/zs/about", page.signal), getJson("/api/zs/ledger", page.signal)]);
+  const responses = Promise.all([getJson("/api/zs/about", page.signal), getJson("/api/zs/ledger", page.signal), getJson("/api/zs/evaluation", page.signal)]);
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Status")),
-    asyncSection(page, responses, ([about, ledger]) => draw(about, ledger)),
+    asyncSection(page, responses, ([about, ledger, { storedBytes }]) => draw(about, ledger, storedBytes)),
     asyncSection(page, getJson("/api/zs/dropped-spans", page.signal), ({ spans }) => droppedSpans(spans), "about-dropped"),
   );
 }
@@ -28,8 +28,9 @@ export function show(page) {
 /**
  * @param {About} about
  * @param {LedgerCounts} ledger
+ * @param {number} derivedBytes
  */
-function draw(about, ledger) {
+function draw(about, ledger, derivedBytes) {
   const { settings, disk, problem } = about;
   const storageError = problem && notice("error", "Storage unavailable", h("p", {}, untrustedText(problem)));
   return [
@@ -43,7 +44,7 @@ function draw(about, ledger) {
         ["OTLP/HTTP endpoint", about.otlpHttp ? copyable(externalUrl(about.otlpHttp, location.hostname)) : "disabled"],
         ["OTLP/gRPC endpoint", about.otlpGrpc ? copyable(externalGrpcEndpoint(about.otlpGrpc, location.hostname)) : "disabled"],
       ]),
-      storageCard(about, ledger),
+      storageCard(about, ledger, derivedBytes),
       ingestionCard(ledger),
       infoCard("Network access", about.ports.map((port) => [port.purpose, describeAccess(port)])),
       infoCard("Configuration", [
@@ -70,10 +71,13 @@ function draw(about, ledger) {
 /**
  * @param {About} about
  * @param {LedgerCounts} ledger
+ * @param {number} derivedBytes
  */
-function storageCard({ settings, disk }, { store }) {
+function storageCard({ settings, disk }, { store }, derivedBytes) {
+  /** @type {[string, string]} */
+  const derived = ["Summaries and incidents", diskSize(derivedBytes)];
   if (settings.store) {
-    return infoCard("Storage", [["Backend", h("span", {}, "ClickHouse at ", untrustedText(settings.store))]]);
+    return infoCard("Storage", [["Backend", h("span", {}, "ClickHouse at ", untrustedText(settings.store))], derived]);
   }
   const used = disk && settings.maxBytes ? disk.usedBytes / settings.maxBytes : 0;
   return infoCard(
@@ -82,6 +86,7 @@ function storageCard({ settings, disk }, { store }) {
       ["Spans stored", number(store.spans)],
       ["Oldest span", store.oldestNs ? `${dateMinute(BigInt(store.oldestNs))}, ${ago(BigInt(store.oldestNs), Date.now())}` : "none"],
       ["Disk usage", disk && `${diskSize(disk.usedBytes)} (${percent(used)} of limit)`],
+      derived,
       ["Free disk space", disk && `${diskSize(disk.freeBytes)} of ${diskSize(disk.totalBytes)}`],
       ["Expired since startup", plural(store.retiredSpans, "span")],
     ],

@@ -36,6 +36,17 @@ export function listenForPartial(listener) {
 /** The routes whose responses the server can share between viewers. */
 const SHARED_ROUTE = /^\/api\/zs\/(errors|findings|incidents|service-graph|services)\?/;
 
+/** The routes that would otherwise wait for the evaluation of the newest data. */
+const STORED_ROUTE = /^\/api\/zs\/(errors|findings|incidents)\b/;
+
+/** @type {(load: () => Promise<any>, isRefresh: boolean) => Promise<any>} */
+let readStored = (load) => load();
+
+/** @param {typeof readStored} reader Makes the current view's requests for stored results. */
+export function setStoredReader(reader) {
+  readStored = reader;
+}
+
 /** @type {WeakMap<AbortSignal, number>} */
 const maxAges = new WeakMap();
 
@@ -74,7 +85,9 @@ export class ApiError extends Error {
  * @returns {Promise<any>}
  */
 export function getJson(path, signal, onHeaders) {
-  return requestJson("GET", path, signal, onHeaders);
+  if (!STORED_ROUTE.test(path)) return requestJson("GET", path, signal, onHeaders);
+  const stored = `${path}${path.includes("?") ? "&" : "?"}wait=false`;
+  return readStored(() => requestJson("GET", stored, signal, onHeaders), maxAges.has(signal));
 }
 
 /**
