@@ -1,22 +1,18 @@
-"""Cost of evaluating incidents: `python benchmarks/evaluator.py cpu | restart | size`.
+"""Cost of evaluating incidents: `python benchmarks/evaluator.py cpu | size`.
 
 `cpu` sends the traffic of `soak.py` to this stack and to that of `--against CHECKOUT` at the
-same time: after idling, without a reader, and with one like the notifications. `restart` lists the
-incidents of the 10 million spans of `overview.py` in a newly started stack of each. `size`
+same time: after idling, without a reader, and with one that waits for the evaluation. `size`
 imports simulated hours of 100 services, with 5 and with 50 operations each.
 """
 
 import argparse
 import random
-import shutil
 import sqlite3
-import statistics
 import tempfile
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-import overview
 import soak
 from incident_api import POLL_S, await_evaluation, export, listing
 from servers import cpu_s, cpu_when_idle_s, running_stack
@@ -25,7 +21,6 @@ from workloads import Span, protobuf_request, protobuf_span
 IDLE_S = 60
 BACKLOG_S = 150
 BUSY_S = 180
-RESTARTS = 3
 
 SERVICES = 100
 REQUESTS_PER_S = 100
@@ -59,28 +54,6 @@ def cpu(checkouts: list[Path | None]) -> None:
             time.sleep(30)
             measure(f"{soak.SPANS_PER_S:,} spans per second", BUSY_S)
             measure(f"the same, read every {POLL_S} s", BUSY_S, POLL_S)
-
-
-def restart(checkouts: list[Path | None]) -> None:
-    with tempfile.TemporaryDirectory() as root:
-        overview.fill(Path(root, "spans"), millions=10)
-        for number, checkout in enumerate(checkouts):
-            directory = shutil.copytree(Path(root, "spans"), Path(root, str(number)))
-            with running_stack(checkout, directory) as server:
-                before_s = cpu_s(server.pid)
-                await_evaluation(server)
-                first_s = cpu_s(server.pid) - before_s
-            times_s = []
-            for _ in range(RESTARTS):
-                with running_stack(checkout, directory) as server:
-                    start_s = time.perf_counter()
-                    body = listing(server)
-                    times_s.append(time.perf_counter() - start_s)
-            print(
-                f"{checkout or 'this checkout'}: {statistics.median(times_s):.3f} s for"
-                f" {len(body['incidents'])} incidents (complete: {body['complete']});"
-                f" the first start took {first_s:.1f} s of CPU time"
-            )
 
 
 def minute_of_traffic(rng: random.Random, start_s: int, operations: int) -> bytes:
@@ -151,14 +124,14 @@ def size() -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("measurement", choices=("cpu", "restart", "size"))
+    parser.add_argument("measurement", choices=("cpu", "size"))
     parser.add_argument("--against", type=Path, metavar="CHECKOUT")
     arguments = parser.parse_args()
     checkouts = [None, *([arguments.against] if arguments.against else [])]
     if arguments.measurement == "size":
         size()
     else:
-        {"cpu": cpu, "restart": restart}[arguments.measurement](checkouts)
+        cpu(checkouts)
 
 
 if __name__ == "__main__":

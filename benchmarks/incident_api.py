@@ -13,7 +13,7 @@ from servers import Server
 TIMEOUT_S = 300
 LAG_BACKOFF_S = 1
 POLL_S = 20
-"""Notifications read the incidents this often."""
+"""The stack evaluates incidents at least this often."""
 
 
 @dataclass(frozen=True)

@@ -76,11 +76,11 @@ VIEWS = {
     "overview": (
         f"zs/services?{HOUR}&step=1m",
         "zs/services?since=2m",
-        f"zs/findings?{HOUR}&incidents=true",
-        f"zs/incidents?{HOUR}",
+        f"zs/findings?{HOUR}&incidents=true&wait=false",
+        f"zs/incidents?{HOUR}&wait=false",
         "v3/trace-summaries?{search}&query.searchDepth=100",
     ),
-    "errors": (f"zs/errors?{HOUR}",),
+    "errors": (f"zs/errors?{HOUR}&wait=false",),
     "search": (
         f"zs/spans?{HOUR}&query.traceql={OF_SERVICE}",
         f"zs/compare?since=5m&q={OF_SERVICE}&selection={quote('{ status = error }')}",
@@ -115,7 +115,7 @@ class Phase(NamedTuple):
 ANALYSES = [f"zs/{name}?{HOUR}" for name in ("findings", "errors", "service-graph")]
 PHASES = (
     Phase("1 viewer", 1),
-    Phase("5 viewers, maxAge as in the UI", 5, "&maxAge=5s"),
+    Phase("5 viewers, maxAge as in the UI", 5, "&maxAge=5s&wait=false"),
     Phase("5 viewers without maxAge", 5, length_ratio=0.5),
 )
 """Another checkout runs only the first."""
@@ -165,11 +165,11 @@ def exports(run: Run, backlog_s: int) -> Iterator[tuple[str, bytes]]:
                 yield "traces", request
             run.spans += len(bodies) * WORKLOAD.request_spans
             run.trace_id = sent_id
-        yield "logs", _json_request("Logs", resources[0], {"logRecords": records})
+        yield "logs", json_request("Logs", resources[0], {"logRecords": records})
         ticks = round(METRICS_INTERVAL_S / TICK_S)
         for resource in resources[tick % ticks :: ticks] * run.sends_metrics:
             metrics = _metrics(start_ns, now_ns, tick)
-            yield "metrics", _json_request("Metrics", resource, {"metrics": metrics})
+            yield "metrics", json_request("Metrics", resource, {"metrics": metrics})
         due_s, tick = due_s + TICK_S, tick + 1
 
 
@@ -190,7 +190,7 @@ def _attributes(values: dict[str, Any]) -> list[dict[str, Any]]:
     return [{"key": k, "value": {"stringValue": v}} for k, v in values.items()]
 
 
-def _json_request(noun: str, resource: dict[str, Any], scope: dict[str, Any]) -> bytes:
+def json_request(noun: str, resource: dict[str, Any], scope: dict[str, Any]) -> bytes:
     group = {"resource": {"attributes": _attributes(resource)}, f"scope{noun}": [scope]}
     return json.dumps({f"resource{noun}": [group]}).encode()
 
