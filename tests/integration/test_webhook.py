@@ -114,3 +114,14 @@ def test_request_is_not_logged_with_its_url(caplog):
         logging.getLogger("httpx").info("a request of the embedding program")
 
     assert caplog.messages == ["a request of the embedding program"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "target"),
+    [
+        ("ntfy: http://{}/topic?auth=a", b"/?auth=a"),
+        ("discord: http://{}/hook?thread_id=1", b"/hook?thread_id=1&wait=true"),
+    ],
+)
+def test_chat_message_is_posted_to_the_endpoint_of_its_kind(settings, target):
+    assert _post(_DONE, settings=settings).split()[1] == target

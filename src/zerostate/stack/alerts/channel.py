@@ -10,9 +10,10 @@ from typing import Final, Protocol, final
 
 from zerostate._base.backoff import Backoff
 from zerostate.clock import Clock
-from zerostate.stack.alerts.destinations import Destination
+from zerostate.stack.alerts.destinations import Destination, Kind
+from zerostate.stack.alerts.messages import MAX_ITEMS
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
-from zerostate.stack.alerts.payloads import MAX_SLACK_ITEMS, build_payload
+from zerostate.stack.alerts.payloads import build_payload
 from zerostate.stack.alerts.webhook import DeliveryError, UnreachableError
 from zerostate.units import NS_PER_S
 
@@ -26,8 +27,15 @@ IDLE_NS: Final = 10 * NS_PER_S
 
 RESEND_INTERVAL_NS: Final = 60 * NS_PER_S
 
-SLACK_INTERVAL_NS: Final = NS_PER_S
-"""Slack allows an incoming webhook one message per second."""
+_MESSAGE_INTERVALS_S: Final[Mapping[Kind, int]] = {
+    "slack": 1,
+    "teams": 1,
+    "discord": 2,
+    "telegram": 3,
+    "ntfy": 5,
+    "email": 5,
+}
+"""The pace of the destinations that people read, which stays within their rate limits."""
 
 REJECTED_NS: Final = 3_600 * NS_PER_S
 """A message is dropped if it has been rejected for this long while others were accepted."""
@@ -128,15 +136,15 @@ class Channel:
         return self._clock.monotonic_ns() < self._paused_until_ns
 
     async def _send_waiting(self) -> str | None:
-        """Return the last error, or None if Slack's pace has postponed the retries."""
+        """Return the last error, or None if the pace has postponed the retries."""
         ready = await self._unsilenced()
         self._attempts = Counter({n: self._attempts[n] for n in ready})
         self._rejections = {n: e for n, e in self._rejections.items() if n in ready}
         alerts: dict[str, deque[int]] = {}
         for number, notification in ready.items():
             alerts.setdefault(notification.key, deque()).append(number)
-        if self.destination.kind == "slack":
-            return await self._send_to_slack(ready, list(alerts.values()))
+        if self.destination.kind in _MESSAGE_INTERVALS_S:
+            return await self._send_message(ready, list(alerts.values()))
         problem, failures = "", 0
         queues = deque(alerts.values())
         while queues and failures < _MAX_FAILURES and not self._is_paused():
@@ -152,7 +160,7 @@ class Channel:
                 queues.insert(bisect(queues, numbers[0], key=itemgetter(0)), numbers)
         return problem
 
-    async def _send_to_slack(
+    async def _send_message(
         self, ready: Mapping[int, Notification], alerts: Sequence[Sequence[int]]
     ) -> str | None:
         """Send one message: the next notification, or a summary if many are waiting."""
@@ -161,14 +169,15 @@ class Channel:
         # An outage is not the fault of any message, so it does not change their order.
         suspects = self._rejections.keys()
         batch = [n for own in alerts if own[0] not in suspects for n in own]
-        if len(batch) > MAX_SLACK_ITEMS:
+        if len(batch) > MAX_ITEMS:
             batch.sort(key=lambda number: (ready[number].name != INCIDENT, number))
         elif batch:
             batch = [min(batch)]
         else:
             batch = [min((own[0] for own in alerts), key=self._attempts.__getitem__)]
         problem = await self._attempt(batch)
-        next_ns = self._clock.monotonic_ns() + SLACK_INTERVAL_NS
+        interval_ns = _MESSAGE_INTERVALS_S[self.destination.kind] * NS_PER_S
+        next_ns = self._clock.monotonic_ns() + interval_ns
         self._paused_until_ns = max(self._paused_until_ns, next_ns)
         if not problem and len(batch) < len(ready):
             self._due_ns = next_ns
@@ -187,7 +196,7 @@ class Channel:
         self._attempts.update(numbers)
         if not error.after_s and not isinstance(error, UnreachableError):
             # Of a summary, only the items that it shows can be the cause.
-            for number in numbers[:MAX_SLACK_ITEMS]:
+            for number in numbers[:MAX_ITEMS]:
                 await self._note_rejection(number, str(error))
         return str(error)
 
@@ -204,9 +213,9 @@ class Channel:
             await self._outbox.settle(self.destination, [number], problem)
 
     async def _request(self, batch: Sequence[Notification]) -> DeliveryError | None:
-        kind, now_ns = self.destination.kind, self._clock.wall_ns()
+        destination, now_ns = self.destination, self._clock.wall_ns()
         try:
-            await self._post(build_payload(kind, batch, self._page_url, now_ns))
+            await self._post(build_payload(destination, batch, self._page_url, now_ns))
         except DeliveryError as error:
             self.counts["failed"] += 1
             delay_ns = round(error.after_s * NS_PER_S)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal, TypeAlias, get_args
-from urllib.parse import urlsplit
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import yaml
 
@@ -19,12 +19,16 @@ from zerostate.stack.pipelines.headers import validate_headers
 from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS
 
-Kind: TypeAlias = Literal["webhook", "slack", "alertmanager"]
+Kind: TypeAlias = Literal[
+    "webhook", "slack", "discord", "telegram", "teams", "ntfy", "email", "alertmanager"
+]
 
 MAX_DESTINATIONS: Final = 50
 """Each has its own connection and its own series in ``/metrics``."""
 
 _ALERTMANAGER_PATH: Final = "/api/v2/alerts"
+
+_ADDRESS: Final = re.compile(r"[\w.+'=%-]+@[\w-]+(?:\.[\w-]+)*", re.ASCII)
 
 _ENVIRONMENT_LABELS: Final = (
     "environment",
@@ -39,6 +43,10 @@ class _Settings:
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     proxy_url: str = field(default="", repr=False)
     tls: ClientTlsSettings = field(default_factory=ClientTlsSettings)
+    from_: str = ""
+    to: str = ""
+    username: str = field(default="", repr=False)
+    password: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +65,26 @@ class Destination:
     def id(self) -> str:
         """A key that is the same when the destinations are reordered."""
         identity = repr((self.kind, self.settings.url, self.settings.environment))
-        identity += str(self.variant or "")
+        identity += self.settings.to + str(self.variant or "")
         return hashlib.sha256(identity.encode()).hexdigest()[:16]
 
     @property
     def role(self) -> str:
         """A key that is the same when only the URL changes."""
         return f"{self.kind} {self.settings.environment}"
+
+    @property
+    def endpoint(self) -> str:
+        """The URL to which requests are sent."""
+        url = urlsplit(self.settings.url)
+        if self.kind == "ntfy":
+            # JSON is published at the root, with the topic in the body.
+            return url._replace(path=url.path.rpartition("/")[0] + "/").geturl()
+        if self.kind == "discord":
+            # Without this, Discord reports success before it has saved the message.
+            query = dict(parse_qsl(url.query), wait="true")
+            return url._replace(query=urlencode(query)).geturl()
+        return self.settings.url
 
     @property
     def title(self) -> str:
@@ -104,18 +125,15 @@ def read_destinations(
     reader = SettingsReader(source, expand)
     found: dict[str, Destination] = {}
     warnings, counts = [], Counter[str]()
-    for kind, node in _nodes(source, reader):
-        if _has_scalar_headers(node):
-            # The reader's message would quote the value.
-            raise source.error(node, f"{kind}.headers: expected {{NAME: VALUE}}")
-        settings = _read_settings(reader, kind, node)
+    for kind, node, settings in _definitions(source, reader):
+        addresses = settings.url + settings.proxy_url + settings.from_ + settings.to
         if not settings.url:
             unset = sorted(expander.unset) if expander else []
             cause = f" (not set: {', '.join(unset)})" if unset else ""
             warnings.append(
                 f"{source.place(node)}{kind} is empty{cause}, so nothing is sent there"
             )
-        elif expander or "${" not in settings.url + settings.proxy_url:
+        elif expander or "${" not in addresses:
             counts[kind] += 1
             name = kind if counts[kind] == 1 else f"{kind}-{counts[kind]}"
             try:
@@ -132,6 +150,19 @@ def read_destinations(
         if len(found) > MAX_DESTINATIONS:
             raise source.error(node, f"more than {MAX_DESTINATIONS} destinations")
     return list(found.values()), warnings
+
+
+def _definitions(
+    source: YamlDocument, reader: SettingsReader
+) -> Iterator[tuple[Kind, yaml.Node, _Settings]]:
+    for kind, node in _nodes(source, reader):
+        if _has_scalar_headers(node):
+            # The reader's message would quote the value.
+            raise source.error(node, f"{kind}.headers: expected {{NAME: VALUE}}")
+        settings = _read_settings(reader, kind, node)
+        # A server accepts or rejects each recipient, so each is a separate destination.
+        for address in [settings.to] if "${" in settings.to else settings.to.split(","):
+            yield kind, node, replace(settings, to=address.strip())
 
 
 def _nodes(
@@ -168,16 +199,25 @@ def _read_settings(reader: SettingsReader, kind: Kind, node: yaml.Node) -> _Sett
 
 def _validated(kind: Kind, settings: _Settings) -> _Settings:
     # No message quotes a URL, because it may contain a secret.
+    if kind == "email":
+        return _validated_email(settings)
+    if settings.from_ or settings.to or settings.username or settings.password:
+        raise ValueError("from, to, username and password apply only to email")
     if re.search(r"[\s,;]https?://", settings.url):
         raise ValueError(
             "expected one URL; write several as a list, such as [URL, URL]"
         )
-    if not _is_http_url(settings.url):
+    if not _is_url(settings.url):
         raise ValueError("expected an HTTP URL such as http://127.0.0.1:9000/alerts")
-    if settings.proxy_url and not _is_http_url(settings.proxy_url):
+    if settings.proxy_url and not _is_url(settings.proxy_url):
         raise ValueError("proxy_url: expected a URL such as http://proxy:3128")
     parts = urlsplit(settings.url)
     settings.tls.check_encryption(is_encrypted=parts.scheme == "https")
+    has_chat = "chat_id" in dict(parse_qsl(parts.query))
+    if kind == "telegram" and not (has_chat and parts.path.endswith("/sendMessage")):
+        raise ValueError("expected a URL that ends in /botTOKEN/sendMessage?chat_id=ID")
+    if kind == "ntfy" and not re.search(r"/[-\w]{1,64}\Z", parts.path, re.ASCII):
+        raise ValueError("expected a URL that ends in /TOPIC")
     if kind == "alertmanager":
         path = parts.path.rstrip("/").removesuffix(_ALERTMANAGER_PATH)
         url = parts._replace(path=path + _ALERTMANAGER_PATH).geturl()
@@ -185,10 +225,33 @@ def _validated(kind: Kind, settings: _Settings) -> _Settings:
     return replace(settings, headers=validate_headers(settings.headers))
 
 
-def _is_http_url(text: str) -> bool:
+def _validated_email(settings: _Settings) -> _Settings:
+    if not _is_url(settings.url, "smtp") or "@" in settings.url:
+        raise ValueError(
+            "expected smtp://HOST:PORT or smtps://HOST:PORT; "
+            "credentials belong in username and password"
+        )
+    for key, address in (("from", settings.from_), ("to", settings.to)):
+        if not _ADDRESS.fullmatch(address):
+            raise ValueError(
+                f"{key}: expected an address such as ops@example.com, got {address!r}"
+            )
+    if settings.headers or settings.proxy_url or settings.tls.server_name_override:
+        raise ValueError(
+            "headers, proxy_url and tls.server_name_override apply only to HTTP"
+        )
+    credentials = settings.username + settings.password
+    if not credentials.isascii():
+        raise ValueError("username and password must be ASCII")
+    if credentials and settings.tls.insecure:
+        raise ValueError("credentials are only sent over TLS; remove tls.insecure")
+    return settings
+
+
+def _is_url(text: str, scheme: str = "http") -> bool:
     try:
         parts = urlsplit(text)
         _ = parts.port
     except ValueError:
         return False
-    return parts.scheme in ("http", "https") and bool(parts.hostname)
+    return parts.scheme in (scheme, f"{scheme}s") and bool(parts.hostname)

@@ -96,6 +96,12 @@ def page_path(path: str, first_ns: int, last_ns: int, **parameters: str) -> str:
     return f"{path}?{urlencode(query, errors='replace')}"
 
 
+def link_of(notification: Notification, page_url: str) -> str:
+    # The annotations of a rule may contain span data, so they are never used as a link.
+    links = notification.annotations if notification.is_news else {}
+    return links.get("link") or page_url + (notification.path or "/alerts")
+
+
 def when_fired(resolution: Notification) -> str:
     """Return the phrase that dates the annotations of a rule's resolution."""
     elapsed_s = max(0, resolution.ends_ns - resolution.starts_ns) // NS_PER_S

@@ -171,6 +171,11 @@ class _FileSettings:
     groups: tuple[yaml.Node, ...] = ()
     webhook: yaml.Node | None = None
     slack: yaml.Node | None = None
+    discord: yaml.Node | None = None
+    telegram: yaml.Node | None = None
+    teams: yaml.Node | None = None
+    ntfy: yaml.Node | None = None
+    email: yaml.Node | None = None
     alertmanager: yaml.Node | None = None
     notify: tuple[Topic, ...] = ("incidents", "errors")
 

@@ -9,6 +9,7 @@ from zerostate.clock import Clock
 from zerostate.stack.alerts.absences import Absence
 from zerostate.stack.alerts.channel import Channel
 from zerostate.stack.alerts.destinations import Destination, environment_of, recipients
+from zerostate.stack.alerts.mailer import Mailer
 from zerostate.stack.alerts.notifications import INCIDENT, Delivery, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.webhook import Webhook
@@ -44,7 +45,7 @@ class Sender:
         self._state_store, self._page_url = state_store, page_url
         self._write, self._firing, self._post = write, firing, post
         self._clock = clock
-        self._webhooks: dict[Channel, Webhook] = {}
+        self._clients: dict[Channel, Webhook | Mailer] = {}
         self._sending: dict[Channel, asyncio.Task[None]] = {}
 
     @property
@@ -149,10 +150,11 @@ class Sender:
         return [e for e in settled if e.incident], [e for e in waiting if e.incident]
 
     def _open(self, destination: Destination) -> Channel:
-        webhook, url = Webhook(destination), destination.settings.url
-        post = partial(self._post, url) if self._post else webhook.post
+        connect = Mailer if destination.kind == "email" else Webhook
+        client, url = connect(destination), destination.settings.url
+        post = partial(self._post, url) if self._post else client.post
         channel = Channel(destination, self, post, self._page_url, self._clock)
-        self._webhooks[channel] = webhook
+        self._clients[channel] = client
         return channel
 
     async def _start_due(self) -> None:
@@ -176,12 +178,12 @@ class Sender:
         return channels
 
     async def _close_removed(self) -> None:
-        removed = self._webhooks.keys() - self.channels
+        removed = self._clients.keys() - self.channels
         for channel in removed:
             if task := self._sending.pop(channel, None):
                 task.cancel()
                 await asyncio.wait([task])
-            await self._webhooks.pop(channel).aclose()
+            await self._clients.pop(channel).aclose()
         if removed:
             await self._remove_settled()
 

@@ -31,7 +31,7 @@ class UnreachableError(DeliveryError):
 @final
 class Webhook:
     def __init__(self, destination: Destination) -> None:
-        self._settings = destination.settings
+        self._settings, self._url = destination.settings, destination.endpoint
         self._client: HttpClient | None = None
 
     async def post(self, content: object) -> None:
@@ -64,7 +64,7 @@ class Webhook:
         settings = self._settings
         try:
             return HttpClient(
-                settings.url,
+                self._url,
                 headers=settings.headers,
                 tls=settings.tls,
                 proxy_url=settings.proxy_url,

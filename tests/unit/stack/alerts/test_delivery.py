@@ -9,8 +9,8 @@ from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.logs import exception_record, log_request
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError
+from zerostate.stack.alerts.messages import slack_payload
 from zerostate.stack.alerts.notifications import Notification
-from zerostate.stack.alerts.payloads import slack_payload
 from zerostate.stack.store import logged_exceptions
 
 _SILENCES = "/api/zs/triage/silences"
@@ -79,10 +79,11 @@ def test_slack_message_treats_span_data_as_text():
 
     section, context = message["blocks"]
     assert section["text"]["type"] == "plain_text"
-    assert message["text"] == section["text"]["text"]
-    assert message["text"].startswith("Firing: A\n&lt;!channel&gt; *a* ?&amp;")
-    assert message["text"].endswith("&amp;…")
-    assert len(message["text"]) <= 3_000
+    shown = section["text"]["text"]
+    assert message["text"] == f"{shown}\n{context['elements'][0]['text']}"
+    assert shown.startswith("Firing: A\n&lt;!channel&gt; *a* ?&amp;")
+    assert shown.endswith("&amp;…")
+    assert len(shown) <= 3_000
     assert context["elements"][0]["text"] == f"<{PAGE}/alerts|Open in ZeroState>"
 
 

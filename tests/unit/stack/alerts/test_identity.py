@@ -8,8 +8,8 @@ from kit.stack.alerts import RULES, Stack, rules
 from zerostate.cli.stack.alerts import alert_table
 from zerostate.stack.alerts.evaluation import update_alerts
 from zerostate.stack.alerts.identity import with_classic_names
+from zerostate.stack.alerts.messages import slack_payload
 from zerostate.stack.alerts.notifications import Notification, log_line
-from zerostate.stack.alerts.payloads import slack_payload
 from zerostate.units import NS_PER_S
 
 OVERWRITING = RULES.replace("for: 3m", "for: 0s").replace("severity: page", "part: x")
@@ -47,9 +47,12 @@ def test_resolution_dates_its_summary():
     )
     fired = "it fired at 1970-01-01T00:00:00Z (1h 5m 0s earlier):"
 
-    assert slack_payload([ended], "")["text"] == f"Resolved: E\nWhen {fired} now 9%"
+    link = "</alerts|Open in ZeroState>"
+    text = slack_payload([ended], "")["text"]
+    assert text == f"Resolved: E\nWhen {fired} now 9%\n{link}"
     assert log_line(ended).endswith(f'when {fired} "now 9%"')
-    assert slack_payload([replace(ended, annotations={})], "")["text"] == "Resolved: E"
+    text = slack_payload([replace(ended, annotations={})], "")["text"]
+    assert text == f"Resolved: E\n{link}"
     assert "fired" not in log_line(replace(ended, status="firing"))
 
 
