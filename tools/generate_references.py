@@ -30,6 +30,7 @@ from response_types import declarations
 
 from zerostate.cli.main import app
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
+from zerostate.trace_analysis import readable_names
 
 DOCS = ROOT / "docs"
 UI = ROOT / "src" / "zerostate" / "stack" / "ui"
@@ -41,6 +42,27 @@ MIN_COMMON_USES = 3
 
 Command = Any
 Parameter = Any
+
+
+def name_rules() -> str:
+    """Return the rules of `readable_names` as a JavaScript module."""
+    lines = [
+        "// @ts-check",
+        "// Generated from trace_analysis/readable_names.py by `make docs`; do not edit.",
+        "",
+        f"export const MAX_CHARS = {readable_names.MAX_CHARS};",
+        "",
+        "export const RULES = [",
+    ]
+    for condition, substitutions in readable_names.RULES:
+        regex = f'new RegExp({json.dumps(condition)}, "is")'
+        lines.append(f"  {{ condition: {regex}, substitutions: [")
+        for pattern, replacement in substitutions:
+            regex = f'new RegExp({json.dumps(pattern)}, "gis")'
+            text = json.dumps(re.sub(r"\\(?=\d)", "$", replacement))
+            lines.append(f"    {{ pattern: {regex}, replacement: {text} }},")
+        lines.append("  ] },")
+    return "\n".join([*lines, "];", ""])
 
 
 def render() -> dict[Path, str]:
@@ -55,6 +77,7 @@ def render() -> dict[Path, str]:
     files = {
         DOCS / "reference" / "openapi.json": json.dumps(openapi(), indent=1) + "\n",
         UI / "responses.d.ts": declarations(schemas()),
+        UI / "static" / "base" / "name_rules.js": name_rules(),
     }
     for path, (title, body) in pages.items():
         generator = os.path.relpath(Path(__file__).resolve(), path.parent)

@@ -86,7 +86,7 @@ def parse_trace_prefix(text: str) -> str:
     Raises:
         ValueError: `text` is not 1 to 32 hex digits, or is the all-zero id.
     """
-    lower = text.strip().lower()
+    lower = text.strip().lower().removeprefix("0x")
     if _TRACE.fullmatch(lower) is None or lower == "0" * 32:
         raise ValueError(f"not a trace id (1 to 32 hex digits): {text[:80]!r}")
     return lower
@@ -98,7 +98,7 @@ def parse_trace_id(text: str) -> TraceIdHex:
     Raises:
         ValueError: `text` is not 1 to 32 hex digits, or all zero.
     """
-    lower = text.strip().lower()
+    lower = text.strip().lower().removeprefix("0x")
     if _TRACE.fullmatch(lower) is None or not lower.strip("0"):
         raise ValueError(f"not a trace id (1 to 32 hex digits): {text[:80]!r}")
     return TraceIdHex(lower.rjust(32, "0"))

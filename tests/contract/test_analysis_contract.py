@@ -165,7 +165,9 @@ def test_titles_have_route_of_backend_and_status_of_root(query_store):
     route = (("http.route", "/b/{id}"),)
     spans = batch(
         of_service("proxy", proxy(1, 200), proxy(2, "502")),
-        of_service("api", *(span(n, 2, attributes=route, **handler) for n in (1, 3))),
+        of_service(
+            "api", *(span(n, 2, "b", attributes=route, **handler) for n in (1, 3))
+        ),
     )
     ids = list(map(trace_id, (1, 2, 3)))
     assert query_store(
@@ -173,4 +175,5 @@ def test_titles_have_route_of_backend_and_status_of_root(query_store):
     ) == {
         ids[0]: ("GET /b/{id}", "api", "200", False),
         ids[1]: ("GET /b/7", "", "502", True),
+        ids[2]: ("b", "api", "", True),
     }

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.profiles import (
     Profile,
     decode_profile,
 )
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -58,7 +59,7 @@ def profile_lines(trace: Trace) -> Iterator[str]:
 def span_profile_lines(span: TraceSpan, profile: Profile) -> Iterator[str]:
     total_ns = profile.total.wall_ns
     yield (
-        f"Code in {display_name(span.name, MAX_NAME_CHARS)} (estimated from"
+        f"Code in {display_name(readable_name(span.name), MAX_NAME_CHARS)} (estimated from"
         f" {format_count(profile.samples, 'sample')} covering {format_duration(total_ns)})"
     )
     for number, frame in enumerate(profile.position()[:MAX_LINES]):

@@ -51,7 +51,7 @@ CA_FILE_VARIABLES: Final = (
 """Environment variables for the CA file, shared with the OTLP exporters."""
 
 _TRACE_LINK: Final = re.compile(
-    r"(?:[^?#]*/(?:trace|job)/)?(?P<id>[0-9a-fA-F]{1,32})/?(?:[?#].*)?"
+    r"(?:[^?#]*/(?:trace|job)/)?(?:0x)?(?P<id>[0-9a-fA-F]{1,32})/?(?:[?#].*)?"
 )
 """A link to the page of a trace or job, or its end from the id onwards."""
 

@@ -16,6 +16,7 @@ from zerostate.cli.tree import MAX_NAME_CHARS, path_shares, render_tree
 from zerostate.execution.captured_output import MAX_SHOWN_BYTES
 from zerostate.semconv import attributes as attr
 from zerostate.trace_analysis.program_errors import message_lines
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -236,7 +237,8 @@ def _linked(linked: tuple[LinkedTrace, ...]) -> Iterator[tuple[str, bool]]:
         yield from _section("Linked traces")
     for link in linked:
         names = ", ".join(
-            display_name(name, MAX_NAME_CHARS) for name in link.span_names
+            display_name(readable_name(name), MAX_NAME_CHARS)
+            for name in link.span_names
         )
         service = one_line(link.service)
         yield f"  {one_line(link.trace_id)}  {service}  {names}", False

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.critical_path import (
     critical_path,
     time_on_path,
 )
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_summary import summary_of, token_usage, tokens_text
 from zerostate.trace_analysis.trace_title import EntrySpan, title_of
@@ -109,7 +110,7 @@ def lines_with_ids(trace: Trace, shares: Mapping[str, float]) -> list[str]:
 def title_text(name: str, status: str) -> str:
     """Return the title of a trace with its status, such as ``GET /books (200)``."""
     suffix = f" ({display_name(status, MAX_NAME_CHARS)})" if status else ""
-    return display_name(name, MAX_NAME_CHARS) + suffix
+    return display_name(readable_name(name), MAX_NAME_CHARS) + suffix
 
 
 def title_lines(trace: Trace) -> list[str]:
@@ -207,7 +208,7 @@ def _branches(
 
 
 def _name(row: TreeRow) -> str:
-    return display_name(row.name, MAX_NAME_CHARS)
+    return display_name(readable_name(row.name), MAX_NAME_CHARS)
 
 
 def _service(span: TraceSpan) -> str:

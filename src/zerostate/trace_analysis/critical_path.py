@@ -1,7 +1,7 @@
 """Critical path analysis of a trace."""
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -23,6 +23,9 @@ _RESULT_WAIT: Final = "task.result"
 
 _QUEUE_WAIT: Final = "task.queue"
 """The span in which a requester waits until an executor has accepted its task."""
+
+_ASGI_RECEIVE: Final = " http receive"
+"""The suffix of the spans in which an ASGI server waits for a body or a disconnect."""
 
 _NONE: Final = -1
 
@@ -172,7 +175,32 @@ def _times(
         starts[index], ends[index] = start_ns, max(start_ns, end_ns)
     for queue, offered_ns in _accepted_offers(spans, parents, starts, ends, waits):
         ends[queue] = offered_ns
+    for listener in _disconnect_listeners(spans, parents, starts, ends):
+        ends[listener] = starts[listener]
     return starts, ends
+
+
+def _disconnect_listeners(
+    spans: Sequence[TimedSpan],
+    parents: Mapping[int, int | None],
+    starts: Sequence[int],
+    ends: Sequence[int],
+) -> Iterator[int]:
+    """Yield the `_ASGI_RECEIVE` spans during which a sibling starts or ends.
+
+    A handler that waits for the request's body makes no such progress.
+    """
+    receives = [i for i in parents if spans[i].name.endswith(_ASGI_RECEIVE)]
+    progress: dict[int | None, list[int]] = {parents[index]: [] for index in receives}
+    for index, parent in parents.items() if receives else ():
+        if parent in progress:
+            progress[parent] += starts[index], ends[index]
+    for times in progress.values():
+        times.sort()
+    for index in receives:
+        times = progress[parents[index]]
+        if bisect_right(times, starts[index]) < bisect_left(times, ends[index]):
+            yield index
 
 
 def _accepted_offers(

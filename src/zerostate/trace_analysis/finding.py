@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.span_tree import SpanTree
 
 MAX_SUBJECT_CHARS: Final = 300
@@ -73,6 +74,8 @@ def finding_of(  # noqa: PLR0917  # the fields of a finding
 ) -> Finding:
     entry = tree.spans[tree.entries[indexes[0]]]
     subject = subject or tree.calls[indexes[0]].template
+    if len(subject) > MAX_SUBJECT_CHARS:
+        subject = readable_name(subject)
     if len(subject) > MAX_SUBJECT_CHARS:
         # The end of a statement has its table and conditions.
         half = MAX_SUBJECT_CHARS // 2

@@ -18,6 +18,7 @@ from zerostate.trace_analysis.call_status import Fault, status_of
 from zerostate.trace_analysis.calls import CallKind
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.finding import Finding, FindingKind, finding_of
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_tree import SpanTree
 from zerostate.units import NS_PER_MS, format_duration
@@ -70,7 +71,7 @@ def finding_line(
     title: str, service: str, operation: str, subject: str, evidence: str
 ) -> str:
     """Return the text form that the CLI, MCP and test failures share."""
-    return f"{title} in {service}, {operation}: {subject} \N{EN DASH} {evidence}"
+    return f"{title} in {service}, {readable_name(operation)}: {readable_name(subject)} \N{EN DASH} {evidence}"
 
 
 def _grouped(

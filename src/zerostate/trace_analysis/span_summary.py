@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.readable_names import readable_name
 
 MAX_SUMMARY_CHARS: Final = 300
 
@@ -29,7 +30,9 @@ def summary_of(name: str, attributes: Mapping[str, object]) -> str:
 
     The summary is displayed after the span name, so it omits what the name already says.
     """
-    text = first_text(attributes, *keys.STATEMENT) or _model(name, attributes)
+    text = readable_name(first_text(attributes, *keys.STATEMENT)) or _model(
+        name, attributes
+    )
     text = text or _request(name, attributes) or _topic(name, attributes)
     text = text or first_text(attributes, *keys.LOG_MESSAGE)
     text = " ".join(text[: 20 * MAX_SUMMARY_CHARS].split())

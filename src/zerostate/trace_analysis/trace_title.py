@@ -37,7 +37,7 @@ class Title(NamedTuple):
 
     Attributes:
         name: The method and the route, or else the name of the root span.
-        service: The service that has this route, if it is not that of the root span.
+        service: The service that has this route, unless a root span has the same.
         status: The HTTP or gRPC status of the root span, or an empty string.
         failed: Whether the request failed, as opposed to only spans within it.
     """
@@ -49,13 +49,14 @@ class Title(NamedTuple):
 
 
 def title_of(spans: Iterable[EntrySpan]) -> Title | None:
-    """Return the title of a trace, or None if its root span is missing.
+    """Return the title of a trace, or None if it has no entry span.
 
+    The first entry span replaces a missing root, which a cloud gateway never exports.
     A proxy does not know the routes of its backends, so the route is that of the first span
     that serves the path of the root span. Calls to other paths never name a trace.
     """
     entries = sorted(spans, key=lambda span: (not span.is_root, span.start_ns))
-    if not entries or not entries[0].is_root:
+    if not entries:
         return None
     root = handler = entries[0]
     name = root.name
@@ -66,12 +67,14 @@ def title_of(spans: Iterable[EntrySpan]) -> Title | None:
         if target := _route(handler) or (is_unnamed and _path(root)):
             name = f"{method} {target.removeprefix(f'{method} ')}"
     http, grpc = http_status(root.attributes), grpc_status(root.attributes)
+    # Without the root, it is unknown whether the failure of a call was handled.
+    deciding = [span for span in entries if span.is_root] or entries[:MAX_ENTRY_SPANS]
     return Title(
         name,
-        "" if handler.service == root.service else handler.service,
+        "" if root.is_root and handler.service == root.service else handler.service,
         # gRPC reports its errors in responses whose HTTP status is 200.
         keys.GRPC_STATUSES[grpc] if grpc is not None else http[:MAX_VALUE_CHARS],
-        http.startswith("5") or any(s.is_root and s.is_failed for s in entries),
+        http.startswith("5") or any(span.is_failed for span in deciding),
     )
 
 

@@ -260,3 +260,14 @@ def test_path_of_a_task_that_no_executor_accepted_shows_the_whole_queue():
         ("task.queue", "task.run", 0, 600),
         ("guild.send_message", "task.run", 100, 120),
     ) == {"task.queue": 600}
+
+
+def test_path_includes_the_wait_for_a_body_but_not_for_a_disconnect():
+    spans = [
+        TimedSpan("request", None, 0, 100, "x"),
+        TimedSpan("body", "request", 0, 20, "x", name="POST / http receive"),
+        TimedSpan("listener", "request", 21, 99, "x", name="POST / http receive"),
+        TimedSpan("call", "request", 25, 95, "x"),
+    ]
+
+    assert time_on_path(critical_path(spans)) == {0: 10, 1: 20, 3: 70}

@@ -68,5 +68,8 @@ def test_title_has_outcome_of_root_span(span, status, failed):
     assert title_of([span, failed_call])[2:] == (status, failed)
 
 
-def test_trace_without_root_has_no_title():
-    assert title_of([server("/books")]) is None
+def test_trace_without_root_is_named_after_its_first_entry_span():
+    entry = root("GET /books")._replace(is_root=False)
+
+    assert title_of([server("/other", 9), entry]) == ("GET /books", "proxy", "", False)
+    assert title_of([]) is None

@@ -17,6 +17,7 @@ from zerostate.stack.diagnosis.schemas import (
     ErrorGroups,
     ErrorGroupState,
 )
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S
 
 PRECISION: Final = {"estimated": "about ", "lower_bound": "at least "}
@@ -102,11 +103,13 @@ def _group_lines(group: ErrorGroup) -> Iterator[str]:
     )
     yield one_line(f"{group['title']} ({facts})")
     yield "  " + one_line(
-        " \N{EN DASH} ".join(filter(None, (group["operation"], group["message"])))
+        " \N{EN DASH} ".join(
+            filter(None, (readable_name(group["operation"]), group["message"]))
+        )
     )
     yield from (f"  at {one_line(frame)}" for frame in group["frames"])
     endpoints = [
-        f"{each['name']} in {each['service']} ({about}{each['count']:,})"
+        f"{readable_name(each['name'])} in {each['service']} ({about}{each['count']:,})"
         for each in group.get("endpoints", [])
     ]
     if "stackTrace" not in group and endpoints[_LISTED_ENDPOINTS:]:

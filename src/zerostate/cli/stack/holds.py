@@ -6,6 +6,7 @@ from typing import Final
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import format_count, format_time
 from zerostate.stack.diagnosis.incident_schemas import Hold
+from zerostate.trace_analysis.readable_names import readable_name
 
 _SYMPTOMS: Final = {
     "more_calls": "more calls",
@@ -52,7 +53,9 @@ def withheld_line(hold: Hold) -> str:
 
 def _entries(holds: Sequence[Hold]) -> Iterator[str]:
     for hold in holds:
-        subject = " ".join(filter(None, (hold["service"], hold["operation"])))
+        subject = " ".join(
+            filter(None, (hold["service"], readable_name(hold["operation"])))
+        )
         environment = hold["environment"] and f" in {hold['environment']}"
         symptom = _SYMPTOMS.get(hold["symptom"], hold["symptom"])
         yield f"  {one_line(subject + environment)}: {one_line(symptom)}"

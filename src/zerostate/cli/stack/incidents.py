@@ -16,6 +16,7 @@ from zerostate.cli.text import format_time
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.diagnosis.incident_schemas import Incident, Incidents, Reason
 from zerostate.stack.diagnosis.reason_text import describe_query, describe_reason
+from zerostate.trace_analysis.readable_names import readable_name
 
 _MAX_OPERATIONS: Final = 3
 _MAX_EPISODES: Final = 5
@@ -148,7 +149,7 @@ def _details(incident: Incident) -> Iterator[str]:
         yield mechanism["evidence"]
     for each in incident["operations"][:_MAX_OPERATIONS]:
         yield (
-            f"{each['service']} {each['operation']}: {each['affected']:,} of"
+            f"{each['service']} {readable_name(each['operation'])}: {each['affected']:,} of"
             f" {each['requests']:,} requests affected, {each['failed']:,} failed"
         )
     example, healthy = incident["example"], incident["healthyExample"]

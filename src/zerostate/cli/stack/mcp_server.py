@@ -42,6 +42,7 @@ from zerostate.cli.trace.running import fetch_running, running_lines
 from zerostate.cli.trace.search import Conditions, lines_of, search_page
 from zerostate.cli.tree import lines_with_ids, path_shares
 from zerostate.errors import ZeroStateError
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
 from zerostate.verification.traces import Trace
 
@@ -306,7 +307,7 @@ class TraceTools:
             (
                 f"{share:.1%}".rjust(6),
                 format_duration(spans[span_id].duration_ns).rjust(8),
-                display_name(spans[span_id].name, _MAX_NAME_COLUMNS),
+                display_name(readable_name(spans[span_id].name), _MAX_NAME_COLUMNS),
                 display_name(spans[span_id].service, _MAX_NAME_COLUMNS),
                 span_id,
             )

@@ -16,10 +16,14 @@ from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, display_name, number
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Operations, RedMetrics, ServiceGraph
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
 """Maximum number of operations per service, busiest first, when listing several services."""
+
+_MAX_RECORDED_CHARS: Final = 400
+"""Enough for a route, but not for the columns of a statement."""
 
 _HEADERS: Final = ("SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P50", "P95")
 _MAX_NAME_COLUMNS: Final = 50
@@ -113,7 +117,7 @@ async def operations(
 
 def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
     """Yield a table of operations, grouped by service."""
-    rows: list[tuple[str, ...]] = [_HEADERS]
+    rows: list[tuple[str, ...]] = [(*_HEADERS, "RECORDED NAME")]
     by_service = {
         service: list(group)
         for service, group in groupby(operations, lambda operation: operation.service)
@@ -122,11 +126,15 @@ def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
         limit = MAX_SHOWN if len(by_service) > 1 else len(members)
         label = display_name(service, _MAX_NAME_COLUMNS)
         for operation in members[:limit]:
-            rows.append((label, *_cells(operation)))
+            # Searches need the recorded name.
+            name = operation.name
+            recorded = "" if readable_name(name) == name else name[:_MAX_RECORDED_CHARS]
+            rows.append((label, *_cells(operation), recorded))
             label = ""
         if len(members) > limit:
-            rows.append(("", f"… {len(members) - limit} more", "", "", "", "", ""))
-    return columns(rows)
+            rows.append(("", f"… {len(members) - limit} more", *[""] * 6))
+    has_recorded = any(row[-1] for row in rows[1:])
+    return columns(row if has_recorded else row[:-1] for row in rows)
 
 
 def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, str, str, str]:
@@ -217,7 +225,8 @@ def service_graph_table(edges: Sequence[ServiceCalls]) -> Iterator[str]:
 
 def _cells(operation: Operation) -> tuple[str, ...]:
     metrics = _metric_cells(operation) if operation.calls else ("",) * 4
-    return display_name(operation.name, _MAX_NAME_COLUMNS), operation.kind, *metrics
+    name = display_name(readable_name(operation.name), _MAX_NAME_COLUMNS)
+    return name, operation.kind, *metrics
 
 
 async def _operation_metrics(

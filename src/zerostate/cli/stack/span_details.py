@@ -14,6 +14,7 @@ from zerostate.cli.tree import MAX_NAME_CHARS
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Logs
 from zerostate.trace_analysis.profiles import PROFILE_EVENT
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -22,14 +23,15 @@ MAX_LOGS: Final = 1_000
 
 def select_spans(trace: Trace, span_id: str, name: str) -> list[TraceSpan]:
     """Return the spans with an id or a name, which may be abbreviated as in a tree; failed first."""
-    span_id = span_id.strip().lower()
+    span_id = span_id.strip().lower().removeprefix("0x")
     if not span_id and not name:
         raise InvalidQueryError("pass span_id or name, as printed by show_trace")
     spans = [
         span
         for span in trace.spans
         if span_id in ("", span.span_id)
-        and name in ("", span.name, display_name(span.name, MAX_NAME_CHARS))
+        and name
+        in ("", span.name, display_name(readable_name(span.name), MAX_NAME_CHARS))
     ]
     if not spans:
         wanted = [f"with id {span_id!r}"] if span_id else []

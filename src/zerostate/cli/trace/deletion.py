@@ -30,14 +30,14 @@ _HISTORY: Final = (
     "the text of all incidents that have outlived their spans or are damaged"
 )
 
-_TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{32}")
+_TRACE_ID: Final = re.compile(r"(?:0x)?([0-9a-fA-F]{32})")
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 def traceql_of(text: str) -> str:
     """Return `text`, or the query for a trace if it is a complete trace id."""
-    if _TRACE_ID.fullmatch(text.strip()):
-        return f'{{ trace:id = "{text.strip().lower()}" }}'
+    if match := _TRACE_ID.fullmatch(text.strip()):
+        return f'{{ trace:id = "{match[1].lower()}" }}'
     return text
 
 

@@ -5,6 +5,7 @@ from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.diagnosis.schemas import Diagnosis, ErrorOrigin
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.verification.traces import Trace
 
 
@@ -21,4 +22,6 @@ async def fetch_error_origin(query: QueryClient, trace: Trace) -> ErrorOrigin | 
 
 def origin_line(origin: ErrorOrigin) -> str:
     message = f" \N{EN DASH} {origin['message']}" if origin["message"] else ""
-    return one_line(f"{origin['headline']}: {origin['operation']}{message}")
+    return one_line(
+        f"{origin['headline']}: {readable_name(origin['operation'])}{message}"
+    )

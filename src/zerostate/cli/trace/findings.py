@@ -9,6 +9,7 @@ from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.diagnosis.schemas import Finding, TraceFindings
 from zerostate.trace_analysis.critical_path import path_columns, summarise_path
 from zerostate.trace_analysis.findings import finding_line
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.span_summary import summary_of
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace
@@ -45,7 +46,7 @@ def critical_path_lines(trace: Trace) -> list[str]:
     if len(spans) < 2 or top is None:  # noqa: PLR2004  # see the docstring
         return []
     span = spans[top.span]
-    name = display_name(span.name, MAX_NAME_CHARS)
+    name = display_name(readable_name(span.name), MAX_NAME_CHARS)
     if top.span_count > 1:
         name += f" ({top.span_count:,} spans)"
     elif summary := summary_of(span.name, span.attributes):

@@ -11,6 +11,7 @@ from zerostate.cli.text import columns, display_name, format_count, format_time
 from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import RunningList
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S, format_duration
 
 
@@ -74,7 +75,7 @@ def running_lines(listing: RunningList, *, is_abandoned: bool) -> Iterator[str]:
             span["traceId"],
             format_duration(round(span["elapsedSeconds"] * NS_PER_S)).rjust(8),
             display_name(span["service"], MAX_SERVICE_CHARS),
-            display_name(span["name"], MAX_NAME_CHARS)
+            display_name(readable_name(span["name"]), MAX_NAME_CHARS)
             + ("" if span["hasHeartbeats"] else " (no heartbeats)"),
             format_time(
                 int(span["lastReportUnixNano" if is_abandoned else "startTimeUnixNano"])

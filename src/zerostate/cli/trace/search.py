@@ -95,7 +95,7 @@ class TraceSummary:
     spans: int
     errors: int
     service: str
-    """Service of the root span. `service` and `name` are empty if the root span is missing."""
+    """Service of the root span, or else of the entry span. Without a root, `name` is empty."""
     name: str
     title: str = ""
     """The route of the request, or else `name`."""
@@ -122,7 +122,7 @@ class TraceSummary:
                     duration_ns=int(end) - int(start),
                     spans=spans,
                     errors=errors if isinstance(errors, int) else 0,
-                    service=str(rest.get("rootServiceName", "")),
+                    service=str(rest.get("rootServiceName", title.get("service", ""))),
                     name=str(rest.get("rootOperationName", "")),
                     title=str(title.get("name", rest.get("rootOperationName", ""))),
                     status=str(title.get("status", "")),
@@ -310,7 +310,7 @@ def _rfc3339(time_ns: int) -> str:
 
 
 def _row(trace: TraceSummary) -> tuple[str, ...]:
-    has_root = bool(trace.service or trace.name)
+    is_named = bool(trace.service or trace.name)
     return (
         format_time(trace.start_ns),
         trace.trace_id,
@@ -318,7 +318,7 @@ def _row(trace: TraceSummary) -> tuple[str, ...]:
         str(trace.spans).rjust(5),
         (str(trace.errors) if trace.errors else "").rjust(6),
         display_name(trace.service, MAX_NAME_CHARS)
-        if has_root
+        if is_named
         else "(root span missing)",
-        title_text(trace.title or trace.name, trace.status) if has_root else "",
+        title_text(trace.title or trace.name, trace.status) if is_named else "",
     )

@@ -122,7 +122,7 @@ def parse_trace(name: str, text: str) -> bytes:
 
 def parse_span_id(name: str, text: str) -> bytes:
     try:
-        span_id = bytes.fromhex(bounded(name, text))
+        span_id = bytes.fromhex(bounded(name, text).lower().removeprefix("0x"))
     except ValueError:
         span_id = b""
     if len(span_id) != SPAN_ID_BYTES:

@@ -250,7 +250,8 @@ def _normalised(cursor: Cursor, operator: Token, node: Binary) -> Expression:
             text and intrinsic in _ID_DIGITS
         ):
             # Tempo and Jaeger display ids without leading zeros.
-            right = Literal(text.lower().rjust(_ID_DIGITS[intrinsic], "0"), Type.STRING)
+            digits = text.lower().removeprefix("0x")
+            right = Literal(digits.rjust(_ID_DIGITS[intrinsic], "0"), Type.STRING)
         case _, Literal(value=bool(value)) if left.type is Type.BOOLEAN:
             return left if value == (sign == "=") else Unary("!", left, Type.BOOLEAN)
         case _ if any(

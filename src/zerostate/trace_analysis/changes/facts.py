@@ -13,6 +13,7 @@ from typing_extensions import override
 
 from zerostate.trace_analysis.changes.wording import TEMPLATES
 from zerostate.trace_analysis.conventions import CONFIDENTIAL_WORDS
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S, format_duration
 
 _MIN_WHOLE_S: Final = 100
@@ -90,15 +91,8 @@ def seconds(time_s: float) -> str:
 
 
 def shorten(text: str, max_chars: int = _MAX_QUOTED_CHARS) -> str:
-    """Fit a statement or message into a sentence; of a query, omit the columns first."""
-    if len(text) > max_chars and text[:7].upper() == "SELECT ":
-        # A FROM in parentheses belongs to a subquery or to a function such as EXTRACT.
-        starts = (each.start() for each in re.finditer("(?i) FROM ", text))
-        outer = (
-            at for at in starts if text.count("(", 0, at) == text.count(")", 0, at)
-        )
-        if at := next(outer, 0):
-            text = f"{text[:7]}…{text[at:]}"
+    """Fit a name or a message into a sentence."""
+    text = readable_name(text)
     return text if len(text) <= max_chars else f"{text[:max_chars]}…"
 
 
@@ -159,5 +153,7 @@ class _Formatter(Formatter):
             return format_spec[1:] if bool(value) == (format_spec[0] == "?") else ""
         if value is None or (isinstance(value, tuple) and not value):
             return ""
+        if isinstance(value, str) and not format_spec:
+            return readable_name(value)
         convert = _FORMATS.get(format_spec)
         return convert(value) if convert else format(value, format_spec)

@@ -4,6 +4,8 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import test from "node:test";
 
+import { parseTraceId } from "./static/base/format.js";
+import { readableName } from "./static/base/readable_names.js";
 import { stackParts } from "./static/base/stack_frames.js";
 import { listed, readListing } from "./static/errors/listing.js";
 import { severity } from "./static/logs/params.js";
@@ -63,6 +65,14 @@ test("a log record has the badge of the severity by which it is filtered", () =>
     const mark = level >= 17 ? "error" : level >= 13 ? "warn" : "quiet";
     assert.equal(severity({ severityNumber: number, severityText: text }).mark, mark, `${number} ${text}`);
   }
+});
+
+test("names are shown as on the server", () => {
+  for (const { recorded, shown = recorded } of RULES.names) assert.equal(readableName(recorded), shown);
+});
+
+test("a trace id may start with 0x, as on the server", () => {
+  assert.equal(parseTraceId("0xAB12").traceId, "ab12");
 });
 
 test("self times are the same as on the server", () => {

@@ -23,6 +23,7 @@ from zerostate.stack.traceql.tokens import tokens
 from zerostate.stack.ui.routes import _VIEWS
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.error_fingerprint import root_cause
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.self_time import self_times_ns
 
 RULES = json.loads(Path(__file__).with_name("shared_rules.json").read_bytes())
@@ -111,6 +112,14 @@ def test_error_group_listings(case):
     groups.sort(key=error_groups._ORDERS[params.get("sort", "impact")])
 
     assert [group["id"] for group in groups] == case["ids"]
+
+
+@pytest.mark.parametrize("case", RULES["names"])
+def test_readable_names(case):
+    shown = case.get("shown", case["recorded"])
+
+    assert readable_name(case["recorded"]) == shown
+    assert readable_name(shown) == shown
 
 
 def test_view_paths():

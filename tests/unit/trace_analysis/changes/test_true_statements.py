@@ -114,7 +114,7 @@ def test_only_a_heading_is_followed_by_further_lines_of_its_message(message, sho
 
 @pytest.mark.parametrize("column", ["EXTRACT(month FROM day)", "(SELECT n FROM b)"])
 def test_columns_end_at_the_outermost_from(column):
-    assert shorten(f"SELECT {column}, count(*) FROM a", 20) == "SELECT … FROM a"
+    assert shorten(f"SELECT {column}{', count(*)' * 6} FROM a") == "SELECT … FROM a"
 
 
 @pytest.mark.parametrize("calls", [5, 20])

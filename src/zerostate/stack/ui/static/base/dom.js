@@ -4,6 +4,7 @@
 
 import { escapeName, truncate } from "./format.js";
 import { withPrefix } from "./prefix.js";
+import { readableName } from "./readable_names.js";
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 /** @typedef {string | number | boolean | null | undefined | EventListener} Prop */
@@ -66,6 +67,7 @@ const MAX_NAME_CHARS = 300;
 
 /**
  * Render an untrusted name, isolated so that right-to-left text cannot reorder its surroundings.
+ * Routes and statements are shown in their readable form, and the tooltip has the recorded one.
  *
  * @param {string} text
  * @param {string} [className]
@@ -73,8 +75,7 @@ const MAX_NAME_CHARS = 300;
  */
 export function untrustedText(text, className = "", placeholder = "unnamed") {
   if (!text) return h("span", { class: `${className} nothing` }, placeholder);
-  const shown = displayName(text);
-  return h("bdi", { class: className, title: shown }, shown);
+  return h("bdi", { class: className, title: displayName(text) }, displayName(readableName(text)));
 }
 
 /**

@@ -190,7 +190,7 @@ export function truncate(text, maxChars) {
  * @returns {{traceId: string, spanId: string | null} | null} null if the text is invalid.
  */
 export function parseTraceId(text) {
-  const line = text.trim().toLowerCase();
+  const line = text.trim().toLowerCase().replace(/(^|\/trace\/)0x/, "$1");
   const parent = /^[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}$/.exec(line);
   if (parent) return { traceId: parent[1], spanId: parent[2] };
   const page = /\/trace\/([0-9a-f]{1,32})(?:[?#].*)?$/.exec(line);

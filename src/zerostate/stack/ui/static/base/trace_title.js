@@ -8,14 +8,17 @@ import { h, untrustedText } from "./dom.js";
 /** @param {Summary} summary */
 export const titleName = (summary) => summary.title?.name ?? summary.rootOperationName;
 
-/** @param {Summary} summary Without a root span, the outcome is unknown, so any error counts. */
+/** @param {Summary} summary */
+export const entryService = (summary) => summary.rootServiceName ?? summary.title?.service;
+
+/** @param {Summary} summary Without an entry span, the outcome is unknown, so any error counts. */
 export const hasFailed = (summary) => summary.title?.failed ?? summary.errorSpanCount > 0;
 
 /**
  * @param {Title | undefined} title
  * @param {string} rootService
  */
-export const titleService = (title, rootService) => (title?.service ? `${title.service} via ${rootService}` : rootService);
+export const titleService = (title, rootService) => (title?.service && title.service !== rootService ? `${title.service} via ${rootService}` : rootService);
 
 /** @param {Title | undefined} title */
 export function statusMark(title) {

@@ -10,7 +10,7 @@ import { ago, duration, plural } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
 import { ofEnvironment, quoted, tracesWith } from "../base/queries.js";
-import { hasFailed } from "../base/trace_title.js";
+import { entryService, hasFailed, titleName } from "../base/trace_title.js";
 import { taskUrl } from "../tasks/api.js";
 import { JUDGEMENTS, STATES } from "../tasks/labels.js";
 
@@ -29,12 +29,13 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
   if (!kinds.length) return [h("p", { class: "nothing" }, "No traces in this time range.")];
   const items = kinds.map(({ operation, traces }) => {
     const [newest] = traces;
-    const service = newest.rootServiceName;
-    const others = new Set(traces.map(({ rootServiceName }) => rootServiceName)).size - 1;
+    const service = entryService(newest);
+    const others = new Set(traces.map(entryService)).size - 1;
     const failed = traces.filter(hasFailed).length;
     // Behind a proxy, all routes have the same root operation.
     const route = newest.title?.service ? ` && (name = ${quoted(newest.title.name)} || span.http.route = ${quoted(newest.title.name.replace(/^\S+ /, ""))})` : "";
-    const name = operation === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedText(newest.title?.name ?? operation, "main");
+    const title = titleName(newest);
+    const name = title === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedText(title, "main");
     return h(
       "li",
       {},

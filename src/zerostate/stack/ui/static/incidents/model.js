@@ -4,6 +4,7 @@
 /** @import { ConcurrentChanges, Deployment, ErrorGroup, ExampleSpan, Hold, Incident, LogChange, MetricChange, ReasonQuery } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { dateMinute, duration, number, rate } from "../base/format.js";
+import { readableName } from "../base/readable_names.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { formatter } from "../metrics/units.js";
 import { formatRatio } from "../services/format.js";
@@ -208,9 +209,9 @@ export function markdownOf(incident, changes, base) {
     `${STATUSES[incident.status][0]}. ${periodText(incident)}${environment ? `, in ${text(environment)}` : ""}. [Incident page](${base}/incidents/${incident.id})`,
     ...(hold ? [`${withheldText(hold)} ${text(hold.reason)}`] : []),
     ...list("Reasons", reasons),
-    ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), ...(path.length ? [`Path: ${path.map((node) => `${node.name} ${node.operation}`.trim()).join(" → ")}`] : [])].map(text)),
+    ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), ...(path.length ? [`Path: ${path.map((node) => `${node.name} ${readableName(node.operation)}`.trim()).join(" → ")}`] : [])].map(text)),
     ...list("Episodes", episodes.length > 1 ? episodes.map(periodText) : []),
-    ...list("Affected operations", operations.map((each) => text(`${each.service} ${each.operation}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),
+    ...list("Affected operations", operations.map((each) => text(`${each.service} ${readableName(each.operation)}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),
     ...list("Traces", [...trace(exampleTitle(incident), incident.example), ...trace("Healthy trace", incident.healthyExample)]),
     ...list("Logs that changed", (changes?.logs ?? []).map((each) => text(`${each.service}: ${each.example} (${changeText(each)})`))),
     ...list("Metrics that changed", (changes?.metrics ?? []).map((each) => text(`${each.service}: ${each.name} ${attributesText(each)} (${changeText(each)})`))),

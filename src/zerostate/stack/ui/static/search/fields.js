@@ -9,6 +9,7 @@
 import { h } from "../base/dom.js";
 import { escapeName, truncate } from "../base/format.js";
 import { quoted } from "../base/queries.js";
+import { readableName } from "../base/readable_names.js";
 import { completion } from "./completion.js";
 import { ENUM_VALUES, INTRINSICS, SERVICE, fieldOf, inputOf, isDuration, literalOf, writeConditions } from "./conditions.js";
 import { NO_NAMES } from "./names.js";
@@ -232,7 +233,7 @@ function labelled(label, control, className) {
  */
 function choose(control, value) {
   control.value = value;
-  if (control.value !== value) control.append(h("option", { value, selected: true }, truncate(escapeName(value), MAX_OPTION_CHARS)));
+  if (control.value !== value) control.append(h("option", { value, selected: true }, truncate(escapeName(readableName(value)), MAX_OPTION_CHARS)));
 }
 
 /**
@@ -243,6 +244,6 @@ function choose(control, value) {
  */
 function fill(control, all, names, chosen) {
   const listed = new Set(["", ...names.filter(Boolean), chosen]);
-  const label = (/** @type {string} */ name) => (name ? truncate(escapeName(name), MAX_OPTION_CHARS) : all);
+  const label = (/** @type {string} */ name) => (name ? truncate(escapeName(readableName(name)), MAX_OPTION_CHARS) : all);
   control.replaceChildren(...[...listed].map((value) => h("option", { value, selected: value === chosen }, label(value))));
 }

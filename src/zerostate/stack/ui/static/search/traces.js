@@ -5,7 +5,7 @@
 /** @import { Point } from "./scatter.js" */
 import { h, untrustedText } from "../base/dom.js";
 import { ago, dateMinute, dateTime, duration, number, plural, shortId } from "../base/format.js";
-import { hasFailed, statusMark, titleName, titleService } from "../base/trace_title.js";
+import { entryService, hasFailed, statusMark, titleName, titleService } from "../base/trace_title.js";
 
 /** Show the total duration too if it exceeds the root span's by this factor. */
 const TOTAL_DURATION_FACTOR = 1.05;
@@ -54,7 +54,7 @@ export function tracePoint(summary) {
     href: traceUrl(summary.traceId),
     atMs: Number(BigInt(summary.minStartTimeUnixNano) / 1000n) / 1000,
     durationNs: lengthNs(summary),
-    service: summary.rootServiceName ?? "",
+    service: entryService(summary) ?? "",
     name: titleName(summary) ?? "",
     isError: hasFailed(summary),
   };
@@ -77,8 +77,9 @@ export function traceRows(summaries, colour, longestNs) {
 function traceRow(summary, longestNs, colour) {
   const start = BigInt(summary.minStartTimeUnixNano);
   // A root span always has a service, but its name may be empty.
-  const root = summary.rootServiceName
-    ? [untrustedText(titleName(summary) ?? "", "root-name"), statusMark(summary.title), untrustedText(titleService(summary.title, summary.rootServiceName), "root-service")]
+  const entry = entryService(summary);
+  const root = entry
+    ? [untrustedText(titleName(summary) ?? "", "root-name"), statusMark(summary.title), untrustedText(titleService(summary.title, entry), "root-service")]
     : [h("span", { class: "root-name absent" }, "Root span missing")];
   const [ownNs, wholeNs] = [rootNs(summary), lengthNs(summary)];
   const outlastsRoot = wholeNs > ownNs * TOTAL_DURATION_FACTOR;

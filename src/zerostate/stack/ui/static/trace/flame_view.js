@@ -7,6 +7,7 @@ import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
 import { h, notice, untrustedText } from "../base/dom.js";
 import { duration, escapeName, percent, plural } from "../base/format.js";
+import { readableName } from "../base/readable_names.js";
 import { buildUrl } from "../base/timerange.js";
 import { framesOf, operationsOf } from "./operations.js";
 
@@ -148,7 +149,7 @@ export function draw({ trace, colour }) {
  */
 function write(context, operation, x, y, length, colour) {
   context.fillStyle = colour;
-  const name = operation.parent ? escapeName(operation.name.slice(0, 200)) || "unnamed" : "Total";
+  const name = operation.parent ? escapeName(readableName(operation.name).slice(0, 200)) || "unnamed" : "Total";
   const availablePx = length - 10;
   const errors = operation.errorCount ? ` · ${plural(operation.errorCount, "error")}` : "";
   let text = operation.parent ? `${name} · ${duration(operation.durationNs)}${errors}` : name;

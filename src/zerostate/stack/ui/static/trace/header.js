@@ -8,6 +8,7 @@ import { afterPaint, copyButton, h, untrustedText } from "../base/dom.js";
 import { dateTime, duration, escapeName, number, percent, plural, shortId, truncate } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { refreshElement } from "../base/poll.js";
+import { readableName } from "../base/readable_names.js";
 import { buildUrl } from "../base/timerange.js";
 import { statusMark, titleService } from "../base/trace_title.js";
 import { traceFindings } from "../findings/findings.js";
@@ -108,7 +109,7 @@ function heading(trace, root) {
   const hasRoot = root !== null && !root.parentSpanId;
   const name = trace.title?.name ?? root?.name ?? "";
   const title = root ? untrustedText(name, "title-name") : "Empty trace";
-  setTitle(`${truncate(escapeName(name), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
+  setTitle(`${truncate(escapeName(readableName(name)), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
   return h("h1", {}, title, statusMark(trace.title), root && untrustedText(titleService(trace.title, root.service), "title-service"), !hasRoot && h("span", { class: "mark orphan" }, "Root span missing"));
 }
 
@@ -173,7 +174,7 @@ function criticalPathSummary({ trace, path }) {
       if (!span) return;
       const { spanCount, share, idleRatio } = summary;
       const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
-      const name = h("a", { href, "data-nav": true }, untrustedText(spanCount === 1 && span.summary ? `${span.name} ${truncate(span.summary, MAX_TITLE_CHARS)}` : span.name));
+      const name = h("a", { href, "data-nav": true }, untrustedText(spanCount === 1 && span.summary ? `${readableName(span.name)} ${truncate(span.summary, MAX_TITLE_CHARS)}` : span.name));
       const many = spanCount > 1 ? `, ${plural(spanCount, "span")}` : "";
       line.append("Critical path: ", h("b", {}, percent(share)), ` (${duration(summary.duration)}${many}) in `, untrustedText(span.service), ": ", name, ".");
       if (idleRatio) line.prepend(h("span", {}, `Idle time: ${percent(idleRatio)} of the trace (for example, queueing). `));
@@ -193,7 +194,7 @@ function errorSummary({ page, trace }) {
     .then((origin) => {
       if (!origin) return;
       const href = buildUrl(`/trace/${trace.traceId}`, { span: origin.spanId });
-      const name = h("a", { href, "data-nav": true }, untrustedText(truncate(origin.operation, MAX_TITLE_CHARS)));
+      const name = h("a", { href, "data-nav": true }, untrustedText(truncate(readableName(origin.operation), MAX_TITLE_CHARS)));
       line.append(h("b", {}, untrustedText(origin.headline)), ": ", name);
       if (origin.message) line.append(" – ", untrustedText(origin.message));
     })

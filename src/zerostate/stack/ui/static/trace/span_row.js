@@ -6,6 +6,7 @@
 /** @import { Viewport } from "./zoom.js" */
 import { displayName, h } from "../base/dom.js";
 import { duration, number, percent, plural } from "../base/format.js";
+import { readableName } from "../base/readable_names.js";
 import { lengthNs } from "./critical_path.js";
 import { hasOnlyDuplicates } from "./folds.js";
 import { queueWaitNs } from "./model.js";
@@ -214,7 +215,7 @@ function write(element, text) {
 function writeName(element, name) {
   element.title = displayName(name);
   element.classList.toggle("nothing", !name);
-  write(element, element.title || "unnamed");
+  write(element, displayName(readableName(name)) || "unnamed");
 }
 
 /** Gaps below this fraction of the track are invisible. */
