@@ -14,7 +14,7 @@ from kit.stack.alerts import rules
 from kit.stack.notifier import PAGE, notifier
 from kit.stack.spans import batch, of_service, span
 from kit.stack.traffic import DATABASE, during
-from zerostate.stack.alerts.webhook import Webhook
+from zerostate.stack.alerts.transports.webhook import Webhook
 
 _RULES = """
 notify: [incidents]

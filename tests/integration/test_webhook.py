@@ -6,7 +6,11 @@ import logging
 import pytest
 
 from kit.stack.alerts import rules
-from zerostate.stack.alerts.webhook import DeliveryError, UnreachableError, Webhook
+from zerostate.stack.alerts.transports.webhook import (
+    DeliveryError,
+    UnreachableError,
+    Webhook,
+)
 
 
 def _post(

@@ -12,7 +12,7 @@ from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.topics import News
-from zerostate.stack.alerts.webhook import UnreachableError
+from zerostate.stack.alerts.transports.webhook import UnreachableError
 from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.silences import SilencesApi
 from zerostate.stack.incidents.error_triage import ErrorTriage

@@ -9,10 +9,10 @@ from zerostate.clock import Clock
 from zerostate.stack.alerts.absences import Absence
 from zerostate.stack.alerts.channel import Channel
 from zerostate.stack.alerts.destinations import Destination, environment_of, recipients
-from zerostate.stack.alerts.mailer import Mailer
 from zerostate.stack.alerts.notifications import INCIDENT, Delivery, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
-from zerostate.stack.alerts.webhook import Webhook
+from zerostate.stack.alerts.transports.mailer import Mailer
+from zerostate.stack.alerts.transports.webhook import Webhook
 from zerostate.stack.server.periodic import PERIODIC
 
 POLL_INTERVAL_S: Final = 0.5

@@ -14,7 +14,11 @@ from urllib.parse import urlsplit
 
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.alerts.webhook import TIMEOUT_S, DeliveryError, UnreachableError
+from zerostate.stack.alerts.transports.webhook import (
+    TIMEOUT_S,
+    DeliveryError,
+    UnreachableError,
+)
 from zerostate.stack.pipelines.exporters.http_client import origin_of
 
 _SESSION_TIMEOUT_S: Final = 6 * TIMEOUT_S

@@ -1,0 +1,1 @@
+"""The formats of notifications, and the clients that send them."""
