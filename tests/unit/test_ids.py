@@ -24,7 +24,7 @@ def test_generated_ids_are_valid_and_unique():
         (ids.parse_trace_id, "1" * 33),
         (ids.parse_trace_prefix, ""),
         (ids.parse_trace_prefix, "0" * 32),
-        (ids.parse_trace_prefix, "0x1"),
+        (ids.parse_trace_prefix, "0x"),
         (ids.parse_trace_prefix, "1" * 33),
     ],
 )

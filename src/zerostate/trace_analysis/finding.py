@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from zerostate.trace_analysis.calls import call_of
+from zerostate.trace_analysis.conventions import STATEMENT, first_text
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.span_tree import SpanTree
 
@@ -73,9 +75,7 @@ def finding_of(  # noqa: PLR0917  # the fields of a finding
     subject: str = "",
 ) -> Finding:
     entry = tree.spans[tree.entries[indexes[0]]]
-    subject = subject or tree.calls[indexes[0]].template
-    if len(subject) > MAX_SUBJECT_CHARS:
-        subject = readable_name(subject)
+    subject = subject or _template(tree, indexes[0])
     if len(subject) > MAX_SUBJECT_CHARS:
         # The end of a statement has its table and conditions.
         half = MAX_SUBJECT_CHARS // 2
@@ -83,3 +83,15 @@ def finding_of(  # noqa: PLR0917  # the fields of a finding
     return Finding(
         kind, entry.service, entry.name, subject, evidence, tuple(indexes), critical_ns
     )
+
+
+def _template(tree: SpanTree, index: int) -> str:
+    """Return the template of a call, with its columns folded if it is too long."""
+    span, call = tree.spans[index], tree.calls[index]
+    statement = first_text(span.attributes, *STATEMENT)
+    if statement and len(call.template) > MAX_SUBJECT_CHARS:
+        # The template covers only a prefix of the statement, which may lack the tables.
+        attributes = {**span.attributes, STATEMENT[0]: readable_name(statement)}
+        call = call_of(span.name, attributes, is_client=True) or call
+    # Lists of values have the same template, whether or not they were folded.
+    return call.template.replace("?, …", "?")

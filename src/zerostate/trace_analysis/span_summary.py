@@ -30,9 +30,9 @@ def summary_of(name: str, attributes: Mapping[str, object]) -> str:
 
     The summary is displayed after the span name, so it omits what the name already says.
     """
-    text = readable_name(first_text(attributes, *keys.STATEMENT)) or _model(
-        name, attributes
-    )
+    name = readable_name(name)
+    statement = readable_name(first_text(attributes, *keys.STATEMENT))
+    text = statement or _model(name, attributes)
     text = text or _request(name, attributes) or _topic(name, attributes)
     text = text or first_text(attributes, *keys.LOG_MESSAGE)
     text = " ".join(text[: 20 * MAX_SUMMARY_CHARS].split())

@@ -219,9 +219,9 @@ def test_phone_search_gives_whole_line_to_title(phone: Page, ui: str):
     expect(phone.locator(".root-service:visible")).to_have_count(0)
 
 
-@pytest.mark.parametrize(("callers", "title"), [(1, "GET /loans/{id}"), (2, "GET")])
-def test_single_request_without_its_caller_is_titled_by_route(
-    page: Page, ui: str, stack: StackProcess, callers, title
+@pytest.mark.parametrize("callers", [1, 2])
+def test_request_without_its_caller_is_titled_by_route(
+    page: Page, ui: str, stack: StackProcess, callers
 ):
     trace = 0xD7B0 + callers
     attributes = ("http.request.method", "GET"), ("http.route", "/loans/{id}")
@@ -231,5 +231,5 @@ def test_single_request_without_its_caller_is_titled_by_route(
 
     page.goto(f"{ui}/trace/{trace:032x}")
 
-    expect(page.locator("h1 .title-name")).to_have_text(title)
+    expect(page.locator("h1 .title-name")).to_have_text("GET /loans/{id}")
     expect(page.locator("h1")).to_contain_text("Root span missing")

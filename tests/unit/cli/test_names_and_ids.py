@@ -42,6 +42,7 @@ def test_span_summary_has_the_table_of_a_long_query():
     statement = f"SELECT {'a.name, ' * 900}a.id FROM a WHERE a.id = 1"
 
     assert summary_of("SELECT", {"db.statement": statement}) == "… FROM a WHERE id = 1"
+    assert summary_of(statement, {"db.statement": statement}) == ""
 
 
 def test_ids_may_start_with_0x():

@@ -94,6 +94,15 @@ def test_problem_is_reported_once(calls, options, kind, subject, critical_ms):
     assert len(finding.spans) == len(calls)
 
 
+@pytest.mark.parametrize("values", ["1", "1, 2, 3, 4, 5, 6"])
+def test_subject_of_long_query_has_its_table_and_condition(values):
+    query = _sql(f"SELECT {'a.name, ' * 900}a.id FROM a WHERE a.id IN ({values})")
+
+    [finding] = _findings([query], each_ms=900)
+
+    assert finding.subject == "SELECT … FROM a WHERE id IN (?)"
+
+
 _HEALTHY = {
     "few queries": ([_ITEM] * 4, {}),
     "few fast queries": ([_ITEM] * 9, {"each_ms": 1}),

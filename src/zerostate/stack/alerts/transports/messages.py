@@ -185,6 +185,7 @@ def _fitted(
             if fits(items := _items(batch, page_url, count, max_chars)):
                 return items
     # A link contains the labels of its alert, so it can be too long by itself.
+    items = _items(batch, page_url, 1, _BRIEF_SECTION_CHARS)
     return [_Item(each.sections[:1], f"{page_url}/alerts") for each in items]
 
 

@@ -12,6 +12,7 @@ import { copyButton, displayName, h, notice, untrustedText } from "../base/dom.j
 import { duration, escapeName, number, plural } from "../base/format.js";
 import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
+import { readableName } from "../base/readable_names.js";
 import { PREFIX, routePath } from "../base/prefix.js";
 import { ofService, tracesWith } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
@@ -135,7 +136,7 @@ function signalCard(page, incident) {
   if (series.values.every((value) => value === null)) return card(label, null, h("p", { class: "nothing" }, "No values are stored for this incident."));
   const { timesS, endS, skipped } = axisOf(incident);
   const shownRange = { startMs: timesS[0] * 1000, endMs: endS * 1000, environment: incident.environment };
-  const caller = [series.service !== series.resource && series.service, series.operation].filter(Boolean).join(" ");
+  const caller = [series.service !== series.resource && series.service, readableName(series.operation)].filter(Boolean).join(" ");
   const chart = timeChart({
     title: `${label}: ${displayName(series.resource)}`,
     timesS,

@@ -8,6 +8,7 @@
 /** @import { Scope } from "./queries.js" */
 import { h, notice, untrustedText } from "../base/dom.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
+import { readableName } from "../base/readable_names.js";
 import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { rankedFindings } from "../findings/findings.js";
@@ -39,7 +40,7 @@ export function show(page) {
   const range = readView(params);
   /** @type {Scope} */
   const scope = { service: params.get("name") ?? "", operation: params.get("operation") ?? undefined, kind: params.get("kind") ?? undefined, environment: range.environment };
-  setTitle(scope.operation ? `${scope.operation} · ${scope.service}` : scope.service);
+  setTitle(scope.operation ? `${readableName(scope.operation)} · ${scope.service}` : scope.service);
   if (!scope.service) {
     page.view.replaceChildren(notice("error", "No service selected", h("p", {}, "Select one from ", h("a", { href: "/services", "data-nav": true }, "the service list"), ".")));
     return;
