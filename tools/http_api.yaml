@@ -77,7 +77,7 @@ parameters:
   tag: attribute name
   maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`
   wait: "`false` returns the [stored results](#shared-responses) at once"
-  preview: has no effect; results are never preliminary
+  preview: with `wait=false`, `true` lets the findings of a large range omit slow versions and attribute values; the response then has `preview`
   incidents: "`true` links findings to the incidents that explain them"
   start: start of the time range
   end: end of the time range

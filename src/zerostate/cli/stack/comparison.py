@@ -18,6 +18,7 @@ from zerostate.stack.diagnosis.schemas import (
     Comparison,
     OperationChange,
 )
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
@@ -168,7 +169,7 @@ def _operation_rows(operations: list[OperationChange]) -> Iterator[tuple[str, ..
     for operation in operations:
         names = (
             display_name(name, _MAX_COLUMNS)
-            for name in (operation["service"], operation["operation"])
+            for name in (operation["service"], readable_name(operation["operation"]))
         )
         before, now = operation["baseline"], operation["selection"]
         yield (

@@ -29,6 +29,7 @@ from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Spans, keys_of
 from zerostate.trace_analysis.changes.saturation import Periods
 from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 50_000
@@ -201,14 +202,18 @@ def _regression(each: Attribution) -> str:
     if each.after <= each.before * 1.1 or each.series.signal is Signal.QUEUE:
         return f"The {cause}"
     verb = "fails more often" if is_failing else "is slower"
-    subject = f"{each.series.operation} in {each.series.service}"
+    subject = f"{readable_name(each.series.operation)} in {each.series.service}"
     text = f"{subject} {verb}: {_figures(each, each.before, each.after)}"
     if each.series.signal is not Signal.OWN:
         return f"{text}; the {cause}"
     if is_failing:
         return f"{text}."
     own = " → ".join(map(seconds, (each.usual_s, each.usual_s + each.added_s)))
-    inner = "" if each.step == each.series.operation else f", mostly in {each.step}"
+    inner = (
+        ""
+        if each.step == each.series.operation
+        else f", mostly in {readable_name(each.step)}"
+    )
     return f"{text}; its median self time is about {own}{inner}."
 
 
@@ -221,5 +226,5 @@ def _improvement(now: Spans, before: Spans, pairs: Pairs) -> str:
     if each.after <= each.before:
         return ""
     verb = "fails less often" if each.effect is Effect.FAILING else "is faster"
-    subject = f"{each.series.operation} in {each.series.service}"
+    subject = f"{readable_name(each.series.operation)} in {each.series.service}"
     return f"{subject} {verb}: {_figures(each, each.after, each.before)}."

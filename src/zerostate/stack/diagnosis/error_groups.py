@@ -20,6 +20,7 @@ from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.changes.measure.arrays import encode
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.error_fingerprint import normalise_message
+from zerostate.trace_analysis.readable_names import readable_name
 
 TREND_STEPS: Final = 30
 MAX_SAMPLES: Final = 5
@@ -188,7 +189,7 @@ def _operations(members: Sequence[Failure], shares: Sequence[float]) -> str:
     varies = len({each.origin["operation"] for each in members}) > 1
     counts: Counter[str] = Counter()
     for each, share in zip(members, shares, strict=True):
-        name = each.origin["operation"]
+        name = readable_name(each.origin["operation"])
         counts[normalise_message(name) if varies else name] += round(share)
     shown = [name for name, _ in counts.most_common(_MAX_OPERATIONS)]
     if len(counts) > len(shown):

@@ -15,7 +15,7 @@ from zerostate.stack.diagnosis.finding_tally import (
     tally_of,
 )
 from zerostate.stack.diagnosis.fitting import fitting_sample
-from zerostate.stack.diagnosis.latency_findings import LatencyAnalyser
+from zerostate.stack.diagnosis.latency.latency_findings import LatencyAnalyser
 from zerostate.stack.diagnosis.schemas import (
     Finding,
     Precision,
@@ -93,7 +93,12 @@ class FindingRanker:
         self._cache = LruCache[tuple[int, bytes, TraceSize], TraceTally](_CACHE_BYTES)
 
     async def findings(
-        self, window: Window, service: str = "", stored: Tally | None = None
+        self,
+        window: Window,
+        service: str = "",
+        stored: Tally | None = None,
+        *,
+        allows_preview: bool = False,
     ) -> RankedFindings:
         """Rank the findings of a window. A `stored` tally takes the place of its sample."""
         services = window.named(service)
@@ -128,20 +133,25 @@ class FindingRanker:
             for each in others.values()
             if each.first_ns < window.end_ns and each.last_ns >= window.start_ns
         ]
+        inside = inside if stored is None else _additions(inside, stored)
         is_exact = sample.is_complete and len(sampled) == len(known)
         parts = [stored or Tally(), *(each.tally for each in sampled.values()), *inside]
         tally = await asyncio.to_thread(Tally.sum, parts)
         findings = await asyncio.to_thread(
             _ranked, window, rows, tally, is_exact=is_exact
         )
-        findings += await self._latency.findings(window, service, rows)
+        # In a large range, the investigation of slow operations can take seconds.
+        slowdowns, is_preview = await self._latency.findings(
+            window, service, rows, investigates=stored is None or not allows_preview
+        )
+        findings += slowdowns
         findings.sort(
             key=lambda each: (-int(each["totalNano"]), each["service"], each["subject"])
         )
         return {
             "findings": findings[:MAX_FINDINGS],
             "analysedTraces": _trace_count(tally, rows),
-            "preview": False,
+            "preview": is_preview,
         }
 
     async def _tallies(
@@ -186,6 +196,16 @@ def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]
     )
     ids = dict.fromkeys(row.slowest.trace_id for row in candidates)
     return [each for each in ids if each not in known][:MAX_SLOWEST_TRACES]
+
+
+def _additions(tallies: Iterable[Tally], stored: Tally) -> list[Tally]:
+    """Keep only new problems, because `stored` may have counted the same traces."""
+    known = {each.key for each in stored.problems}
+    return [
+        tally._replace(problems=new)
+        for tally in tallies
+        if (new := [each for each in tally.problems if each.key not in known])
+    ]
 
 
 def _trace_count(tally: Tally, rows: Iterable[OperationMetrics]) -> int:

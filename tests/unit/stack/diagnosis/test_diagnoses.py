@@ -8,7 +8,8 @@ from kit.stack.cli_client import asked, store_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from kit.stack.traffic import during, traffic
-from zerostate.stack.diagnosis import error_search, latency_findings
+from zerostate.stack.diagnosis import error_search
+from zerostate.stack.diagnosis.latency import latency_findings
 from zerostate.stack.incidents import error_history
 from zerostate.stack.otlp import Event, SpanKind
 

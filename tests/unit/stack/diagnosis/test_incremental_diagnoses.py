@@ -13,8 +13,9 @@ from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trac
 from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.api.partial_results import PartialResults
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.diagnosis import error_search, latency_findings
+from zerostate.stack.diagnosis import error_search
 from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
+from zerostate.stack.diagnosis.latency import latency_findings
 from zerostate.stack.otlp import SpanKind, TraceBatch
 from zerostate.stack.store import DurableStore, LogQuery, StoreBounds
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet

@@ -74,7 +74,10 @@ class FindingsApi:
             stored = await evaluator.findings.tally(
                 window.requested_start_ns, window.end_ns
             )
-        body = await self._ranker.findings(window, params.get("service", ""), stored)
+        allows_preview = params.get("preview") == "true" and not waits(request)
+        body = await self._ranker.findings(
+            window, params.get("service", ""), stored, allows_preview=allows_preview
+        )
         param = get_param(params, "incidents")
         if param and parse_bool(*param) and body["findings"]:
             times = window.start_ns, window.end_ns

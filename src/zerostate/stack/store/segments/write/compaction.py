@@ -23,6 +23,7 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
 )
 from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_calls
+from zerostate.stack.store.segments.write.block_merge import merge_blocks
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction_policy import expired, mergeable
 from zerostate.stack.store.segments.write.memtable import Memtable
@@ -175,6 +176,8 @@ class Compactor:
                 if not self._closing.is_set():
                     self._merge(group)
             self._finaliser.finalise(self._time.now().store_ns)
+            if self._signal.sums:
+                merge_blocks(self._catalog, self._segment_set.current.segments)
             self._erase_expired()
         except StoreUnavailableError as error:
             self.failures.failed(error)

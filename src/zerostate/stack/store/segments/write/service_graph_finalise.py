@@ -12,7 +12,6 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
     encode_service_graph,
 )
 from zerostate.stack.store.segments.rollups.service_graph import finalise_calls
-from zerostate.stack.store.segments.write.block_merge import merge_blocks
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.units import NS_PER_S
@@ -51,15 +50,12 @@ class ServiceGraphFinaliser:
     def finalise(self, now_ns: int) -> None:
         """Finalise the oldest segments that have left the pairing window.
 
-        This invalidates their blocks, so the missing blocks are merged afterwards.
-
         Raises:
             StoreUnavailableError: The catalog cannot be read or written.
         """
         for _ in range(_MAX_BATCHES_PER_ROUND):
             if not self._finalise_next_batch(now_ns):
                 break
-        merge_blocks(self._catalog, self._segment_set.current.segments)
 
     def _finalise_next_batch(self, now_ns: int) -> bool:
         sizes = self._catalog.ends_bytes()

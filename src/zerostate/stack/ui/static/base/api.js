@@ -10,7 +10,7 @@ import { withPrefix } from "./prefix.js";
  * @property {string} traceId
  * @property {string} [rootServiceName] Absent if the root span is missing.
  * @property {string} [rootOperationName]
- * @property {Title} [title] Absent if the root span is missing.
+ * @property {Title} [title] Absent without a root or server span.
  * @property {string} [rootDurationNano] Present only if requested.
  * @property {string} minStartTimeUnixNano
  * @property {string} maxEndTimeUnixNano

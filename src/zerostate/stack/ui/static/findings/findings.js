@@ -7,10 +7,9 @@
 import { getJson } from "../base/api.js";
 import { afterPaint, h, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
-import { asyncSection } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
 import { PREFIXES } from "../errors/groups.js";
-import { getAnalysis } from "./refine.js";
+import { getAnalysis, refinedSection } from "./refine.js";
 
 const MAX_RANKED = 6;
 
@@ -33,8 +32,10 @@ export function rankedFindings(page, range, service) {
     if (!own.length) return [h("p", { class: "nothing" }, `No findings${findings.length ? " besides those of the incidents," : ""} in ${sample}.`)];
     return [...findingList(own, MAX_RANKED), h("p", { class: "hint" }, `Ranked by estimated total time, from ${sample}.`)];
   };
-  const result = getAnalysis("findings", range, page.signal, service);
-  return { element: asyncSection(page, result, draw), all: result.then(({ findings }) => findings, () => []) };
+  const load = (/** @type {boolean} */ allowsPreview) => getAnalysis("findings", range, page.signal, service, allowsPreview);
+  const first = load(!page.pending);
+  const result = first.then((body) => (body.preview ? load(false) : body));
+  return { element: refinedSection(page, (isPreview) => (isPreview ? first : result), draw), all: result.then(({ findings }) => findings, () => []) };
 }
 
 /**

@@ -42,9 +42,10 @@ export function refinedSection(page, load, draw) {
  * @param {TimeRange} range
  * @param {AbortSignal} signal
  * @param {string} [service]
+ * @param {boolean} [allowsPreview]
  * @returns {Promise<any>}
  */
-export function getAnalysis(analysis, { startMs, endMs, environment }, signal, service) {
-  const params = { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, service, incidents: analysis === "findings" ? "true" : "" };
+export function getAnalysis(analysis, { startMs, endMs, environment }, signal, service, allowsPreview = false) {
+  const params = { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, service, incidents: analysis === "findings" ? "true" : "", preview: allowsPreview ? "true" : "" };
   return getJson(buildUrl(`/api/zs/${analysis}`, params), signal);
 }

@@ -15,7 +15,11 @@ from typing import Final, NamedTuple, final
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.stack.diagnosis.attributes.attribute_comparison import MIN_SPANS
-from zerostate.stack.diagnosis.latency_comparison import Comparison, Operation, Suspect
+from zerostate.stack.diagnosis.latency.latency_comparison import (
+    Comparison,
+    Operation,
+    Suspect,
+)
 from zerostate.stack.diagnosis.schemas import RankedFinding
 from zerostate.stack.diagnosis.trace_sample import (
     Window,
@@ -114,10 +118,18 @@ class LatencyAnalyser:
         self._investigations = LruCache[Hashable, _Investigation](_CACHE_BYTES)
 
     async def findings(
-        self, window: Window, service: str, rows: Sequence[OperationMetrics]
-    ) -> list[RankedFinding]:
-        """Return the findings of `rows`, which are those of `service` unless it is empty."""
-        findings, now_ns = [], self._clock.wall_ns()
+        self,
+        window: Window,
+        service: str,
+        rows: Sequence[OperationMetrics],
+        *,
+        investigates: bool,
+    ) -> tuple[list[RankedFinding], bool]:
+        """Return the findings of `rows`, and whether an investigation was left out.
+
+        The rows are those of `service` unless it is empty.
+        """
+        findings, now_ns, has_skipped = [], self._clock.wall_ns(), False
         scale = (window.end_ns - window.requested_start_ns).bit_length()
         scope = self._analysis.generation, window.environment, service, scale
         explained: set[Operation] = set()
@@ -137,7 +149,8 @@ class LatencyAnalyser:
                     finding = await self._reconfirm(window, explanation)
                     is_valid = finding is not None
             if not is_valid:
-                if has_omission(TIMEOUT):
+                has_skipped |= not investigates
+                if has_skipped or has_omission(TIMEOUT):
                     continue
                 max_age_ns = 2 * _RESAMPLE_NS
                 result = await self._investigate(window, rows, operation, modes)
@@ -151,7 +164,7 @@ class LatencyAnalyser:
             if explanation and finding:
                 findings.append(finding)
                 explained.update(explanation.chain)
-        return findings
+        return findings, has_skipped
 
     async def _reconfirm(
         self, window: Window, explanation: _Explanation
@@ -229,7 +242,7 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
                 bounds_ns = floor_ns, round(fast_ns + _SLOWDOWN_NS.margin), top_ns
                 fast, near, below = durations.up_to(bounds_ns)
                 modes = _Modes(floor_ns, top_ns, below - fast, fast)
-                if below - near < modes.slow * _MIN_FAR_RATIO:
+                if below - near < max(modes.slow * _MIN_FAR_RATIO, MIN_REQUESTS / 2):
                     continue
                 ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns

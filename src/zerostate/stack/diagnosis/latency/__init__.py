@@ -1,0 +1,1 @@
+"""Findings across traces: what makes some requests of an operation slow."""
