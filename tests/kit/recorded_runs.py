@@ -35,7 +35,15 @@ def _stack(frames):
 
 
 def unit(
-    name, *calls, fixture=(), status="pass", worker=1, call_ms=1, is_test=True, code="a"
+    name,
+    *calls,
+    fixture=(),
+    status="pass",
+    worker=1,
+    call_ms=1,
+    is_test=True,
+    code="a",
+    application="",
 ):
     """Return a function that builds the export request of a test or a request."""
 
@@ -79,6 +87,7 @@ def unit(
             events.append({"name": event, "timeUnixNano": now_ns})
         test = {"test.case.name": name, "test.case.result.status": status}
         test["test.code.hash"] = code
+        test["test.application.hash"] = application
         top = {
             "spanId": root,
             "name": name,

@@ -5,6 +5,7 @@ importing each other, which would slow down every recorded run.
 """
 
 import os
+import re
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +17,13 @@ VARIABLE: Final = "_ZEROSTATE_OUTPUT"
 
 TEST_NAME: Final = "test.case.name"
 TEST_STATUS: Final = "test.case.result.status"
+
+APPLICATION_HASH: Final = "test.application.hash"
+"""Attribute of a test's span that differs if a source file other than a test was edited."""
+
+TEST_FILE: Final = re.compile(
+    r"(?:^|/)(?:tests?/|(?:test_[^/]*|[^/]*_tests?|tests?|conftest|factories)\.py$)"
+)
 
 BODY_START: Final = "test.body.start"
 BODY_END: Final = "test.body.end"

@@ -126,10 +126,7 @@ class TracingSession(SpanProcessor):
             yield
             return
         self.start_attempt()
-        attributes = {
-            TEST_NAME: name,
-            code_hash.ATTRIBUTE: code_hash.code_hash(function),
-        }
+        attributes = {TEST_NAME: name, **code_hash.hash_attributes(function)}
         self._test_thread = threading.get_ident()
         self._test_span = span = self._exporter.get_tracer("pytest").start_span(
             name, Context(), attributes=attributes

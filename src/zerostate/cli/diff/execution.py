@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zerostate._base.failures import Failure
+from zerostate._base.working_tree import working_tree
 from zerostate.cli.diff import rendering
 from zerostate.cli.diff.sources import compare_runs
 from zerostate.cli.extras import MISSING_PACKAGE, missing_package
@@ -107,7 +108,7 @@ async def _show(options: DiffOptions) -> int:
         print_lines(rendering.text_lines(result))
     if options.check and os.environ.get("GITHUB_ACTIONS") == "true":
         # The runner also reads standard error, so the report can go to a file.
-        print_notes(rendering.annotation_lines(result))
+        print_notes(rendering.annotation_lines(result, working_tree()))
     return EXIT_TASK if options.check and result.regressions else EXIT_OK
 
 

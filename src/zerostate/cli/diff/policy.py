@@ -15,7 +15,7 @@ from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation
 
-MIN_ITERATIONS: Final = 3
+MIN_ITERATIONS: Final = 2
 """A new loop counts as N+1 from this many calls, because tests have little data."""
 
 _TABLE: Final = "tool.zerostate.diff"

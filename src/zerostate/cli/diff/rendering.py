@@ -2,7 +2,7 @@
 
 import dataclasses
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final
 
 from zerostate.cli.failures import one_line
@@ -52,9 +52,9 @@ def as_json(result: Difference) -> dict[str, object]:
 
 
 def _as_fields(change: Change) -> dict[str, object]:
-    """Return the fields of the JSON format, without those that only the policy reads."""
+    """Return the fields of the JSON format, without those for the policy and annotations."""
     fields = dataclasses.asdict(change)
-    del fields["finding"]
+    del fields["finding"], fields["full_path"]
     return fields
 
 
@@ -84,21 +84,47 @@ def markdown_lines(result: Difference) -> Iterator[str]:
         yield from ("", line)
 
 
-def annotation_lines(result: Difference) -> Iterator[str]:
-    """Yield the workflow commands that put each regression on its line of a pull request."""
+def annotation_lines(result: Difference, files: Collection[str]) -> Iterator[str]:
+    """Yield the workflow commands that put each regression on its line of a pull request.
+
+    Args:
+        files: The paths of the repository from its root; empty if they are unknown.
+    """
     for cause in _listed(causes_of(result)):
         change = cause.change
         if not change.is_regression:
             break
-        properties = {"title": _label(change, _short)}
-        if place := _PLACE.fullmatch(change.location):
-            properties |= {"file": place[1], "line": place[2]}
+        properties = {"title": _label(change, _short), **_annotated_place(cause, files)}
         text = "\n".join([_short(change.subject), *_details(cause, _short)])
         pairs = ",".join(
             f"{name}={_percent_encode(value, ':,')}"
             for name, value in properties.items()
         )
         yield f"::error {pairs}::{_percent_encode(text)}"
+
+
+def _annotated_place(cause: RunCause, files: Collection[str]) -> dict[str, str]:
+    """Return the line of a cause if it is in the repository, or else the file of its test."""
+    if place := _PLACE.fullmatch(cause.change.location):
+        path = cause.change.full_path or place[1]
+        if file := _from_root(path, files) if files else place[1]:
+            return {"file": file, "line": place[2]}
+    file = _from_root(cause.operations[0].name.partition("::")[0], files)
+    return {"file": file} if file else {}
+
+
+def _from_root(path: str, files: Collection[str]) -> str:
+    """Return the file that a path of any machine or subdirectory denotes, or ""."""
+    path = path.replace("\\", "/")
+    if path in files:
+        return path
+    if longer := [file for file in files if file.endswith(f"/{path}")]:
+        return longer[0] if len(longer) == 1 else ""
+    if "/site-packages/" in path:
+        return ""
+    return max(
+        (file for file in files if path.endswith(f"/{file}")), key=len, default=""
+    )
 
 
 def _percent_encode(text: str, reserved: str = "") -> str:

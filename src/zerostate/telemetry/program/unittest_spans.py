@@ -8,7 +8,7 @@ from typing import Any, Final
 from opentelemetry import trace
 from opentelemetry.context import Context, attach, get_current
 
-from zerostate.telemetry.profiling.code_hash import ATTRIBUTE, code_hash
+from zerostate.telemetry.profiling.code_hash import hash_attributes
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _STATUS: Final = "test.case.result.status"
@@ -29,7 +29,7 @@ def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
             return run(self, result)
         failed_before, skipped_before = _outcome_counts(result)
         method = getattr(self, getattr(self, "_testMethodName", ""), None)
-        attributes = {"test.case.name": self.id(), ATTRIBUTE: code_hash(method)}
+        attributes = {"test.case.name": self.id(), **hash_attributes(method)}
         with trace.get_tracer("zerostate.run").start_as_current_span(
             self.id(), Context(), attributes=attributes
         ) as span:

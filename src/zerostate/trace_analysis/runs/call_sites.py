@@ -7,15 +7,13 @@ from functools import lru_cache
 from itertools import takewhile
 from typing import Final, NamedTuple
 
+from zerostate._base.run_files import TEST_FILE
 from zerostate.trace_analysis.conventions import first_text
 
 MAX_CALLERS: Final = 2
 """The callers of a location that are reported."""
 
 _FRAME: Final = re.compile(r"(.+):(\d+) in (\S+)")
-_TEST_FILE: Final = re.compile(
-    r"(?:^|/)(?:tests?/|(?:test_[^/]*|[^/]*_tests?|tests?|conftest|factories)\.py$)"
-)
 _FIXTURE: Final = re.compile(
     r"(?i)(?:^|\.)(?:async)?(?:setUp|tearDown)(?:TestData|Class)?$"
 )
@@ -145,11 +143,11 @@ def _parse(text: str) -> tuple[Frame, ...]:
 
 def _is_factory(frame: Frame) -> bool:
     """Return whether test code is a factory, and not the test of one."""
-    start = match.start() if (match := _TEST_FILE.search(frame.file)) else 0
+    start = match.start() if (match := TEST_FILE.search(frame.file)) else 0
     names = *frame.file[start:].split("/"), frame.function
     return any(_FACTORY.search(each) and not _TEST_NAME.search(each) for each in names)
 
 
 @lru_cache(maxsize=4_096)
 def _is_test(frame: Frame) -> bool:
-    return bool(_TEST_FILE.search(frame.file))
+    return bool(TEST_FILE.search(frame.file))

@@ -10,6 +10,7 @@ from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.runs.call_sites import grown_site
 from zerostate.trace_analysis.runs.executions import Operation, Problem
 from zerostate.trace_analysis.runs.moved_calls import MAX_WARM_UP_CALLS, moved_calls
+from zerostate.trace_analysis.runs.shared_state import with_other_state
 from zerostate.trace_analysis.runs.subjects import Subject
 from zerostate.trace_analysis.runs.summaries import Summary
 
@@ -49,6 +50,7 @@ class Change:
         iterations: The calls that are made with exactly these frames.
         is_timed: Whether it is a finding or an error that would disappear on a faster machine.
         finding: The kind of a finding, or None for other changes.
+        full_path: The file of `location` as a traceback has it, if that abbreviates it.
     """
 
     kind: ChangeKind
@@ -63,6 +65,7 @@ class Change:
     iterations: int = 0
     is_timed: bool = False
     finding: FindingKind | None = None
+    full_path: str = ""
 
 
 @dataclass(slots=True)
@@ -118,6 +121,8 @@ def difference(
     added = sorted(new.keys() - old.keys())
     for operation in added:
         changes[operation] = list(_problems_without_baseline(new[operation], base))
+    for test in with_other_state(old, new):
+        changes[test] = list(map(_as_harmless, changes[test]))
     result = Difference(len(common), added, sorted(old.keys() - new.keys()), changes)
     if not any(summary.calls for summary in new.values()):
         result.notes.append(
@@ -137,6 +142,12 @@ def difference(
             " earlier code several times."
         )
     return result
+
+
+def _as_harmless(change: Change) -> Change:
+    is_call = change.kind in {ChangeKind.MULTIPLIED_CALL, ChangeKind.NEW_CALL}
+    kind = ChangeKind.VARYING_CALL if is_call else change.kind
+    return replace(change, kind=kind, is_regression=False)
 
 
 def _in_order(
@@ -208,6 +219,7 @@ def _problem(kind: ChangeKind, problem: Problem, *, is_regression: bool) -> Chan
         frames=problem.site.excerpt,
         is_timed=problem.is_timed,
         finding=problem.finding,
+        full_path=problem.full_path,
     )
 
 

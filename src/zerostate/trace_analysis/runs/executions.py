@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from zerostate._base.run_files import (
+    APPLICATION_HASH,
     BACKGROUND,
     BODY_END,
     BODY_START,
@@ -60,6 +61,7 @@ class Problem(NamedTuple):
     Attributes:
         is_timed: Whether it would disappear on a faster machine.
         finding: The kind of a finding, or None for an error.
+        full_path: The file of `site` as a traceback has it, if `site` abbreviates it.
     """
 
     title: str
@@ -68,6 +70,7 @@ class Problem(NamedTuple):
     site: Site
     is_timed: bool = False
     finding: FindingKind | None = None
+    full_path: str = ""
 
 
 @dataclass(slots=True)
@@ -79,6 +82,7 @@ class Execution:
         trace: Its index in `Run.traces`.
         recording: The index of its file, if the run was recorded several times.
         code_hash: Differs if the function of a test was edited.
+        application_hash: Differs if any source file other than a test was edited.
         own_inserts: The ``INSERT`` statements of a test and its fixtures, by function.
         calls: The calls of the request; of a test, the most in any one `_Use`.
         entries: The `calls` of a test by the endpoint or function that it uses.
@@ -95,6 +99,7 @@ class Execution:
     trace: int = 0
     recording: int = 0
     code_hash: str = ""
+    application_hash: str = ""
     own_inserts: Counter[str] = field(default_factory=Counter)
     calls: Counter[Subject] = field(default_factory=Counter)
     entries: dict[str, Counter[Subject]] = field(default_factory=dict)
@@ -230,6 +235,7 @@ def _test(body: Sequence[RunSpan], spans: Sequence[RunSpan]) -> Execution:
             function = stack_of(spans[index].span.attributes).test_function
             execution.own_inserts[function] += 1
     execution.code_hash = first_text(test.span.attributes, "test.code.hash")
+    execution.application_hash = first_text(test.span.attributes, APPLICATION_HASH)
     return execution
 
 
@@ -400,6 +406,7 @@ def _error(failed: RunSpan, call: Subject | None, stack: Stack) -> Problem:
         message.partition("\n")[0],
         Site(stack.frames or tuple(raised[:1]), 0),
         is_timed=name != THE_TEST and bool(_TIMEOUT.search(f"{title} {message}")),
+        full_path=frames[0].path if frames and not stack.frames else "",
     )
 
 

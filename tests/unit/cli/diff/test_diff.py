@@ -277,6 +277,7 @@ def test_cause_is_reported_once_with_its_worst_test(diff):
 
 def test_github_gets_an_escaped_annotation_for_each_cause(tmp_path, capfd, monkeypatch):
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    monkeypatch.chdir(tmp_path)
     before = write(tmp_path / "a", [unit("t[5%]", TYPE)])
     after = write(tmp_path / "b", [unit("t[5%]", BOOKS)])
 

@@ -50,7 +50,7 @@ def test_settings_select_what_fails(check, settings, code):
     assert check(settings, BOOKS) == code
 
 
-@pytest.mark.parametrize(("calls", "code"), [(2, 0), (3, 1), (12, 1)])
+@pytest.mark.parametrize(("calls", "code"), [(1, 0), (2, 1), (12, 1)])
 def test_short_loop_counts_as_n_plus_one(check, calls, code):
     assert check("fail-on = ['n-plus-one']", *[AUTHOR] * calls) == code
 
