@@ -1,10 +1,14 @@
 """Escaping of control and invisible characters for terminals, logs and errors."""
 
 import logging
+import re
 import unicodedata
 from typing import Final, final
 
 from typing_extensions import override
+
+COLOUR_CODE: Final = re.compile(r"\x1b\[[0-9;:]*[mK]")
+"""A terminal's sequence that sets a colour or a style, or that clears the line."""
 
 _JOINERS: Final = "\u200c\u200d"
 """Zero-width joiners, which are legitimate in some scripts and in emoji."""

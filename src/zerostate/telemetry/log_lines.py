@@ -15,6 +15,7 @@ from opentelemetry import trace
 from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
+from zerostate._base.control_characters import COLOUR_CODE
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.bound_ids import bound_ids
 from zerostate.telemetry.outcome import error_type, first_failure, message_of
@@ -288,6 +289,9 @@ class JsonLineFormatter(logging.Formatter):
         text = self._cleaner.describe(message)
         if args:
             text = self._interpolated(text, args)
+        if "\x1b" in text:
+            # A code between a name and its value would hide a secret from the sanitiser.
+            text = COLOUR_CODE.sub("", text)
         return self._cleaner.text("message", text)
 
     def _interpolated(self, text: str, args: object) -> str:

@@ -3,16 +3,16 @@
 import re
 from typing import Final
 
+from zerostate._base.control_characters import COLOUR_CODE
 from zerostate.trace_analysis.error_fingerprint import normalise_message
 
 _MARKERS: Final = ("::group::", "::endgroup")
-_COLOUR: Final = re.compile(r"\x1b\[[0-9;]*[mK]")
 _ERROR_WORD: Final = re.compile(r"error|exception|panic|fatal", re.IGNORECASE)
 
 
 def message_lines(stderr: str) -> list[str]:
     """Return the lines of `stderr` that are neither blank nor phase markers."""
-    lines = (line.rstrip() for line in _COLOUR.sub("", stderr).splitlines())
+    lines = (line.rstrip() for line in COLOUR_CODE.sub("", stderr).splitlines())
     return [line for line in lines if line and not line.lstrip().startswith(_MARKERS)]
 
 

@@ -1,6 +1,7 @@
 """Columnar decoder for OTLP/protobuf log requests; see `column_decoder`."""
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -11,6 +12,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 )
 from opentelemetry.proto.logs.v1 import logs_pb2
 
+from zerostate._base.control_characters import COLOUR_CODE
 from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import span_scanner as tags
@@ -32,6 +34,7 @@ NO_LOGS: Final = "request has no log records; expected them in resourceLogs[].sc
 
 _UINT32: Final = 0xFFFFFFFF
 _NO_TIME: Final = bytes(8)
+_ENCODED_COLOUR_CODE: Final = re.compile(COLOUR_CODE.pattern.encode())
 
 
 def decode_logs(
@@ -40,9 +43,31 @@ def decode_logs(
     """Decode ``ExportLogsServiceRequest`` bodies into columns and an outcome per request.
 
     A malformed request contributes no records. A record with a malformed id is accepted
-    without that id, because its message is still useful.
+    without that id, because its message is still useful. Colour codes are removed.
     """
-    return decode_in_groups(bodies, _decode_fast, _decode_slow)
+    plain = list(map(_without_colours, bodies))
+    return decode_in_groups(plain, _decode_fast, _decode_slow)
+
+
+def _without_colours(body: bytes) -> bytes:
+    if not _ENCODED_COLOUR_CODE.search(body):
+        return body
+    try:
+        request = _parse_request(body)
+    except OtlpDecodeError:
+        return body
+    for record in _records(request):
+        record.severity_text = COLOUR_CODE.sub("", record.severity_text)
+        for value in (record.body, *(pair.value for pair in record.attributes)):
+            if "\x1b" in value.string_value:
+                value.string_value = COLOUR_CODE.sub("", value.string_value)
+    return request.SerializeToString()
+
+
+def _records(request: ExportLogsServiceRequest) -> Iterator[logs_pb2.LogRecord]:
+    for group in request.resource_logs:
+        for scope in group.scope_logs:
+            yield from scope.log_records
 
 
 def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
@@ -68,9 +93,7 @@ def with_arrival_time(body: bytes, arrival_ns: int) -> bytes:
         return body
     untimed = [
         record
-        for group in request.resource_logs
-        for scope in group.scope_logs
-        for record in scope.log_records
+        for record in _records(request)
         if not record.time_unix_nano and not record.observed_time_unix_nano
     ]
     for record in untimed:

@@ -7,10 +7,16 @@ would miss loggers that do not propagate, such as uvicorn's.
 
 import functools
 import logging
+import sys
 from contextvars import ContextVar
 from typing import Any, Final
 
+from zerostate.telemetry.log_export import log_libraries
+from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.units import NS_PER_S
+
+MAX_BRIDGE_FRAMES: Final = 16
+"""Callers that are searched for another logging library. A usual bridge takes up to 9."""
 
 _HANDLERS: Final[list[logging.Handler]] = []
 _LAST_TIME_NS: Final = ContextVar("zerostate.last_log_time_ns", default=-1)
@@ -19,6 +25,7 @@ _LAST_TIME_NS: Final = ContextVar("zerostate.last_log_time_ns", default=-1)
 def start_capture(handler: logging.Handler) -> None:
     """Pass every logger's records to `handler`."""
     _wrap_filter()
+    _adapt_libraries()
     _HANDLERS.append(handler)
 
 
@@ -31,7 +38,43 @@ def is_captured(time_ns: object) -> bool:
 
     It identifies the copies that a bridge handler sends to the Logs API.
     """
-    return time_ns == _LAST_TIME_NS.get()
+    return time_ns == _LAST_TIME_NS.get() or _is_from_loguru()
+
+
+@functools.cache
+def _adapt_libraries() -> None:
+    for module, adapt in (
+        ("loguru._handler", log_libraries.adapt_loguru),
+        ("structlog._base", log_libraries.adapt_structlog),
+    ):
+        when_imported(module, functools.partial(adapt, _emit_unless_forwarded))
+
+
+def _emit_unless_forwarded(record: logging.LogRecord) -> None:
+    if not _is_called_from("logging"):
+        _emit(record)
+
+
+def _emit(record: logging.LogRecord) -> None:
+    for handler in tuple(_HANDLERS):
+        if record.levelno >= handler.level:
+            handler.emit(record)
+
+
+def _is_from_loguru() -> bool:
+    return "loguru" in sys.modules and _is_called_from("loguru._handler")
+
+
+def _is_called_from(module: str) -> bool:
+    """Return whether `module` is forwarding a record, which was captured there."""
+    frame = sys._getframe(2)  # noqa: SLF001  # documented
+    for _ in range(MAX_BRIDGE_FRAMES):
+        if frame.f_globals.get("__name__") == module:
+            return True
+        if frame.f_back is None:
+            break
+        frame = frame.f_back
+    return False
 
 
 @functools.cache  # never undone, because another library may have wrapped it since
@@ -43,13 +86,11 @@ def _wrap_filter() -> None:
     @functools.wraps(original)
     def filter_and_capture(self: logging.Logger, record: logging.LogRecord) -> object:
         result = original(self, record)
-        if result and _HANDLERS and not _is_silenced(self):
+        if result and _HANDLERS and not _is_silenced(self) and not _is_from_loguru():
             if isinstance(result, logging.LogRecord):  # since Python 3.12
                 record = result
             _LAST_TIME_NS.set(int(record.created * NS_PER_S))
-            for handler in tuple(_HANDLERS):
-                if record.levelno >= handler.level:
-                    handler.emit(record)
+            _emit(record)
         return result
 
     logging.Logger.filter = filter_and_capture  # type: ignore[assignment]  # see the module docstring
