@@ -25,11 +25,11 @@ jobs:
       - name: Install what a fresh clone needs
         run: >-
           apt-get update -qq && apt-get install -y -qq
-          ca-certificates git python3-dev python3-venv iproute2 nftables postgresql
+          ca-certificates git python3-dev python3-venv iproute2 nftables postgresql redis-server
       - uses: actions/checkout@v5
         with: { fetch-depth: 0 } # Tests run the released commits.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
         with: { go-version: "1.26", cache: false }
       - run: .ci/run test-slow SHARD=${{ matrix.shard }}
-        env: { ZEROSTATE_REQUIRE: "netns,postgresql,pypi" }
+        env: { ZEROSTATE_REQUIRE: "netns,postgresql,pypi,redis" }

@@ -1,4 +1,4 @@
-"""The file of a recorded run: its creation, and the names that mark its tests.
+"""The file of a recorded run: its creation, and the names that mark its spans.
 
 The launcher of ``zerostate run``, the recording and the analysis share them without
 importing each other, which would slow down every recorded run.
@@ -31,6 +31,9 @@ BODY_END: Final = "test.body.end"
 
 BACKGROUND: Final = "test.background"
 """Marks a span that starts in another thread, without the context of the current test."""
+
+LONG_RUNNING: Final = "zerostate.long_running"
+"""Marks the root span of a server, a worker or an endless loop, which is not a request."""
 
 
 def create_run_file(path: str) -> str:

@@ -28,6 +28,7 @@ from zerostate.telemetry.program.command_line import (
     service_name,
 )
 from zerostate.telemetry.program.instrumentations import activate_instrumentations
+from zerostate.telemetry.program.job_queues import trace_job_queues
 from zerostate.telemetry.program.other_signals import start_other_signals
 from zerostate.telemetry.program.revision import revision_attributes
 from zerostate.telemetry.program.root_span import RootSpan
@@ -79,11 +80,14 @@ def start(isolation: AbstractContextManager[object]) -> None:
             tracer_provider=own_providers.global_provider(),
         )
         trace_web_servers(note, guard)
+        trace_job_queues(root.leave)
         processes.propagate_to_subprocesses(VARIABLE)
         threads.hide_threads()
         if run_file.VARIABLE in environ:
             unittest_spans.trace_unittest()
         _enter_root_span(root, program, settings, exits)
+        if is_exported and run_file.VARIABLE not in environ:
+            root.limit_spans(lambda: telemetry.stats().started)
         own_providers.when_spans_are_observed(exits.detach_root_span)
         own_providers.allow_own_providers(telemetry, note, is_exported=is_exported)
         try:

@@ -70,18 +70,20 @@ _SELF_TRACING_FASTAPI: Final = (0, 142)
 _OPTIONS: Final[dict[str, dict[str, object]]] = {
     # Its handler would export each record a second time.
     "logging": {"enable_log_auto_instrumentation": False},
+    # Like the jobs of other queues, each task starts a trace.
+    "celery": {"use_span_links": True},
 }
 
 
 _Guard = Callable[[], AbstractContextManager[object]]
 
-_AUTOMATIC: Final[set[str]] = set()
+AUTOMATIC: Final[set[str]] = set()
 """Modules of the active instrumentations that the program does not use itself."""
 
 
 def is_automatic(scope_name: str) -> bool:
     """Return whether spans of this scope exist only because the program is traced."""
-    return any(f"{scope_name}.".startswith(f"{name}.") for name in tuple(_AUTOMATIC))
+    return any(f"{scope_name}.".startswith(f"{name}.") for name in tuple(AUTOMATIC))
 
 
 def disabled_instrumentations() -> set[str]:
@@ -117,7 +119,8 @@ def activate_instrumentations(
     for entry in entries:
         # Outside AWS Lambda, which sets the variable, that one only logs a warning.
         is_idle = entry.name == "aws-lambda" and "_HANDLER" not in os.environ
-        if entry.name not in skipped and not is_idle:
+        # The log export covers structlog, and would get some records twice.
+        if entry.name not in {*skipped, "structlog"} and not is_idle:
             activator.schedule(entry)
     activator.call(groups.select(group="opentelemetry_post_instrument"))
     if names_missing:
@@ -250,11 +253,11 @@ def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  
     """Undo our activation when the program applies the instrumentation with its options."""
     kind = type(instrumentor)
     instrument = instrumentor.instrument
-    _AUTOMATIC.add(module)
+    AUTOMATIC.add(module)
 
     def instrument_again(**options: object) -> object:
         del instrumentor.instrument
-        _AUTOMATIC.discard(module)
+        AUTOMATIC.discard(module)
         if getattr(instrumentor, "is_instrumented_by_opentelemetry", False):
             instrumentor.uninstrument()
         return instrument(**options)
@@ -262,7 +265,7 @@ def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  
     def for_one_object(name: str, original: Callable[..., object]) -> object:
         def instrument_object(*args: object, **options: object) -> object:
             if sys._getframe(1).f_globals.get("__name__") != module:  # noqa: SLF001  # documented
-                _AUTOMATIC.discard(module)
+                AUTOMATIC.discard(module)
                 if name == "instrument_app":
                     app = args[0] if args else options.get("app")
                     _uninstrument_app(instrumentor, app)

@@ -6,12 +6,14 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Sequence
+from time import sleep  # bound before gevent or a test patches it
 from types import FrameType
-from typing import Any, final
+from typing import Any, Final, final
 
 from opentelemetry import context, trace
 from opentelemetry.trace import StatusCode, TracerProvider
 
+from zerostate._base.run_files import LONG_RUNNING
 from zerostate.telemetry.environment import (
     CONTEXT_VARIABLES,
     child_environment,
@@ -26,6 +28,10 @@ from zerostate.telemetry.runtime.runtime_context import (
     get_context,
     set_context,
 )
+
+MAX_SCRIPT_SPANS: Final = 5_000
+SPAN_COUNT_INTERVAL_S: Final = 300
+"""A script with more spans than a reader can follow, after minutes, is taken for a loop."""
 
 
 @final
@@ -44,6 +50,7 @@ class RootSpan:
         self._exit_code = 0
         self._context = context.Context()
         self._has_left = False
+        self._on_serving: Callable[[], None] | None = None
 
     @property
     def trace_id(self) -> str:
@@ -88,24 +95,47 @@ class RootSpan:
         if on_serving is None or SPAN_KEY not in current:
             return
 
+        self._on_serving = on_serving
         if is_serving:
-            self._leave(on_serving)
+            self.leave()
         else:
-            _detect_server(functools.partial(self._leave, on_serving))
+            _detect_server(self.leave)
 
-    def _leave(self, on_serving: Callable[[], None]) -> None:
+    def leave(self) -> None:
+        """Let requests and jobs start their own traces, because the caller serves them."""
+        if self._on_serving is None:
+            return
         if threading.current_thread() is not threading.main_thread():
             # A background server, such as a mock: the script itself continues.
             if trace.get_current_span() is self._span:
                 set_context(context.Context())
         elif get_context() is self._context and not self._has_left:
             self._has_left = True
-            self.detach()
-            for variable in CONTEXT_VARIABLES.values():
-                os.environ.pop(variable, None)
+            self._release()
             if self.identity():
                 self._span.end()
-            on_serving()
+
+    def limit_spans(self, count_spans: Callable[[], int]) -> None:
+        """Keep an endless loop from growing one trace. The span still records the exit."""
+
+        def watch() -> None:
+            sleep(SPAN_COUNT_INTERVAL_S)
+            while count_spans() <= MAX_SCRIPT_SPANS and not self._has_left:
+                sleep(SPAN_COUNT_INTERVAL_S)
+            if not self._has_left:
+                self._release()
+
+        if self._on_serving is not None and self.identity():
+            threading.Thread(target=watch, name="zerostate-root", daemon=True).start()
+
+    def _release(self) -> None:
+        self.detach()
+        for variable in CONTEXT_VARIABLES.values():
+            os.environ.pop(variable, None)
+        if self.identity():
+            self._span.set_attribute(LONG_RUNNING, True)
+        if self._on_serving is not None:
+            self._on_serving()
 
     def detach(self) -> bool:
         """Stop being the parent of the program's spans; return whether the span was."""

@@ -1,0 +1,99 @@
+"""Spans for the sending and the processing of background jobs, for any queue library."""
+
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Final, NamedTuple
+
+from opentelemetry import context, propagate, trace
+from opentelemetry.trace import SpanKind, StatusCode
+
+from zerostate.telemetry.program.own_providers import global_provider
+
+SCOPE: Final = "zerostate.queues"
+QUEUE_WAIT_S: Final = "zerostate.queue.wait_s"
+
+QUEUED_AT: Final = "zerostate_queued_unix_s"
+"""The header with the time at which a job last entered its queue."""
+
+Headers = dict[str, str]
+
+
+class Job(NamedTuple):
+    """A job, without its arguments, which may be secret.
+
+    Attributes:
+        headers: The trace context that is stored with the job; `sending` fills it.
+        due_unix_s: The end of a delay that the job spends in its queue on purpose.
+    """
+
+    system: str
+    queue: str
+    name: str
+    id: str
+    headers: Headers
+    due_unix_s: float = 0
+
+
+@contextmanager
+def sending(job: Job) -> Iterator[None]:
+    """Trace the sending of a job. One that is queued again retains its first sender."""
+    is_known = QUEUED_AT in job.headers
+    job.headers[QUEUED_AT] = str(time.time())
+    if is_known:
+        yield
+        return
+    with _span(job, "send", SpanKind.PRODUCER, []):
+        propagate.inject(job.headers)
+        yield
+
+
+@contextmanager
+def processing(job: Job) -> Iterator[None]:
+    """Trace a job in a new trace that links to its sender, unless the sender runs it."""
+    received = propagate.extract(job.headers, context.Context())
+    sender = trace.get_current_span(received).get_span_context()
+    current = trace.get_current_span().get_span_context()
+    if sender.is_valid and sender.span_id == current.span_id:
+        parent, links = context.get_current(), []
+    else:
+        parent = trace.set_span_in_context(trace.INVALID_SPAN, received)
+        links = [trace.Link(sender)] if sender.is_valid else []
+    token = context.attach(parent)
+    try:
+        with _span(job, "process", SpanKind.CONSUMER, links):
+            record_wait(job.headers, job.due_unix_s)
+            yield
+    finally:
+        context.detach(token)
+
+
+def record_wait(headers: Mapping[str, str], due_unix_s: float) -> None:
+    """Add the time in the queue to the current span, if the sender was traced."""
+    with suppress(KeyError, TypeError, ValueError):
+        wait_s = time.time() - max(float(headers[QUEUED_AT]), due_unix_s)
+        trace.get_current_span().set_attribute(QUEUE_WAIT_S, round(max(0.0, wait_s), 6))
+
+
+def record_failure(error: BaseException | None) -> None:
+    """Fail the current span with an exception that the worker has caught."""
+    if error is not None:
+        span, name = trace.get_current_span(), type(error).__qualname__
+        span.record_exception(error)
+        span.set_attribute("error.type", name)
+        span.set_status(StatusCode.ERROR, name)
+
+
+def _span(
+    job: Job, operation: str, kind: SpanKind, links: list[trace.Link]
+) -> AbstractContextManager[object]:
+    attributes = {
+        "messaging.system": job.system,
+        "messaging.operation.type": operation,
+        "messaging.destination.name": job.queue,
+        "messaging.message.id": job.id,
+    }
+    tracer = global_provider().get_tracer(SCOPE)
+    return tracer.start_as_current_span(
+        f"{operation} {job.name}", kind=kind, attributes=attributes, links=links
+    )
