@@ -2,10 +2,12 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from enum import Enum, auto
 from typing import Final, final
 
 from zerostate._base.caches import LruCache
-from zerostate.stack.otlp import SpanKind
+from zerostate._base.run_files import LONG_RUNNING
+from zerostate.stack.otlp import Span, SpanKind
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import OTHER_OPERATIONS, Exemplar
@@ -14,6 +16,15 @@ MAX_LOOKUPS: Final = 200
 """Maximum number of operations per request whose slowest span is loaded."""
 
 _CACHE_BYTES: Final = 10**6
+
+_POLLED_SYSTEMS: Final = frozenset({"db.system", "db.system.name", "messaging.system"})
+
+
+class _Role(Enum):
+    ROOT = auto()
+    CHILD = auto()
+    BACKGROUND = auto()
+    """A call to a database or a broker, or the span of a worker's process."""
 
 
 def requests_in(
@@ -38,14 +49,32 @@ class RootOperations:
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
-        self._is_root = LruCache[Exemplar, bool](_CACHE_BYTES)
+        self._roles = LruCache[Exemplar, _Role](_CACHE_BYTES)
+
+    async def without_background(
+        self, services: Mapping[str, list[OperationMetrics]]
+    ) -> dict[str, list[OperationMetrics]]:
+        """Omit the operations that would otherwise count as an idle worker's requests."""
+        result, budget = dict(services), MAX_LOOKUPS
+        for name, rows in services.items():
+            if any(row.kind in RECEIVERS for row in rows):
+                continue
+            slowest = _slowest_spans(rows)
+            if OTHER_OPERATIONS in slowest or len(slowest) > budget:
+                continue
+            budget -= len(slowest)
+            roles = {key: await self._look_up(span) for key, span in slowest.items()}
+            result[name] = [
+                row for row in rows if roles[row.operation] is not _Role.BACKGROUND
+            ]
+        return result
 
     async def of(
         self, services: Mapping[str, list[OperationMetrics]]
     ) -> defaultdict[str, list[str]]:
         """Return the root operations of those `services` that receive no calls."""
         candidates = [
-            (name, _slowest_spans(rows))
+            (name, _slowest_spans(row for row in rows if row.kind != SpanKind.CLIENT))
             for name, rows in services.items()
             if not any(row.kind in RECEIVERS for row in rows)
         ]
@@ -56,19 +85,28 @@ class RootOperations:
             if OTHER_OPERATIONS in slowest or (budget := budget - len(slowest)) < 0:
                 continue
             for operation, span in sorted(slowest.items()):
-                if await self._look_up(span):
+                if await self._look_up(span) is _Role.ROOT:
                     roots[name].append(operation)
         return roots
 
-    async def _look_up(self, span: Exemplar) -> bool:
-        is_root = self._is_root.get(span)
-        if is_root is None:
+    async def _look_up(self, span: Exemplar) -> _Role:
+        role = self._roles.get(span)
+        if role is None:
             rows = await self._reader.spans(span.trace_id, span.span_id)
-            is_root = any(not row.span.parent_span_id for row in rows)
-            self._is_root.put(span, is_root)
-        return is_root
+            role = next((_role_of(row.span) for row in rows), _Role.CHILD)
+            self._roles.put(span, role)
+        return role
+
+
+def _role_of(span: Span) -> _Role:
+    keys = {key for key, _ in span.attributes}
+    if LONG_RUNNING in keys or (
+        span.kind == SpanKind.CLIENT and keys & _POLLED_SYSTEMS
+    ):
+        return _Role.BACKGROUND
+    return _Role.CHILD if span.parent_span_id else _Role.ROOT
 
 
 def _slowest_spans(rows: Iterable[OperationMetrics]) -> dict[str, Exemplar]:
     ordered = sorted(rows, key=lambda row: row.slowest)
-    return {r.operation: r.slowest for r in ordered if r.kind != SpanKind.CLIENT}
+    return {r.operation: r.slowest for r in ordered}

@@ -283,6 +283,16 @@ def test_worker_that_polls_under_the_span_of_its_process_can_fall_silent():
     assert briefs(spans.incidents(900)) == [("worker", "ongoing", 599, None, 0, 0)]
 
 
+@pytest.mark.parametrize("restart_s", [0, 40])
+def test_worker_whose_polls_are_traces_can_fall_silent(restart_s):
+    spans = Recording().serve("web GET", range(1_500))
+    polls_s = [*range(290), *range(290 + restart_s, 1_200)]
+    redis = {"db.system": "redis", "db.statement": "ZRANGEBYSCORE ? ? ?"}
+    spans.serve("worker ZRANGEBYSCORE", polls_s, kind=SpanKind.CLIENT, facts=redis)
+
+    assert briefs(spans.incidents(1_500)) == [("worker", "ongoing", 1_199, None, 0, 0)]
+
+
 @pytest.mark.parametrize(
     ("scope", "is_reason"),
     [

@@ -61,8 +61,9 @@ class DurationsApi:
         if "operation" in params or get_param(params, "kind"):
             selected = _select(metrics, params)
         else:
-            roots = (await self._roots.of({"": list(metrics)}))[""]
-            selected = requests_in(metrics, roots)
+            services = await self._roots.without_background({"": list(metrics)})
+            roots = (await self._roots.of(services))[""]
+            selected = requests_in(services[""], roots)
         body = partial(_history, query, selected, environments, roots)
         return await build_in_thread(lambda: json_response(body()))
 

@@ -68,7 +68,7 @@ class ServiceGraphApi:
         services = {row.identity for row in spans}
         services |= {end for edge in calls for end in _service_ends(edge) if end}
         names = display_names(services, query.service)
-        by_service = _by_service(spans, names)
+        by_service = await self._roots.without_background(_by_service(spans, names))
         roots = await self._roots.of(by_service)
 
         def respond() -> Response:
@@ -86,7 +86,7 @@ class ServiceGraphApi:
         )
         spans, environments = await self._measured(query)
         names = display_names({row.identity for row in spans}, query.service)
-        by_service = _by_service(spans, names)
+        by_service = await self._roots.without_background(_by_service(spans, names))
         roots = await self._roots.of(by_service)
         return await build_in_thread(
             lambda: json_response(_services(query, by_service, environments, roots))

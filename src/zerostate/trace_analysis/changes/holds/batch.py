@@ -36,7 +36,7 @@ def judge(situation: Situation) -> Hold | None:
         change.track.series.operation
         or not has_flag(last, Flag.IS_JOB | Flag.IS_ORPHAN).all()
         or not _follows_pause(
-            situation, is_polling=has_flag(last, Flag.IS_ORPHAN).any()
+            situation, is_polling=has_flag(last, Flag.IS_ORPHAN | Flag.IS_POLL).any()
         )
     ):
         return None

@@ -173,6 +173,7 @@ class _Forest:
         is_inner = ~np.isin(self.kind[entries], (Kind.SERVER, Kind.CONSUMER))
         is_inner &= ~self.has_parent[entries]
         rows["is_job"] = is_inner & (spans["parent"] == no_parent)
+        rows["is_poll"] = rows["is_job"] & (self.fact("is_query") > 0)[entries]
         rows["is_orphan"] = is_inner & (spans["parent"] != no_parent)
         return rows
 

@@ -124,3 +124,19 @@ def test_syntax_error_has_a_position_field(client):
     response = client.get("/api/zs/spans", params={"query.traceql": "{\n.a = }"})
 
     assert response.json()["error"]["position"] == 7
+
+
+def test_polling_and_the_span_of_a_process_are_not_requests():
+    process = span(1, 1, "manage.py", attributes=(("zerostate.long_running", True),))
+    poll = span(
+        2, 1, "BLMOVE", kind=SpanKind.CLIENT, attributes=(("db.system", "redis"),)
+    )
+    fetch = span(3, 1, "GET", kind=SpanKind.CLIENT)
+    client = _client(of_service("worker", process, poll), of_service("browser", fetch))
+
+    assert _get(client, service="worker")["calls"] == 0
+    assert _get(client, service="worker", operation="BLMOVE")["calls"] == 1
+    for route in ("services", "service-graph"):
+        body = client.get(f"/api/zs/{route}", params=TIMES | {"step": "1m"}).json()
+        calls = {row["service"]: row["spans"]["calls"] for row in body["services"]}
+        assert calls == {"browser": 1, "worker": 0}
