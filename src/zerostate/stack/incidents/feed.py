@@ -28,7 +28,7 @@ FIRST_SEQUENCE: Final = 1
 """The number of the changes that were summarised before the database had a feed."""
 
 _RECOUNT_S: Final = 60
-"""How often a shared database is searched for log records that another stack has deleted."""
+"""How often all log records are counted in a shared database, or after a timeout."""
 
 _MAX_POLLS: Final = 32
 """A consumer that is further behind reads its minutes from their start."""
@@ -109,6 +109,9 @@ class ChangeFeed:
         self._lock = asyncio.Lock()
         self._is_loaded = self._is_journaled = False
         self._quiet_s = self._recounted_s = -math.inf
+        self._has_uncounted_logs = False
+        self._unexplained: set[int] = set()
+        """The minutes whose loss of spans the last poll counted, perhaps before its event."""
         self.state = FeedState({}, {}, FIRST_SEQUENCE, 0)
         self.is_deleting: Callable[[], bool] = lambda: False
         """Whether a deletion by this stack is under way."""
@@ -135,8 +138,7 @@ class ChangeFeed:
             was_journaled, self._is_journaled = self._is_journaled, False
             events = await asyncio.to_thread(self._take_events)
             await self._update(
-                events if was_journaled else None,
-                is_deleting=follows_deletion or self.is_deleting(),
+                events if was_journaled else None, follows_deletion=follows_deletion
             )
             self._is_journaled = True
             return self.state
@@ -170,16 +172,22 @@ class ChangeFeed:
         return (spans, logs) if spans and logs else None
 
     async def _update(
-        self, events: tuple[Events, Events] | None, *, is_deleting: bool
+        self, events: tuple[Events, Events] | None, *, follows_deletion: bool
     ) -> None:
         now_s, old = self._clock.wall_ns() / NS_PER_S, self.state
         counts = await self._sources.samples.minute_counts()
+        is_deleting = follows_deletion or self.is_deleting()
         draft = _Draft(old, now_s)
         draft.count_spans(counts)
         if events:
             await self._apply_journals(draft, *events, is_deleting=is_deleting)
         else:
             await self._compare_counts(draft, now_s, is_deleting=is_deleting)
+            # A minute may have gained as many records as it lost. If every poll assumed so,
+            # the consumers for which a deletion waits might never catch up.
+            if follows_deletion or (is_deleting and self._sources.journals):
+                active = self._active_minutes(now_s)
+                draft.mark([n for n in active if not old.entries[n].expired], "deleted")
         new = old._replace(counts=counts)
         if draft.changed:
             await asyncio.to_thread(self._save, draft)
@@ -196,13 +204,25 @@ class ChangeFeed:
         # In whole seconds, because a float could round a time up.
         draft.arrivals_s |= {n: at // NS_PER_S for n, at in spans.arrived.items()}
         draft.mark(spans.deleted, "deleted")
+        draft.shrunken |= _within(self._unexplained, spans.expired)
+        draft.shrunken |= {n for n in self._unexplained if not draft[n].spans}
         # A count also falls when the copies of a span are merged.
-        fewer = {n for n in draft.shrunken if draft[n].spans} - spans.deleted
-        draft.shrunken -= fewer - _within(fewer, spans.expired)
+        fewer = {n for n in draft.shrunken if draft[n].spans or is_deleting}
+        self._unexplained = fewer - spans.deleted - _within(fewer, spans.expired)
+        draft.shrunken -= self._unexplained
+        # The last poll may have counted a deletion before its event.
+        counted = {
+            n
+            for n in logs.deleted
+            if self.state.sequence in (draft[n].logged, draft[n].expired)
+        }
         logged = draft.logged_minutes() if logs.deleted or logs.expired else set()
         erased = logged & logs.deleted
         minutes = logs.arrived.keys() | erased | _within(logged, logs.expired)
         await self._count_logs(draft, _runs(minutes), is_deleting=is_deleting)
+        if self._has_uncounted_logs and draft.now_s >= self._recounted_s + _RECOUNT_S:
+            await self._count_all_logs(draft)
+        draft.mark(counted, "deleted")
         # New records may have replaced as many deleted ones.
         draft.mark(erased & (draft.shrunken | logs.arrived.keys()), "deleted")
         draft.mark(draft.shrunken - spans.deleted - erased, "expired")
@@ -210,27 +230,34 @@ class ChangeFeed:
     async def _compare_counts(
         self, draft: "_Draft", now_s: float, *, is_deleting: bool
     ) -> None:
-        entries, is_shared = self.state.entries, self._sources.journals is None
-        since_s = min(self._quiet_s, now_s) - RECENT_S
-        active = {n for n, each in entries.items() if each.changed_s >= since_s}
+        is_shared = self._sources.journals is None
         recent = range(int(now_s - RECENT_S) // 60, int(now_s) // 60 + 1)
-        minutes = {*recent, *active, *draft.changed}
-        is_first = not is_shared or self._recounted_s == -math.inf
-        if is_deleting or now_s >= self._recounted_s + _RECOUNT_S:
-            self._recounted_s = now_s
+        minutes = {*recent, *self._active_minutes(now_s), *draft.changed}
+        is_recount_due = not is_shared or now_s >= self._recounted_s + _RECOUNT_S
+        if is_deleting or is_recount_due:
             minutes |= draft.logged_minutes()
-        if not (is_first and await self._count_logs(draft, [_ALL_MINUTES])):
+        if not (is_recount_due and await self._count_all_logs(draft)):
             await self._count_logs(draft, _runs(minutes), is_deleting=is_deleting)
         deleted = set[int]()
         if is_deleting:
-            # A minute may have gained as many records as it lost.
-            deleted = draft.shrunken | {n for n in active if not entries[n].expired}
+            deleted = draft.shrunken
         elif is_shared:
             # Another stack may have deleted them. The database expires only the oldest.
             oldest = (now_s - self._keep_s) / 60 + 1
             deleted = {each for each in draft.shrunken if each > oldest}
         draft.mark(deleted, "deleted")
         draft.mark(draft.shrunken - deleted, "expired")
+
+    def _active_minutes(self, now_s: float) -> set[int]:
+        since_s = min(self._quiet_s, now_s) - RECENT_S
+        return {n for n, e in self.state.entries.items() if e.changed_s >= since_s}
+
+    async def _count_all_logs(self, draft: "_Draft") -> bool:
+        self._has_uncounted_logs = False
+        is_finished = await self._count_logs(draft, [_ALL_MINUTES])
+        # The interval starts afterwards, so that slow counts do not follow each other.
+        self._recounted_s = self._clock.wall_ns() / NS_PER_S
+        return is_finished
 
     async def _count_logs(
         self, draft: "_Draft", runs: Iterable[range], *, is_deleting: bool = False
@@ -243,6 +270,7 @@ class ChangeFeed:
         except QueryDeadlineError:
             if is_deleting:  # The stored counts would hide the deleted records.
                 raise
+            self._has_uncounted_logs = True
             return False
         return True
 
@@ -269,7 +297,7 @@ class _Draft:
     """The changes of one poll. The cause of a loss in the `shrunken` minutes is still open."""
 
     def __init__(self, old: FeedState, now_s: float) -> None:
-        self._old, self._now_s = old, now_s
+        self._old, self.now_s = old, now_s
         self.sequence: Final = old.sequence + 1
         self.changed: Final[dict[int, Entry]] = {}
         self.arrivals_s: dict[int, float] = {}
@@ -285,7 +313,7 @@ class _Draft:
         for minute in minutes:
             entry = self[minute]._replace(**{cause: self.sequence})
             if cause in ("arrived", "logged"):
-                entry = entry._replace(changed_s=self._now_s)
+                entry = entry._replace(changed_s=self.now_s)
             self.changed[minute] = entry
 
     def count_spans(self, counts: Mapping[int, int]) -> None:
