@@ -47,6 +47,7 @@ from zerostate.stack.store.context.result_memory import TooManySpansError, attem
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.conventions import first_text
 
 MAX_EXACT_TRACES: Final = 100
@@ -74,6 +75,9 @@ _MAX_LARGE_TRACES: Final = 10
 MAX_CUT_NS: Final = 10 * MINUTE_NS
 """The longest time between a log record and the start of a failed span that explains it."""
 
+_DIAGNOSIS: Final = "the diagnosis of an error"
+"""If it raises an exception, the cause stays unknown, and the other errors are still found."""
+
 _FAILED: Final = condition_of("status = error")
 
 
@@ -99,6 +103,7 @@ class FailureSearch:
         self._reader, self._logs = reader, logs
         self._analysis = adapt_reader(reader).analysis
         self._logged = LoggedErrors(logs)
+        self._problems = Problems()
         self._diagnosers: dict[tuple[int, int], ErrorDiagnoser] = {}
 
     async def search(self, window: Window) -> Failures:
@@ -206,7 +211,10 @@ class FailureSearch:
             representatives, table, np.zeros(len(table), bool), 1
         )
         chosen: list[int] = ordered[:MAX_LOADED_SHAPES].tolist()
-        by_row = await self._logged.diagnose(table, chosen, known)
+        by_row: dict[int, Failure] = {}
+        for row in chosen:
+            with self._problems.isolate(_DIAGNOSIS):
+                by_row |= await self._logged.diagnose(table, [row], known)
         for name in ("first_ns", "last_ns"):
             table = table.append_column(name, table["time_ns"])
         table = table.append_column("weight", [np.ones(len(table))])
@@ -249,17 +257,26 @@ class FailureSearch:
             with attempt(keep=False):
                 small = [e for e in batch if sizes[e].span_count <= MAX_READ_SPANS]
                 traces = await fitting_traces(self._analysis, small)
-                await asyncio.to_thread(diagnoser.addresses.observe, traces.values())
+                with self._problems.isolate(_DIAGNOSIS):
+                    await asyncio.to_thread(
+                        diagnoser.addresses.observe, traces.values()
+                    )
                 causes = {}
                 for key in batch:
                     unloadable = suppress(TraceNotFoundError, TooManySpansError)
-                    with unloadable, attempt(keep=False):
+                    with (
+                        self._problems.isolate(_DIAGNOSIS),
+                        unloadable,
+                        attempt(keep=False),
+                    ):
                         causes[key] = await (
                             diagnoser.diagnose_loaded(traces[key])
                             if key in traces
                             else diagnoser.diagnose(key)
                         )
-                failures |= await asyncio.to_thread(_failures_of, causes, traces)
+                failures |= await asyncio.to_thread(
+                    _failures_of, causes, traces, self._problems
+                )
         return failures
 
 
@@ -358,11 +375,16 @@ def _affordable(
 
 
 def _failures_of(
-    causes: Mapping[bytes, TraceError | None], traces: Mapping[bytes, Trace]
+    causes: Mapping[bytes, TraceError | None],
+    traces: Mapping[bytes, Trace],
+    problems: Problems,
 ) -> dict[bytes, Failure | None]:
-    failures: dict[bytes, Failure | None] = dict.fromkeys(causes)
+    failures: dict[bytes, Failure | None] = {}
     for key, cause in causes.items():
-        if cause is not None:
+        if cause is None:
+            failures[key] = None
+            continue
+        with problems.isolate(_DIAGNOSIS):
             rows = traces[key].spans if key in traces else ()
             failed = (row for row in rows if row.span.status.code == StatusCode.ERROR)
             names = {Service.of(row.origin.resource).environment for row in failed}
