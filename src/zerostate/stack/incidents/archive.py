@@ -52,6 +52,7 @@ class Minute(NamedTuple):
         spans: The store's count of its spans; -1 if it has to be summarised again.
         logs: The number of its log records of severity ERROR or higher, or -1 likewise.
         running: A number that grows with its long-running requests and their time, or 0.
+        cells: The cells of its finest summary; -1 if it was coarse and still awaits one.
         reach_s: The latest end of its requests, whose spans it also depends on.
         stored_s: When it was summarised.
         is_pruned: Whether its spans have expired, and with them its finest summary.
@@ -117,8 +118,12 @@ class SummaryArchive:
         return math.inf
 
     def require(self, step_s: int, first_s: float, end_s: float) -> bool:
+        # Detection would take a minute that awaits its summary for one without requests.
+        is_summarised = all(
+            self.minutes[n].cells >= 0 for n in self.numbers(first_s, end_s)
+        )
         if step_s >= COARSE_S:
-            return True
+            return is_summarised
         # The cells of queues depend on the minutes around them.
         margin_s = 2 * 60 * CONTEXT_MINUTES
         first, last = (first_s - margin_s) // COARSE_S, (end_s + margin_s) // COARSE_S
@@ -126,7 +131,7 @@ class SummaryArchive:
             self.numbers(first * COARSE_S, (last + 1) * COARSE_S)
         )
         self.wanted = self.wanted.union(missing)
-        return not missing
+        return is_summarised and not missing
 
     def _restorable(self, numbers: Iterable[int]) -> list[int]:
         minutes = self.minutes

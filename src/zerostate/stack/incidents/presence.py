@@ -282,7 +282,9 @@ class Presence:
                 services.append(Service(name, environment, is_judged))
             if versioned := [each for each in hours if each.version]:
                 found += _deployments(name, environment, versioned)
-        return services, sorted(found, key=lambda e: (e["timeUnixNano"], e["service"]))
+        return services, sorted(
+            found, key=lambda e: (int(e["timeUnixNano"]), e["service"])
+        )
 
 
 def _ns(time_s: float) -> int:

@@ -20,6 +20,7 @@ from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.changes.detector.replay import Position
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.measure.charges import Charges
+from zerostate.trace_analysis.changes.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
 
@@ -31,6 +32,9 @@ LIVE_S: Final = 240
 in every round, so a busy stack would never get to the backlog."""
 
 _STALE: Final = -1
+
+_REACH_MINUTES: Final = 2 + MAX_REQUEST_S // 60
+"""The spans of a request start within this many minutes after its own."""
 
 Offer: TypeAlias = Callable[[Sequence[int], Charges, FeedState], None]
 """Receives the minutes that have been read, so that no other consumer reads them again."""
@@ -93,8 +97,12 @@ class Summariser:
             for number, each in changes.items()
             if each.spans and _has_grown(minutes.get(number), each, cursor)
         }
+        # A new request may be the parent of any span in the minutes after it.
+        for later in {n + each for n in grown for each in range(1, _REACH_MINUTES + 1)}:
+            self.reader.outdate(later, 0)
         if changes:
             with self._database.transaction():
+                self._prune_coarse(changes)
                 affected = self._with_dependants(grown)
                 self.invalidate(affected, affected)
                 self.forget([n for n, each in changes.items() if each.deleted > cursor])
@@ -109,6 +117,17 @@ class Summariser:
         if is_first:
             self._pending.update(n for n, e in minutes.items() if e.spans == _STALE)
             self._pending_logs.update(n for n, e in minutes.items() if e.logs == _STALE)
+
+    def _prune_coarse(self, changes: Mapping[int, Entry]) -> None:
+        """Prune expired coarse minutes immediately, so that none is restored without spans."""
+        expired = [
+            number
+            for number, each in changes.items()
+            if not each.spans and each.deleted <= self.cursor < each.expired
+            if (own := self.archive.minutes.get(number)) and own.is_coarse and own.spans
+        ]
+        self.archive.prune(expired)
+        self.archive.wanted = self.archive.wanted.difference(expired)
 
     async def refresh(self, now_s: float) -> bool:
         """Summarise what has changed, newest first. Return whether anything has."""
@@ -147,9 +166,14 @@ class Summariser:
         """Add the minutes whose requests may have spans among the changes, with their times."""
         minutes, found = self.archive.minutes, dict(changed_s)
         for number, since_s in changed_s.items():
-            for each in range(number - 2 - MAX_REQUEST_S // 60, number):
+            for each in range(number - _REACH_MINUTES, number):
                 if each in minutes and minutes[each].reach_s + MARGIN_S >= since_s:
                     found[each] = min(since_s, found.get(each, since_s))
+        # `replace_spans` corrects the cells of queues nearby, but not those of coarse steps.
+        for number in changed_s:
+            for each in range(number - CONTEXT_MINUTES, number + CONTEXT_MINUTES + 1):
+                if (own := minutes.get(each)) and own.is_coarse and not own.is_pruned:
+                    found[each] = 0
         return found
 
     def invalidate(
@@ -166,7 +190,11 @@ class Summariser:
         coarse = self._coarse_siblings(numbers)
         refined = {n: minutes[n]._replace(is_coarse=False) for n in coarse}
         stale = {
-            number: minutes[number]._replace(spans=_STALE, is_coarse=False)
+            number: minutes[number]._replace(
+                spans=_STALE,
+                cells=_STALE if number in coarse else minutes[number].cells,
+                is_coarse=False,
+            )
             for number in numbers | coarse
             if number in minutes and minutes[number].spans != _STALE
             if not minutes[number].is_pruned
@@ -284,8 +312,14 @@ class Summariser:
             self.archive.replace_events(
                 LOGS, dict.fromkeys([*unlogged, *pruned], Summary())
             )
-            self.archive.remove(pruned)
-            self.presence.remove(pruned)
+            self._remove(pruned)
+
+    def _remove(self, numbers: Collection[int]) -> None:
+        self.archive.remove(numbers)
+        # A recovery keeps the presence of entire hours, also of minutes that it has dropped.
+        hours = {each // 60 for each in numbers}
+        minutes = {hour * 60 + offset for hour in hours for offset in range(60)}
+        self.presence.remove(minutes - self.archive.minutes.keys())
 
     def partly_expired(self) -> list[int]:
         """Return the minutes whose summaries describe both stored and expired telemetry."""
@@ -324,8 +358,7 @@ class Summariser:
         if old or pruned:
             with self._database.transaction():
                 self.archive.prune(pruned)
-                self.archive.remove(old)
-                self.presence.remove(old)
+                self._remove(old)
         return bool(old or pruned)
 
 
