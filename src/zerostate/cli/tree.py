@@ -120,7 +120,7 @@ def title_lines(trace: Trace) -> list[str]:
             root, s.start_ns, s.service, s.name, s.status == "ERROR", s.attributes
         )
         for s in trace.spans
-        if (root := not s.parent_span_id) or s.kind == "SERVER"
+        if (root := not s.parent_span_id) or s.kind in ("SERVER", "CONSUMER")
     )
     if title is None or not (title.status or title.service):
         return []

@@ -22,7 +22,7 @@ _PARAMETER: Final = re.compile(r"[{:<\[]")
 
 
 class EntrySpan(NamedTuple):
-    """A root span or a server span."""
+    """A root, server or consumer span."""
 
     is_root: bool
     start_ns: int

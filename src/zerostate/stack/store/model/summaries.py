@@ -21,7 +21,7 @@ def root_of(trace: Trace) -> StoredSpan | None:
 def trace_title(trace: Trace, remote_parent_id: bytes = b"") -> Title | None:
     """Return the title of a trace that was loaded with its attributes.
 
-    A server span whose parent is `remote_parent_id` counts as the root.
+    An entry span whose parent is `remote_parent_id` counts as the root.
     """
     return title_of(
         EntrySpan(
@@ -33,7 +33,8 @@ def trace_title(trace: Trace, remote_parent_id: bytes = b"") -> Title | None:
             dict(span.attributes),
         )
         for row in trace.spans
-        if not (span := row.span).parent_span_id or span.kind == SpanKind.SERVER
+        if not (span := row.span).parent_span_id
+        or span.kind in (SpanKind.SERVER, SpanKind.CONSUMER)
     )
 
 

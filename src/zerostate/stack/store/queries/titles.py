@@ -1,4 +1,4 @@
-"""The titles of many traces, from their root and server spans."""
+"""The titles of many traces, from their root, server and consumer spans."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -28,7 +28,8 @@ _MAX_READ_SPANS: Final = 10_000
 
 _STATUSES: Final = (*HTTP_STATUS, *RPC_STATUS)
 ENTRY_KEYS: Final = frozenset((*TITLE_KEYS, *_STATUSES))
-IS_ENTRY: Final = exp.condition(f"parent_id IS NULL OR kind = {int(SpanKind.SERVER)}")
+ENTRY_KINDS: Final = (int(SpanKind.SERVER), int(SpanKind.CONSUMER))
+IS_ENTRY: Final = exp.condition(f"parent_id IS NULL OR kind IN {ENTRY_KINDS}")
 _FIELDS: Final = [
     *((key, Type.STRING) for key in (*TITLE_KEYS, *_STATUSES)),
     *((key, Type.NUMBER) for key in _STATUSES),

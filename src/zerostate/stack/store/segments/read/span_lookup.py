@@ -9,13 +9,17 @@ import numpy as np
 import pyarrow as pa
 from sqlglot import exp, select
 
-from zerostate.stack.otlp import SpanKind
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.context.result_memory import attempt, reserve
 from zerostate.stack.store.evaluation.matching import deduplicate_and_sort
 from zerostate.stack.store.model.records import StoredSpan, Trace
-from zerostate.stack.store.queries.titles import ENTRY_KEYS, IS_ENTRY, EntryRow
+from zerostate.stack.store.queries.titles import (
+    ENTRY_KEYS,
+    ENTRY_KINDS,
+    IS_ENTRY,
+    EntryRow,
+)
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
 from zerostate.stack.store.segments.format.segment import Segment
@@ -92,7 +96,7 @@ class SpanLookup:
             else:
                 rows = matching_indices(table, self._trace_ids, None)
                 is_entry = np.asarray(table["parent_id"].take(rows).is_null())
-                is_entry |= table["kind"].to_numpy()[rows] == SpanKind.SERVER
+                is_entry |= np.isin(table["kind"].to_numpy()[rows], ENTRY_KINDS)
                 batches = columns_at(table, rows[is_entry], names)
             with closing(batches):
                 for batch in batches:
