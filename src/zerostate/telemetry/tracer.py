@@ -389,8 +389,16 @@ def _recorder(
 
         call_sites.follow_executors()
         recorder._set_start_hook(call_sites.add_call_site)  # noqa: SLF001  # not for users
+    recorder._set_call_locator(lambda: _call_location(sanitiser))  # noqa: SLF001  # not for users
     _RECORDERS[recorder] = encoder
     return recorder
+
+
+def _call_location(sanitiser: Sanitiser) -> dict[str, str | int]:
+    from zerostate.telemetry.profiling import call_sites  # noqa: PLC0415  # only after a failure
+
+    is_redacted = sanitiser("exception.stacktrace", "sample") != "sample"
+    return {} if is_redacted else call_sites.current_line()
 
 
 def _reporter(

@@ -11,6 +11,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from zerostate.telemetry import TelemetryConfig, init_tracer
 from zerostate.telemetry.export import DestinationConfig, FileTarget
 from zerostate.telemetry.provider import DelegatingTracerProvider
+from zerostate.telemetry.sanitising import SanitiseConfig
 
 
 @pytest.fixture
@@ -88,3 +89,18 @@ def test_layer_tracers_default_to_global_provider(config, layer):
             with LAYERS[layer](tracer) as span:
                 assert span.is_recording()
                 assert span.instrumentation_scope.name == f"zerostate.{layer}"
+
+
+@pytest.mark.parametrize("redacted", [(), ("stacktrace",)])
+def test_exception_of_a_database_call_has_the_line_of_its_caller(config, redacted):
+    exporter = InMemorySpanExporter()
+    with init_tracer(config(sanitising=SanitiseConfig(secret_names=redacted))):
+        trace.get_tracer_provider().add_span_processor(SimpleSpanProcessor(exporter))
+        with trace.get_tracer("t").start_span(
+            "GET", attributes={"db.system": "redis"}
+        ) as call:
+            call.record_exception(OSError())
+
+    [event] = exporter.get_finished_spans()[0].events
+    function = event.attributes.get("code.function.name", "")
+    assert function.endswith("line_of_its_caller") == (not redacted)

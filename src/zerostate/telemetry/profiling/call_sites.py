@@ -67,6 +67,18 @@ def add_call_site(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that i
     span.set_attribute("code.invocations", invocations)
 
 
+def current_line() -> dict[str, str | int]:
+    """Return the attributes of the application's innermost line, if there is one."""
+    if not (frames := _application_frames()):
+        return {}
+    file, line, function, _ = frames[0]
+    return {
+        _FILE: _cached_path(file),
+        "code.line.number": line,
+        "code.function.name": function,
+    }
+
+
 @functools.lru_cache(MAX_STACKS)
 def _location(
     files: tuple[str, ...], lines: tuple[int, ...], functions: tuple[str, ...]

@@ -71,6 +71,7 @@ class RecorderCore:
         "dropped",
         "is_observed",
         "limits",
+        "locate_call",
         "observes_starts",
         "once",
         "open_spans",
@@ -103,6 +104,8 @@ class RecorderCore:
         """Whether a span processor was ever added; processors may retain spans after shutdown."""
         self.start_hook: Callable[[Any], None] | None = None
         """Receives each new span. Unlike a processor, it costs nothing when a span ends."""
+        self.locate_call: Callable[[], dict[str, str | int]] = dict
+        """Returns the attributes of the application's line, for the exception of a call."""
         self.observes_starts = False
         """Whether the tracer calls `on_start`; one test serves the hook and processors."""
         self.put: Final = put

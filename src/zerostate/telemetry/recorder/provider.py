@@ -156,6 +156,9 @@ class RecorderProvider(TracerProvider):
         """
         self._processors.add(span_processor)
 
+    def _set_call_locator(self, locate: Callable[[], dict[str, str | int]]) -> None:
+        self._core.locate_call = locate
+
     def _set_start_hook(self, hook: Callable[[RecordedSpan], None]) -> None:
         self._core.start_hook = hook
         self._core.observes_starts = True

@@ -187,6 +187,12 @@ class RecordedSpan(RewritableView, Span):
         }
         try:
             fields.update(attributes or {})
+            if (
+                "db.system.name" in self.raw_attributes
+                or "db.system" in self.raw_attributes
+            ):
+                # The stack trace ends at the instrumentation, below the application.
+                fields = {**self.origin.core.locate_call(), **fields}
         except Exception:  # noqa: BLE001  # bad mapping; still record the exception
             self.origin.core.once.warn(
                 "exception", "telemetry: cannot read exception attributes"
