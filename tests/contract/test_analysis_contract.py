@@ -67,6 +67,26 @@ def test_shapes_distinguish_the_error_classes_of_programs(query_store):
     assert _partition(table, "by_frames") == [[1, 2], [3]]
 
 
+def test_failed_traces_have_users_and_distinguish_constraints(query_store):
+    spans = [
+        *(
+            _failed(n, f'violates constraint "{name}"')
+            for n, name in enumerate("aab", 1)
+        ),
+        span(4, 1, error=True, attributes=(("user.id", 7),)),
+        span(5, 1, error=True, attributes=(("enduser.id", "zoë"),)),
+    ]
+    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
+
+    table, _ = query_store(
+        [batch(of_service("shop", *spans))],
+        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+    )
+
+    assert _partition(table, "by_message") == [[1, 2], [3], [4, 5]]
+    assert table.sort_by("trace_id")["end_user"].to_pylist() == ["", "", "", "7", "zoë"]
+
+
 def test_shapes_ignore_only_the_variable_parts_of_failures(query_store):
     spans = [
         _failed(1, "order 17 is late\nfirst"),
@@ -168,12 +188,14 @@ def test_titles_have_route_of_backend_and_status_of_root(query_store):
         of_service(
             "api", *(span(n, 2, "b", attributes=route, **handler) for n in (1, 3))
         ),
+        of_service("worker", span(4, 2, "mail", parent=1, kind=SpanKind.CONSUMER)),
     )
-    ids = list(map(trace_id, (1, 2, 3)))
+    ids = list(map(trace_id, (1, 2, 3, 4)))
     assert query_store(
         [spans], lambda reader: adapt_reader(reader).analysis.titles(ids)
     ) == {
         ids[0]: ("GET /b/{id}", "api", "200", False),
         ids[1]: ("GET /b/7", "", "502", True),
         ids[2]: ("b", "api", "", True),
+        ids[3]: ("mail", "worker", "", False),
     }

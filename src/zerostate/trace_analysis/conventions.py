@@ -158,6 +158,7 @@ PARTITION: Final = (
 )
 OFFSET: Final = ("messaging.kafka.offset", "messaging.kafka.message.offset")
 MESSAGE_ID: Final = ("messaging.message.id", "messaging.message_id")
+QUEUE_WAIT_S: Final = "zerostate.queue.wait_s"
 
 # Generative AI, including OpenInference, the Vercel AI SDK and Pydantic AI.
 MODEL: Final = (
@@ -224,6 +225,8 @@ AI_MESSAGE_EVENTS: Final = {
 """The default role of each event that holds one message, as in conventions up to 1.36."""
 AI_EVENT_CONTENT: Final = "gen_ai.event.content"
 EVENT_NAME: Final = "event.name"
+
+USER: Final = ("user.id", "enduser.id", "user.hash")
 
 LOG_MESSAGE: Final = ("logfire.msg",)
 
@@ -294,6 +297,23 @@ INVALID_CALL_ERRORS: Final = (
     r"|INVALID_ARGUMENT|UNIMPLEMENTED"
 )
 """Matches the errors with which a working callee refuses what its caller has sent."""
+
+DATABASE_STATE_ERRORS: Final = (
+    r"password authentication failed|no pg_hba\.conf entry|too many clients already"
+    r"|remaining connection slots are reserved|in a read-only transaction"
+    r"|the database system is (?:starting up|shutting down|in recovery mode)"
+    r"|Access denied for user '|Login failed for user '|--(?:super-)?read-only option"
+    r"|invalid username-password pair|max number of clients reached"
+    r"|when used memory > 'maxmemory'|against a read only replica"
+    r"|attempt to write a readonly database|database or disk is full"
+)
+"""Matches the errors with which a database refuses a call, whichever statement it has."""
+
+CONNECTION_ERRORS: Final = (
+    r"[Cc]onnection refused|ECONNREFUSED|[Tt]oo many connections"
+    r"|[Aa]uthentication (?:required|failed)|server closed the connection"
+)
+"""Like `DATABASE_STATE_ERRORS`, but these words do not reveal that a database is meant."""
 
 DESCRIPTOR_ERRORS: Final = (
     r"\[Errno 24\]|\bEMFILE\b|(?:socket|SocketException): [Tt]oo many open files"

@@ -23,12 +23,18 @@ VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
 FRAME_LINE: Final = (
     r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
     r"|[^ \t\n]+\.(?:e?rb|go|php)[:(][0-9]+(?::in [^ \n]*)?"
+    r"|[A-Za-z0-9_$]*@[a-z-]+:[^ \n]+:[0-9]+"
     r"|(?:\n[ |]*|by: |\]: |> |\()[A-Za-z0-9_.:$]*(?:Error|Exception)"
 )
 """The frames and the types of causes in a stack trace, without messages, for `re` and RE2."""
 
 ERROR_CLASS: Final = "[A-Z][A-Za-z]*(?:Error|Exception)"
 """The name of an error in a program's standard error, for `re` and RE2."""
+
+SCHEMA_OBJECT: Final = (
+    r"""(?:relation|[Cc]olumn|constraint|[Tt]able|for key) ["'][A-Za-z_.]+"""
+)
+"""A quoted name in a database's message, without a partition's number, for `re` and RE2."""
 
 # The web UI has a copy of the next two patterns, which a test compares.
 LIBRARY_FILE: Final = re.compile(

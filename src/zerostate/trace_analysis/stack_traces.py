@@ -1,4 +1,4 @@
-"""Parsers of the stack traces of Python, the JVM, V8, .NET, Go, Ruby and PHP."""
+"""Parsers of the stack traces of Python, the JVM, V8, Firefox, Safari, .NET, Go, Ruby and PHP."""
 
 import re
 from collections.abc import Callable, Iterator
@@ -48,6 +48,11 @@ _JVM_FRAME: Final = re.compile(r"\s+at ([^\s(]+)\(([^():]*)(?::(\d+))?\)(?: ~?\[
 _V8_FRAME: Final = re.compile(
     r"\s+at (?:async )?(?:([^(]+) \()?(.+?):(\d+):(\d+)\)?(?: \{|,)?$"
 )
+BROWSER_FRAME: Final = re.compile(
+    r"^([^@:\n]*)@([a-z-]+:\S+):(\d+):(\d+)$", re.MULTILINE
+)
+"""A frame of Firefox or Safari. Native and evaluated code has no URL, and is skipped."""
+
 _V8_MEMBER_END: Final = re.compile(r"(?:\)|:\d+|^ +\}),$")
 _DOTNET_FRAME: Final = re.compile(
     r"\s+at ([^(]+)\(.*?\)(?: in (.+):line (\d+))?(?:<---)?$"
@@ -89,7 +94,7 @@ def parse_stack_trace(text: str) -> list[Thrown]:
         for pattern, parse in formats:
             if pattern.match(line):
                 return parse(lines)
-    return []
+    return _browser(lines)
 
 
 def _number(digits: str | None) -> int:
@@ -194,6 +199,18 @@ def _at_frame(line: str) -> Frame | None:
     if (match := _DOTNET_FRAME.match(line)) and not match[1].endswith(" "):
         return Frame(match[2] or "", match[1], _number(match[3]))
     return None
+
+
+def _browser(lines: list[str]) -> list[Thrown]:
+    """Firefox and Safari print only frames. Their functions are named as in V8."""
+    frames = []
+    for match in filter(None, map(BROWSER_FRAME.match, lines)):
+        # Firefox adds the enclosing functions, and the cause of an asynchronous call.
+        name = re.split(r"[*/]", match[1])[-1].strip().removeprefix("async ")
+        if name.endswith("<") or name in ("global code", "module code"):
+            name = ""
+        frames.append(Frame(match[2], name, _number(match[3]), _number(match[4])))
+    return [Thrown(frames=frames)] if frames else []
 
 
 def _go(lines: list[str]) -> list[Thrown]:

@@ -59,6 +59,7 @@ def open_group(page, stack, text):
 def test_group_shows_its_stack_trace_and_endpoints(page, failing):
     group = open_group(page, failing, "NumberFormatException in java")
     expect(group).to_contain_text("Affected endpoints")
+    expect(group.get_by_test_id("error-line")).to_contain_text("Shop.parse")
     expect(group.get_by_role("listitem").filter(has_text="GET /cart")).to_be_visible()
     stack = group.get_by_test_id("stack-trace")
     frame = stack.locator(".stack-application").filter(has_text="Shop.parse")

@@ -176,6 +176,14 @@ def test_deployments_link_to_their_commits(page: Page, url: str, path: str) -> N
     )
 
 
+def test_incident_links_to_the_commits(page: Page, url: str) -> None:
+    page.goto(url)
+    row = page.get_by_test_id("incident").filter(has_text="api 2")
+    page.goto(url + row.locator('a[href^="/incidents/"]').first.get_attribute("href"))
+    links = page.get_by_test_id("deployment-commits").get_by_role("link")
+    expect(links.first).to_have_text("aaaaaaa..bbbbbbb")
+
+
 def test_service_page_leads_with_its_incidents(page: Page, url: str) -> None:
     page.goto(f"{url}/service?name=api")
     expect(page.get_by_role("heading", level=2).nth(0)).to_have_text("Incidents")

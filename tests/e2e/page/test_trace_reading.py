@@ -233,3 +233,13 @@ def test_request_without_its_caller_is_titled_by_route(
 
     expect(page.locator("h1 .title-name")).to_have_text("GET /loans/{id}")
     expect(page.locator("h1")).to_contain_text("Root span missing")
+
+
+def test_linked_job_shows_its_recorded_wait(page: Page, tmp_path):
+    wait = (("zerostate.queue.wait_s", 2.5),)
+    job = span(1, 1, "mail", kind=SpanKind.CONSUMER, attributes=wait)
+    with StackProcess(tmp_path) as stack:
+        send(stack, of_service("worker", job))
+        page.goto(f"{stack.ready['ui']}/trace/{1:032x}?span={1:016x}")
+        expect(page.locator("dl.facts")).to_contain_text("Queue wait2.5 s")
+        page.goto("about:blank")

@@ -238,3 +238,23 @@ def test_a_stack_overflow_in_python_is_located_by_its_cycle():
 
 def test_another_error_within_a_recursion_keeps_its_innermost_frame():
     assert java_location("Oops", ["A.leaf", "A.a", "A.a"])[0] == "shop.A.leaf"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "TypeError: x\n    at total (URL)\n    at URL\n    at async pay (URL)",
+        "setup/total@URL\npay/<@URL\nasync*pay@URL\n",
+        "total@URL\n@URL\nforEach@[native code]\npay@URL",
+    ],
+    ids=["Chrome", "Firefox", "Safari"],
+)
+def test_browsers_agree_on_the_location(text):
+    text = text.replace("URL", "https://shop.example:8443/@app/cart.js:10:5")
+
+    assert root_cause("TypeError", "x", text).location == (
+        "cart.js total",
+        "cart.js ",
+        "cart.js pay",
+    )
+    assert "total" in "".join(re2.findall(FRAME_LINE, text))

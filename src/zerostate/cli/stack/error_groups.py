@@ -98,8 +98,13 @@ def _group_lines(group: ErrorGroup) -> Iterator[str]:
     about = PRECISION.get(group["precision"], "")
     unit = "log record" if group["impact"] == "logged" else "trace"
     notes = (_NOTES.get(key, "") for key in (group["impact"], group.get("status", "")))
+    affected = ""
+    if users := group.get("users"):
+        affected = PRECISION.get(users["precision"], "") + format_count(
+            users["count"], "user"
+        )
     facts = ", ".join(
-        filter(None, (about + format_count(group["count"], unit), *notes))
+        filter(None, (about + format_count(group["count"], unit), affected, *notes))
     )
     yield one_line(f"{group['title']} ({facts})")
     yield "  " + one_line(

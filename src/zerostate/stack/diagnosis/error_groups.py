@@ -119,14 +119,14 @@ def _group_json(rows: Array, failures: Failures, window: Window) -> ErrorGroup:
     trend = np.bincount(
         steps.clip(0, TREND_STEPS - 1).astype(int), weights, TREND_STEPS
     )
-    return {
+    group: ErrorGroup = {
         "id": first.group_id,
         "title": first.title,
         "service": reported_by if first.is_own else first.origin["service"],
         "reportedBy": reported_by,
         "operation": _operations(members, shares),
         "message": first.origin["message"],
-        "frames": first.frames,
+        "frames": next((each.frames for each in members if each.frames), []),
         "exceptionType": first.exception_type,
         "endpoints": _endpoints(endpoints),
         "impact": min((each.impact for each in members), key=_IMPACTS.index),
@@ -146,6 +146,15 @@ def _group_json(rows: Array, failures: Failures, window: Window) -> ErrorGroup:
             for each in map(failures.failure, samples)
         ],
     }
+    # A row that stands for others has the user of the newest, which may be after the range.
+    users = rows["user"][(rows["shape"] >= 0) | (rows["last_ns"] < window.end_ns)]
+    if count := int(np.count_nonzero(np.unique(users))):
+        is_exact = precision == "exact" and users.all()
+        group["users"] = {
+            "count": count,
+            "precision": "exact" if is_exact else "lower_bound",
+        }
+    return group
 
 
 def _query(members: Sequence[Failure], shares: Sequence[float], window: Window) -> str:

@@ -46,14 +46,19 @@ from zerostate.trace_analysis.call_status import (
 )
 from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.error_fingerprint import root_cause
+from zerostate.trace_analysis.error_fingerprint import MAX_FRAMES, RootCause, root_cause
 from zerostate.trace_analysis.error_origin import SpanOutcome, error_origin
+from zerostate.trace_analysis.runs.call_sites import stack_of
+from zerostate.trace_analysis.stack_traces import Frame
 
 MAX_LOGS: Final = 10_000
 """Maximum number of a trace's logged exceptions to load, newest first."""
 
 MAX_MESSAGE_CHARS: Final = 200
 """Maximum length of the error message. The full text is in the span details."""
+
+_MAX_ANCESTORS: Final = 4
+"""Number of spans above a failed call that are loaded in search of its exception."""
 
 HANDLED_NOTE: Final = " (root span succeeded)"
 
@@ -72,6 +77,7 @@ class TraceError(NamedTuple):
             log record outside failed traces. Otherwise ``request``.
         endpoint: The service and the name of the request or job that contains the origin.
         program: The error of the task's program, if that is what failed.
+        callers: The application's frames, if the exception itself has none.
     """
 
     origin: ErrorOrigin
@@ -82,6 +88,7 @@ class TraceError(NamedTuple):
     impact: Impact
     endpoint: tuple[str, str] | None = None
     program: ProgramError | None = None
+    callers: Sequence[Frame] = ()
 
 
 @final
@@ -199,8 +206,18 @@ class ErrorDiagnoser:
             result["message"] = shortened(": ".join(filter(None, root[:2])))
         endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
         program = await program_error(row, outlines, load)
+        needs_callers = is_call and not (caller or root.frames)
+        callers = await _callers(row, root, load) if needs_callers else ()
         return TraceError(
-            result, caller, has_orphans, row, exception, impact, endpoint, program
+            result,
+            caller,
+            has_orphans,
+            row,
+            exception,
+            impact,
+            endpoint,
+            program,
+            callers,
         )
 
     async def _spans(
@@ -306,6 +323,31 @@ def _locate(
             ]
         )
     return (spans, None, None) if index is None else (spans, spans[index], texts[index])
+
+
+async def _callers(
+    call: StoredSpan,
+    root: RootCause,
+    load: Callable[[bytes], Awaitable[Sequence[StoredSpan]]],
+) -> list[Frame]:
+    """Return the frames that made a call. Its own stack trace ends at the instrumentation."""
+    thrown = [pair for each in exception_events(call.span) for pair in each.attributes]
+    if recorded := stack_of(dict([*thrown, *call.span.attributes])).frames[:MAX_FRAMES]:
+        return [
+            Frame(file, function, int(line[:9]) if line.isdecimal() else 0)
+            for file, line, function in recorded
+        ]
+    span, message = call.span, shortened(root.message)
+    for _ in range(_MAX_ANCESTORS):
+        is_entry = span.kind == SpanKind.SERVER or not span.parent_span_id
+        if is_entry or not message or not (parents := await load(span.parent_span_id)):
+            break
+        span = parents[0].span
+        for event in exception_events(span):
+            outer = root_cause(*exception_fields(dict(event.attributes)))
+            if outer.frames and shortened(outer.message) == message:
+                return outer.frames
+    return []
 
 
 async def _impact(

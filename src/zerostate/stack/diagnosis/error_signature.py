@@ -18,18 +18,27 @@ from zerostate.stack.diagnosis.schemas import ErrorOrigin, Impact
 from zerostate.stack.diagnosis.trace_sample import Window, quoted
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
-from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
+from zerostate.stack.store.aggregates.failure_shapes import CALLEE_KEYS, VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import NAMESPACE_KEY, Service
 from zerostate.trace_analysis.call_status import http_status
-from zerostate.trace_analysis.conventions import STATUS_KEYS, URL, first_text
+from zerostate.trace_analysis.conventions import (
+    CONNECTION_ERRORS,
+    DATABASE_STATE_ERRORS,
+    DB_SYSTEM,
+    STATUS_KEYS,
+    URL,
+    first_text,
+)
 from zerostate.trace_analysis.error_fingerprint import (
     ERROR_CLASS,
+    SCHEMA_OBJECT,
     RootCause,
     message_pattern,
     normalise_message,
     root_cause,
 )
+from zerostate.trace_analysis.stack_traces import BROWSER_FRAME, MAX_LINE_CHARS
 
 _UNTYPED: Final = (
     "",
@@ -135,6 +144,8 @@ class Failure(NamedTuple):
         environments: Those of the origin span and of the trace's other failed spans.
         is_provisional: Whether later spans of other traces may identify the callee.
         is_from_log: Whether the exception is that of a log record.
+        former_id: The `group_id` that release 0.4.0 gave it, if that is another.
+        user: The `user_hash` of the trace's user.
     """
 
     group_id: str
@@ -157,6 +168,8 @@ class Failure(NamedTuple):
     environments: tuple[str, ...]
     is_provisional: bool
     is_from_log: bool
+    former_id: str = ""
+    user: int = 0
 
     @classmethod
     def of(cls, cause: TraceError) -> Self:
@@ -179,6 +192,7 @@ class Failure(NamedTuple):
             ignores_message=False,
             title=shortened(f"{name or 'Error'} in {error.program or 'a program'}"),
             frames=[],
+            former_id="",
         )
 
     @classmethod
@@ -189,10 +203,19 @@ class Failure(NamedTuple):
         kind, message, stacktrace = exception_fields(cause.exception)
         # The frames of a call without a response are the caller's, which is not at fault.
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
+        service, database = (
+            (cause.origin["service"], own[:2]),
+            _database_details(cause, root),
+        )
+        group_id = _hash((*service, *(database or _details(cause, root))))
+        was_unparsed = BROWSER_FRAME.search(stacktrace[:_MAX_DIGEST_CHARS])
+        former_root = root_cause(kind, message, "") if was_unparsed else root
+        former_id = _hash((*service, *_details(cause, former_root)))
         return cls(
-            group_id=_hash((cause.origin["service"], own[:2], *_details(cause, root))),
+            group_id=group_id,
+            former_id="" if former_id == group_id else former_id,
             digest=_digest(cause),
-            ignores_message=bool(cause.caller or root.is_located),
+            ignores_message=bool(cause.caller or root.is_located) and not database,
             signature=Signature.of(cause),
             origin=cause.origin,
             title=_title(cause, root, is_own=is_own),
@@ -200,7 +223,7 @@ class Failure(NamedTuple):
                 f"{function} ({path.rpartition('/')[2]}:{line})".lstrip().removesuffix(
                     " (:0)"
                 )
-                for path, function, line, _ in root.frames
+                for path, function, line, _ in root.frames or cause.callers
             ],
             impact=cause.impact,
             endpoint=None if cause.impact == "background" else cause.endpoint,
@@ -218,6 +241,11 @@ class Failure(NamedTuple):
         )
 
 
+def user_hash(user: str) -> int:
+    """Return 64 bits that stand for a user id, or 0 without one."""
+    return int(_hash(user), 16) if user else 0
+
+
 def _hash(value: Hashable) -> str:
     return hashlib.sha256(repr(value).encode()).hexdigest()[:16]
 
@@ -225,6 +253,23 @@ def _hash(value: Hashable) -> str:
 def _class_name(root: RootCause) -> str:
     """Omit the module, which stack traces and attributes include inconsistently."""
     return re.split(r"[.\\]", root.type[:MAX_MESSAGE_CHARS])[-1]
+
+
+def _database_details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
+    """Return the fingerprint of a database's error whose message names its cause, or nothing."""
+    if cause.caller:
+        return ()
+    span = cause.row.span
+    call = dict(span.attributes) if span.kind == SpanKind.CLIENT else {}
+    system = first_text(call, *DB_SYSTEM)
+    line = (root.message or span.status.message)[:MAX_LINE_CHARS].partition("\n")[0]
+    if (state := re.search(DATABASE_STATE_ERRORS, line)) or (
+        system and (state := re.search(CONNECTION_ERRORS, line))
+    ):
+        return "database", system, first_text(call, *CALLEE_KEYS), state[0]
+    if system and not root.is_located and (names := re.findall(SCHEMA_OBJECT, line)):
+        return "database", _class_name(root), normalise_message(line), *names
+    return ()
 
 
 def _details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:

@@ -17,13 +17,14 @@ OCCURRENCE: Final = np.dtype(
         *((name, "<u8") for name in ("start_ns", "first_ns", "last_ns")),
         *(("weight", "<f8"), ("shape", "<i8"), ("total_ns", "<f8")),
         *((name, "<i4") for name in ("span_count", "cause", "endpoint")),
-        ("marks", "u1"),
+        *(("user", "<u8"), ("marks", "u1")),
     ]
 )
 """A failed trace, or an exception that was logged outside one. A missing id is zero.
 
 ``start_ns`` is the start of the error's origin, and ``first_ns`` and ``last_ns`` are those of
 the failed spans. A diagnosis holds while ``shape``, ``span_count`` and ``total_ns`` do.
+``user`` is a `user_hash`.
 """
 
 UNKNOWN: Final = -1
@@ -82,6 +83,7 @@ class Failures(NamedTuple):
                 trace_id=b"",
                 start_ns=0,
                 weight=0,
+                user=0,
             )
             for each in diagnosed
         ]
@@ -132,6 +134,7 @@ class Failures(NamedTuple):
             trace_id=_id(row["trace_id"]),
             start_ns=int(row["start_ns"]),
             weight=float(row["weight"]),
+            user=int(row["user"]),
         )
 
     def where(self, selected: Array) -> Self:
@@ -210,7 +213,7 @@ def _identity_without_message(cause: Failure) -> Hashable:
         *(cause.group_id, cause.digest, cause.signature, cause.title, cause.impact),
         *(cause.environment, cause.environments, cause.version, cause.has_orphans),
         *(cause.origin["operation"], cause.is_provisional, cause.is_from_log),
-        *cause.frames,
+        *(cause.former_id, *cause.frames),
     )
 
 

@@ -181,6 +181,11 @@ class ErrorGroupHistory(TypedDict):
     complete: bool
 
 
+class AffectedUsers(TypedDict):
+    count: int
+    precision: Precision
+
+
 class ErrorGroup(TypedDict):
     id: str
     title: str
@@ -200,6 +205,8 @@ class ErrorGroup(TypedDict):
     samples: list[ErrorSample]
     exceptionType: NotRequired[str]
     endpoints: NotRequired[list[AffectedEndpoint]]
+    users: NotRequired[AffectedUsers]
+    formerIds: NotRequired[list[str]]
     status: NotRequired[TriageStatus]
     statusSinceUnixNano: NotRequired[str]
     stackTrace: NotRequired[str]

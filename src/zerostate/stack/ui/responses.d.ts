@@ -34,6 +34,11 @@ export interface AffectedOperation {
   requests: number;
 }
 
+export interface AffectedUsers {
+  count: number;
+  precision: "exact" | "estimated" | "lower_bound";
+}
+
 export interface AlertInstance extends Labelled {
   state: "inactive" | "pending" | "firing" | "resolved";
   since: string;
@@ -303,6 +308,8 @@ export interface ErrorGroup {
   /** type of the outermost exception */
   exceptionType?: string;
   endpoints?: AffectedEndpoint[];
+  users?: AffectedUsers;
+  formerIds?: string[];
   status?: "open" | "resolved" | "ignored" | "regressed";
   statusSinceUnixNano?: string;
   /** only if the group was requested by `id` */
@@ -923,6 +930,7 @@ export interface OutlineSummaries {
   summaries?: Record<string, string>;
   /** by span ID; equal for calls that differ only in their arguments */
   templates?: Record<string, number>;
+  queueWaitsNs?: Record<string, number>;
   hasMessages?: boolean;
   tokens?: TokenUsage;
   /** `true` if the trace is too large for the fields that are derived from attributes */

@@ -6,7 +6,8 @@ parts of a trace can be summed to a shape of the whole. Each level refines the o
 - ``by_operation``: service, operation, kind, callee, status code and exception type.
 - ``by_frames``: also the service's version and environment, the frames of the stack trace, and
   the error classes in a program's standard error.
-- ``by_message``: also the message and the URL of a call, without their variable parts.
+- ``by_message``: also the message and the URL of a call, without their variable parts,
+  but with the names of tables, columns and constraints.
 
 Hashes are comparable only within one backend and release, and those of `failed_traces_of` only
 within one process.
@@ -24,10 +25,18 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS, NAMESPACE_KEY
-from zerostate.trace_analysis.conventions import PEER_KEYS, STATUS_KEYS, URL, first_text
+from zerostate.trace_analysis.conventions import (
+    PEER_KEYS,
+    STATUS_KEYS,
+    URL,
+    USER,
+    first_of,
+    first_text,
+)
 from zerostate.trace_analysis.error_fingerprint import (
     ERROR_CLASS,
     FRAME_LINE,
+    SCHEMA_OBJECT,
     normalise_message,
 )
 
@@ -40,12 +49,16 @@ SCHEMA: Final = pa.schema(
         "last_ns": pa.uint64(),
         "weight": pa.float64(),
         **dict.fromkeys(LEVELS, pa.int64()),
+        "end_user": pa.string(),
     }
 )
-"""One row per trace, with the range of starts and the largest weight of its failed spans."""
+"""One row per trace, with the range of starts and the largest weight and user id of its failed spans."""
 
 HASH_RANGE: Final = 2**40
 """Small enough that the sum over millions of spans does not overflow."""
+
+MAX_USER_CHARS: Final = 100
+"""Longer user ids are ignored, which limits the memory of a listing."""
 
 CALLEE_KEYS: Final = (*PEER_KEYS["service"], *PEER_KEYS["host"])
 URL_ORIGIN: Final = "^[a-z]+://[^/?#]*"
@@ -56,6 +69,7 @@ def merge_failed_traces(parts: Sequence[pa.Table]) -> pa.Table:
     """Combine tables that may hold parts of the same traces, and sort them newest first."""
     totals = [("first_ns", "min"), ("last_ns", "max"), ("weight", "max")]
     totals += ((name, "sum") for name in LEVELS)
+    totals.append(("end_user", "max"))
     table = pa.concat_tables([SCHEMA.empty_table(), *parts])
     table = table.group_by("trace_id", use_threads=False).aggregate(totals)
     table = table.select(["trace_id", *map("_".join, totals)])
@@ -74,11 +88,18 @@ def failed_traces_of(failed: Iterable[StoredSpan]) -> pa.Table:
             max(row.span.start_ns for row in rows),
             max(weight_of(row.span.trace_state) for row in rows),
             *(sum(set(level)) for level in zip(*map(_hashes, rows), strict=True)),
+            user_of(rows),
         )
         for trace_id, rows in traces.items()
     ]
     named = [dict(zip(SCHEMA.names, record, strict=True)) for record in records]
     return merge_failed_traces([pa.Table.from_pylist(named, SCHEMA)])
+
+
+def user_of(rows: Iterable[StoredSpan]) -> str:
+    """Return the largest user id of some spans, or an empty string."""
+    users = (first_of(dict(row.span.attributes), USER) for row in rows)
+    return max((each for each in users if len(each) <= MAX_USER_CHARS), default="")
 
 
 def _hashes(row: StoredSpan) -> list[int]:
@@ -108,5 +129,6 @@ def _hashes(row: StoredSpan) -> list[int]:
         *re.findall(ERROR_CLASS, first_text(attributes, STDERR)),
     )
     message = first_text(exception, "exception.message") or span.status.message
-    by_message = by_frames, normalise_message(message), normalise_message(url)
+    names = tuple(re.findall(SCHEMA_OBJECT, message))
+    by_message = by_frames, names, normalise_message(message), normalise_message(url)
     return [hash(level) % HASH_RANGE for level in (by_operation, by_frames, by_message)]

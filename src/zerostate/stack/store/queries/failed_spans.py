@@ -17,6 +17,7 @@ from zerostate.stack.store.aggregates.failure_shapes import (
     CALLEE_KEYS,
     HASH_RANGE,
     LEVELS,
+    MAX_USER_CHARS,
     URL_ORIGIN,
     VERSION_KEY,
 )
@@ -25,8 +26,13 @@ from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS, NAMES
 from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Dialect
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
-from zerostate.trace_analysis.conventions import STATUS_KEYS, URL
-from zerostate.trace_analysis.error_fingerprint import ERROR_CLASS, FRAME_LINE, VARIABLE
+from zerostate.trace_analysis.conventions import STATUS_KEYS, URL, USER
+from zerostate.trace_analysis.error_fingerprint import (
+    ERROR_CLASS,
+    FRAME_LINE,
+    SCHEMA_OBJECT,
+    VARIABLE,
+)
 from zerostate.trace_analysis.stack_traces import MAX_LINE_CHARS
 
 _FUNCTIONS: Final = {
@@ -51,7 +57,7 @@ _STORED: Final = (
     *("status_message", "resource", "trace_state", "events", "attributes"),
     *(
         f"{key}:{suffix}"
-        for key in (*CALLEE_KEYS, *URL, *STATUS_KEYS, "error.type", STDERR)
+        for key in (*CALLEE_KEYS, *URL, *STATUS_KEYS, *USER, "error.type", STDERR)
         for suffix in "si"
     ),
 )
@@ -75,7 +81,17 @@ def failed_traces_query(
         for number, name in enumerate(LEVELS)
     )
     starts = "min(start_ns) AS first_ns", "max(start_ns) AS last_ns"
-    totals = "trace_id", *starts, "max(span_weight) AS weight", *sums
+    # Cutting a long id could split a character, so it counts as unknown.
+    user = (
+        f"max(CASE WHEN length(user_id) <= {MAX_USER_CHARS} THEN user_id ELSE '' END)"
+    )
+    totals = (
+        "trace_id",
+        *starts,
+        "max(span_weight) AS weight",
+        *sums,
+        f"{user} AS end_user",
+    )
     # Verbatim, because parsing it and generating it again takes longer than running it.
     statement = select(*totals).from_(exp.Var(this=f"({spans})"))
     statement = statement.group_by("trace_id").order_by("last_ns DESC").limit(limit)
@@ -103,6 +119,7 @@ def _clickhouse_spans() -> tuple[str, Columns]:
     own = _own_fields("clickhouse", lambda *keys: first(Scope.SPAN, *keys))
     shared = ", ".join(f"{first(*field)} AS {name}" for name, field in _SHARED.items())
     fields = f"trace_id, start_ns, span_weight, status_text, {own}, {shared}"
+    fields += f", {first(Scope.SPAN, *USER)} AS user_id"
     hashes = _hashes("clickhouse")
     return f"SELECT *, {hashes} FROM (SELECT {fields} FROM {SPANS})", columns  # noqa: S608  # our own names
 
@@ -145,15 +162,15 @@ def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
     # The comprehension copies the events, so it runs only where it must.
     text = f"""
         SELECT unnest(ids) AS trace_id, unnest(starts) AS start_ns,
-            unnest(weights) AS span_weight, hash0, hash1, hash2
-        FROM (SELECT ids, starts, weights, {hashes} FROM (SELECT *, {members} FROM (
+            unnest(weights) AS span_weight, unnest(users) AS user_id, hash0, hash1, hash2
+        FROM (SELECT ids, starts, weights, users, {hashes} FROM (SELECT *, {members} FROM (
             SELECT {_own_fields("duckdb", first)}, coalesce(status_message, '') AS status_text, resource,
                 CASE WHEN events[-1]['name'] = 'exception' THEN events[-1]['attributes']
                     WHEN len(events) > 1 THEN list_last(
                         [one['attributes'] FOR one IN events IF one['name'] = 'exception'])
                 END AS thrown,
                 {listed}(trace_id) AS ids, {listed}(start_ns) AS starts,
-                {listed}({DUCKDB_WEIGHT}) AS weights
+                {listed}({DUCKDB_WEIGHT}) AS weights, {listed}({first(*USER)}) AS users
             FROM failed {grouping})))"""  # noqa: S608  # our own names
     return text, NO_COLUMNS
 
@@ -173,14 +190,15 @@ def _own_fields(dialect: Dialect, first: Callable[..., str]) -> str:
 def _hashes(dialect: Dialect) -> str:
     hash_of = _FUNCTIONS[dialect][0]
     url = _normalised(dialect, "url", r"\?")
-    message = _normalised(dialect, "coalesce(nullif(thrown_message, ''), status_text)")
+    message = "coalesce(nullif(thrown_message, ''), status_text)"
     return f"""
         {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,
             callee, code, {_matches(dialect, "url", URL_ORIGIN)},
             coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
         {hash_of}(hash0, version, environment, older_environment, classes,
             {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
-        {hash_of}(hash1, {message}, {url}) AS hash2"""
+        {hash_of}(hash1, {_normalised(dialect, message)}, {url},
+            {_matches(dialect, message, SCHEMA_OBJECT)}) AS hash2"""
 
 
 def exception_columns(

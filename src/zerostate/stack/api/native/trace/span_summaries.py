@@ -7,7 +7,7 @@ from zerostate.stack.diagnosis.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import Span, SpanKind
 from zerostate.stack.store import Trace
 from zerostate.stack.store.model.summaries import trace_title
-from zerostate.trace_analysis.conventions import AI_MESSAGES, MODEL
+from zerostate.trace_analysis.conventions import AI_MESSAGES, MODEL, QUEUE_WAIT_S
 from zerostate.trace_analysis.profiles import PROFILE_EVENT
 from zerostate.trace_analysis.span_summary import (
     MAX_SUMMARY_CHARS,
@@ -16,6 +16,7 @@ from zerostate.trace_analysis.span_summary import (
     token_usage,
     tokens_text,
 )
+from zerostate.units import NS_PER_S
 
 MAX_SUMMARISED_SPANS: Final = 5_000
 """Summaries require decoding every span, which would delay the view of a larger trace."""
@@ -28,6 +29,7 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
     """Return the optional fields of an outline, without the empty ones."""
     summaries: dict[str, str] = {}
     templates: dict[str, int] = {}
+    waits_ns: dict[str, int] = {}
     template_ids: dict[str, int] = {}
     rows, _, tree = AnalysedTrace.of(trace)
     spans = [row.span for row in rows]
@@ -41,6 +43,9 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
         if template := template_of(span.name, attributes, is_client=is_client):
             index = template_ids.setdefault(template, len(template_ids))
             templates[span.span_id.hex()] = index
+        wait_s = attributes.get(QUEUE_WAIT_S)
+        if isinstance(wait_s, int | float) and 0 < wait_s * NS_PER_S < span.start_ns:
+            waits_ns[span.span_id.hex()] = round(wait_s * NS_PER_S)
         keys = [key for event in span.events for key, _ in event.attributes]
         # The messages of a model call may be in log records.
         has_messages |= not {*attributes, *keys}.isdisjoint((*AI_MESSAGES, *MODEL))
@@ -57,6 +62,7 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
         "duplicates": {ids[key]: ids[outer] for key, outer in tree.duplicates.items()},
         "summaries": summaries,
         "templates": templates,
+        "queueWaitsNs": waits_ns,
         "hasMessages": has_messages,
     }
     if title:

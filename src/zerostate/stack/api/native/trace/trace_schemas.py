@@ -39,6 +39,7 @@ class OutlineSummaries(TypedDict, total=False):
     duplicates: dict[str, str]
     summaries: dict[str, str]
     templates: dict[str, int]
+    queueWaitsNs: dict[str, int]
     hasMessages: bool
     tokens: TokenUsage
     summariesOmitted: bool

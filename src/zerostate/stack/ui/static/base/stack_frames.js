@@ -12,7 +12,7 @@
 const LIBRARY_FILE = /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$|^[A-Za-z]:.*\/Lib\/.*\.py$/;
 const LIBRARY_FUNCTION = /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#/;
 
-/** The first line of a frame in Python, V8, .NET, the JVM, PHP and Ruby. */
+/** The first line of a frame in Python, V8, .NET, the JVM, PHP, Ruby, Firefox and Safari. */
 const FRAMES = [
   /^[ |]*File "(?<path>[^"]+)", line \d+/,
   /^\s+at (?:async )?(?:(?<name>[^(]+) \()?(?<path>.+?):\d+:\d+\)?(?: \{|,)?$/,
@@ -21,6 +21,7 @@ const FRAMES = [
   /^\s+at (?:[^\s(]*\/)?(?<name>[^\s(]+)\(/,
   /^#\d+ (?:(?<path>.+?)\(\d+\)|\[internal function\]): /,
   /^\s+from (?<path>.+?):\d+:in [`'](?<name>[^']+)'/,
+  /^(?<name>[^@:]*)@(?<path>[a-z-]+:\S+):\d+:\d+$/,
 ];
 
 /** The second line of a frame in Go. */

@@ -49,6 +49,7 @@ export function groupDetails(page, range, group, onStatus) {
     { class: "error-body" },
     actions(page, scope, group, onStatus),
     asyncSection(page, example, (/** @type {ErrorGroups} */ { groups }) => (groups[0].stackTrace ? [stackTrace(groups[0].stackTrace)] : []), "error-stack"),
+    group.frames.length > 1 && section("Application frames", h("ul", {}, ...group.frames.map((frame) => h("li", {}, untrustedText(frame, "mono"))))),
     group.history && group.history.environments.length > 0 && section("History", historyList(group.history)),
     affected.length > 0 && section("Affected endpoints", h("ul", {}, ...affected)),
     !isLogged && section("Distinguishing attributes", asyncSection(page, getJson(buildUrl("/api/zs/compare", { selection: traceql, ...times }), page.signal), drawAttributes)),

@@ -14,7 +14,7 @@ import { getAnalysis } from "../findings/refine.js";
 import { environmentPicker } from "../services/environment.js";
 import { readView, withParams } from "../services/urls.js";
 import { groupDetails } from "./details.js";
-import { countText, impactMark, incompleteNotice, PREFIXES, statusMark } from "./groups.js";
+import { countText, impactMark, incompleteNotice, PREFIXES, sourceLine, statusMark, usersMark } from "./groups.js";
 import { missingGroup } from "./history.js";
 import { FILTERS, listed, ORDERS, readListing } from "./listing.js";
 
@@ -45,6 +45,9 @@ export function show(page) {
   /** @param {ErrorGroups} result */
   const draw = (result) => {
     shown = result.groups;
+    const wanted = currentListing().group;
+    const successor = shown.find(({ formerIds }) => formerIds?.includes(wanted));
+    if (successor && !shown.some(({ id }) => id === wanted)) setParams({ group: successor.id });
     drawList();
     const linked = currentListing().group;
     if (linked && !shown.some(({ id }) => id === linked)) return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
@@ -111,7 +114,7 @@ function entry(page, range, group, isOpen, onStatus) {
   const summary = h(
     "summary",
     {},
-    h("span", { class: "error-name" }, h("b", {}, untrustedText(group.title)), " ", status, " ", impactMark(group), h("span", { class: "evidence clamped" }, ...evidence)),
+    h("span", { class: "error-name" }, h("b", {}, untrustedText(group.title)), " ", status, " ", impactMark(group), " ", usersMark(group), h("span", { class: "evidence clamped" }, ...evidence), sourceLine(group)),
     fact(group.impact === "logged" ? "Records" : "Traces", countText(group)),
     sparkline(group.trend, `Trend: peak ${number(Math.round(Math.max(...group.trend)))}`, group.impact === "request" || group.impact === "job" ? "bad" : "quiet"),
     fact("First seen", (group.history?.complete === false ? PREFIXES.lower_bound : PREFIXES[group.precision]) + ago(firstNs, Date.now()), dateTime(firstNs)),

@@ -26,6 +26,20 @@ export function countText({ count, precision }) {
 }
 
 /** @param {ErrorGroup} group */
+export function usersMark({ users }) {
+  return users && h("span", { class: "mark quiet", title: "Affected users in this time range" }, PREFIXES[users.precision] + plural(users.count, "user"));
+}
+
+/**
+ * Render the innermost line of the application.
+ *
+ * @param {ErrorGroup} group
+ */
+export function sourceLine({ frames }) {
+  return frames.length > 0 && h("span", { class: "evidence clamped", "data-testid": "error-line" }, "at ", untrustedText(frames[0], "mono"));
+}
+
+/** @param {ErrorGroup} group */
 export function impactMark({ impact }) {
   return impact !== "request" && h("span", { class: `mark ${impact === "job" ? "error" : "quiet"}`, title: IMPACTS[impact] }, impact === "job" ? "failed job" : impact);
 }
@@ -61,11 +75,13 @@ export function drawErrorSummary(result, range) {
       { "data-testid": "error-group" },
       h("a", { href: buildUrl("/errors", { group: group.id, ...viewParams(range) }), "data-nav": true }, untrustedText(group.title, "main")),
       group.message && h("div", { class: "evidence clamped" }, untrustedText(group.message)),
+      sourceLine(group),
       h(
         "p",
         {},
         impactMark(group) || h("span", { class: "mark error" }, "failed"),
         statusMark(group),
+        usersMark(group),
         h("span", {}, `${countText(group)} ${group.impact === "logged" ? "record" : "trace"}${group.count === 1 ? "" : "s"}`),
         group.operation && untrustedText(group.operation),
         h("span", {}, ago(BigInt(group.lastInRangeUnixNano ?? group.lastSeenUnixNano), Date.now())),

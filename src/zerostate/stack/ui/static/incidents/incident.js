@@ -17,6 +17,7 @@ import { PREFIX, routePath } from "../base/prefix.js";
 import { ofService, tracesWith } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
 import { link } from "../home/lists.js";
+import { deploymentCommits } from "../services/deployments.js";
 import { formatTimestamp } from "../services/format.js";
 import { serviceUrl, viewParams } from "../services/urls.js";
 import { getOutline } from "../trace/api.js";
@@ -137,6 +138,7 @@ function signalCard(page, incident) {
   const { timesS, endS, skipped } = axisOf(incident);
   const shownRange = { startMs: timesS[0] * 1000, endMs: endS * 1000, environment: incident.environment };
   const caller = [series.service !== series.resource && series.service, readableName(series.operation)].filter(Boolean).join(" ");
+  const events = getIncidents(shownRange, page.signal).catch(() => null);
   const chart = timeChart({
     title: `${label}: ${displayName(series.resource)}`,
     timesS,
@@ -146,10 +148,10 @@ function signalCard(page, incident) {
     unit: (top) => (series.unit === "seconds" ? { ...microsUnit(top * 1e6), size: microsUnit(top * 1e6).size / 1e6 } : undefined),
     heightPx: 210,
     periods: bandsOf(incident),
-    deployments: getIncidents(shownRange, page.signal).then(({ deployments }) => deploymentMarks(deployments), () => []),
+    deployments: events.then((found) => deploymentMarks(found?.deployments ?? [])),
     onSelect: (startMs, endMs) => page.navigate(tracesWith({ startMs, endMs, lookback: "" }, ofService(series.service, incident.environment))),
   });
-  return h("section", { class: "card" }, chart);
+  return h("section", { class: "card" }, chart, deploymentCommits(events));
 }
 
 /**

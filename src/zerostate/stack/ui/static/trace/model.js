@@ -24,6 +24,7 @@ const ID_DIGITS = 16;
  * @property {SpanState | ""} state Empty for an exported span. Otherwise the duration is the elapsed time.
  * @property {number} offsetNs Since the trace's start.
  * @property {number} durationNs
+ * @property {number} [recordedWaitNs] The time in the queue, as its worker measured it.
  * @property {number} clockOffsetNs Clock skew adjustment.
  * @property {number} depth 0 for a root.
  * @property {TreeNode | null} parent
@@ -89,6 +90,10 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
   /** @type {Map<string, Span>} */
   const bySpanId = new Map();
   for (const span of read) if (!bySpanId.has(span.spanId)) bySpanId.set(span.spanId, span);
+  for (const [spanId, waitNs] of Object.entries(outline.queueWaitsNs ?? {})) {
+    const job = bySpanId.get(spanId);
+    if (job) job.recordedWaitNs = waitNs;
+  }
   const { roots, orphanCount } = linkParents(spans, bySpanId, new Set(outline.unshared), outline.duplicates ?? {});
   const preOrder = rowsOf(roots, new Set()).map(({ node }) => node);
   const depth = measureDepth(preOrder);
@@ -314,11 +319,12 @@ export function titleSpan(trace) {
 }
 
 /**
- * Return the time between the end of a producer span and the start of its consumer, or 0.
+ * Return the recorded wait of a job, the time between the end of a producer span and the start of its consumer, or 0.
  *
  * @param {Span} span
  */
-export function queueWaitNs({ parent, kind, service, offsetNs }) {
+export function queueWaitNs({ parent, kind, service, offsetNs, recordedWaitNs }) {
+  if (recordedWaitNs) return recordedWaitNs;
   if (parent?.type !== "span" || parent.kind !== "PRODUCER" || (kind !== "CONSUMER" && service === parent.service)) return 0;
   return Math.max(0, offsetNs - parent.offsetNs - parent.durationNs);
 }
