@@ -1,5 +1,6 @@
 """Notifications about error groups that are new in an environment, or that have returned."""
 
+import asyncio
 import math
 from dataclasses import replace
 from typing import Final, final
@@ -62,10 +63,16 @@ class ErrorNews:
                 after[key] = alert
             elif now_ns - alert.since_ns < RESOLVED_RETENTION_NS:
                 after[key] = await self._recurred(key, alert, now_ns)
+        former_ids = await asyncio.to_thread(history.table.former_ids)
         for each in await self._errors.appearances(check.since_ns):
             key = _key(each.group_id, each.environment, each.regressed_ns)
             labels = {NAME_LABEL: ERROR_GROUP, "id": each.group_id}
             text = {"kind": "regressed" if each.regressed_ns else "new"}
+            for former in former_ids.get(each.group_id, ()):
+                # An earlier release may have dealt with this appearance under another id.
+                known = after.get(_key(former, each.environment, each.regressed_ns))
+                if known and known.since_ns >= each.at_ns:
+                    after.setdefault(key, replace(known, labels=labels))
             after.setdefault(key, pending(labels, text, each.at_ns, now_ns))
         await self._report_due(after, check)
         return after

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from zerostate.errors import TraceNotFoundError
 from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser, TraceError
-from zerostate.stack.diagnosis.error_signature import Failure
+from zerostate.stack.diagnosis.error_signature import Failure, user_hash
 from zerostate.stack.diagnosis.failed_traces import (
     attributed,
     occurrences,
@@ -40,7 +40,7 @@ from zerostate.stack.diagnosis.trace_sample import (
 )
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import LogReader, Reader, Trace
-from zerostate.stack.store.aggregates.failure_shapes import SCHEMA
+from zerostate.stack.store.aggregates.failure_shapes import SCHEMA, user_of
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
 from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
@@ -385,12 +385,13 @@ def _failures_of(
             failures[key] = None
             continue
         with problems.isolate(_DIAGNOSIS):
-            rows = traces[key].spans if key in traces else ()
-            failed = (row for row in rows if row.span.status.code == StatusCode.ERROR)
+            rows = traces[key].spans if key in traces else (cause.row,)
+            failed = [row for row in rows if row.span.status.code == StatusCode.ERROR]
             names = {Service.of(row.origin.resource).environment for row in failed}
             failure = Failure.of(cause)
             environments = tuple(sorted({failure.environment, *names}))
-            failures[key] = failure._replace(environments=environments)
+            user = user_hash(user_of(failed) or user_of(rows))
+            failures[key] = failure._replace(environments=environments, user=user)
     return failures
 
 

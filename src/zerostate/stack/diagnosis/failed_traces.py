@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 import pyarrow as pa
 
-from zerostate.stack.diagnosis.error_signature import Failure
+from zerostate.stack.diagnosis.error_signature import Failure, user_hash
 from zerostate.stack.diagnosis.failures import (
     HARMLESS,
     OCCURRENCE,
@@ -15,6 +15,7 @@ from zerostate.stack.diagnosis.failures import (
 )
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
 from zerostate.stack.store.capabilities.period_sample import id_columns
+from zerostate.trace_analysis.changes.measure.arrays import encode
 from zerostate.trace_analysis.changes.measure.spans import Array
 
 
@@ -63,6 +64,13 @@ def occurrences(table: pa.Table) -> Array:
         rows[name] = table[name].to_numpy()
     rows["start_ns"], rows["shape"] = rows["last_ns"], table[LEVELS[-1]].to_numpy()
     rows["cause"] = UNKNOWN
+    if "end_user" in table.column_names:
+        users = table["end_user"].combine_chunks().dictionary_encode()
+        # The store may leave an id escaped, and its user would then count twice.
+        hashes = [
+            0 if "\\" in e else user_hash(e) for e in users.dictionary.to_pylist()
+        ]
+        rows["user"] = np.array(hashes, np.uint64)[users.indices.to_numpy()]
     return rows
 
 
@@ -82,6 +90,7 @@ def _note_diagnoses(rows: Array, at: Array, failures: Sequence[Failure]) -> None
     rows["span_id"][at] = np.frombuffer(bytes.fromhex(span_ids), "V8")
     rows["start_ns"][at] = np.array([each.start_ns for each in failures], np.uint64)
     rows["cause"][at] = np.arange(len(failures))
+    rows["user"][at] = np.array([each.user for each in failures], np.uint64)
 
 
 def attributed(
@@ -108,6 +117,7 @@ def attributed(
     is_inferred = (causes == UNKNOWN) & (marks & int(Mark.LOGGED) == 0)
     marks[np.isin(by_message, by_message[is_inferred])] |= int(Mark.ESTIMATED)
     any_message = np.flatnonzero([each.ignores_message for each in diagnosed])
+    groups = encode((each.group_id for each in diagnosed), {})
     for shapes, eligible in (
         (by_message, np.arange(len(known))),
         (by_frames, any_message),
@@ -119,6 +129,9 @@ def attributed(
         matched, first, counts = (a[counts > 0] for a in (open_rows, first, counts))
         # The samples of a shape may have different causes, and then share its traces.
         causes[matched] = ordered[first + _ranks(first) % counts]
+        is_mixed = (np.diff(keys) == 0) & (np.diff(groups[ordered]) != 0)
+        # The user of a trace whose group is a guess must not count.
+        rows["user"][matched[np.isin(shapes[matched], keys[1:][is_mixed])]] = 0
     causes[(causes == UNKNOWN) & np.isin(by_message, by_message[harmless])] = HARMLESS
     is_unknown = causes == UNKNOWN
     may_have_more = np.isin(by_operation, by_operation[is_unknown]) | is_truncated

@@ -86,9 +86,17 @@ create table presence_hours(
 )
 """
 
+_ERROR_ID_TABLE: Final = """
+create table error_ids(
+    former text, id text, inherits_state int, primary key(former, id)
+) without rowid;
+insert into error_ids select distinct id, id, 0 from errors
+"""
+"""The successors of error groups. A group that predates the table is also listed as its own."""
+
 _MIGRATIONS: Final = (
     *(_INCIDENT_TABLES, _ERROR_TABLES, _RESULT_TABLE),
-    *("", "", _FEED_TABLES),
+    *("", "", _FEED_TABLES, _ERROR_ID_TABLE),
 )
 """Version 4 has facts in place of sentences, and 5 has changes that holds keep from being
 incidents. `records` reads all three. `Presence.upgrade` completes the migration to 6."""

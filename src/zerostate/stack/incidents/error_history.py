@@ -50,7 +50,7 @@ _PAST_EFFORT: Final = 10
 
 _UPKEEP_INTERVAL_S: Final = 60
 
-_REVISION: Final = 1
+_REVISION: Final = 2
 """Raise it if the rules of grouping or the fields of `Failures` change."""
 
 
@@ -313,9 +313,12 @@ class ErrorHistory:
             for number, each in periods.items()
         }
         occurrences = [(n, e) for n, own in found.items() for e in _occurrences(own)]
+        causes = (each for own in found.values() for each in own.causes)
+        renamed = {(each.former_id, each.group_id) for each in causes if each.former_id}
         with self._evaluator.database.transaction():
             # The sequence numbers of a database that has been rebuilt start over.
             if feed.epoch == self._evaluator.feed.state.epoch:
+                self.table.add_successors(renamed)
                 self.table.store(periods, [*occurrences, *gaps])
                 self._digests.store(digests, feed.sequence)
         for number, digest in digests.items():

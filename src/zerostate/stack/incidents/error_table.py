@@ -14,6 +14,10 @@ PERIOD_NS: Final = PERIOD_MINUTES * 60 * NS_PER_S
 
 _COLUMNS: Final = "id, environment, service, version, first_ns, last_ns"
 _EXPIRED: Final = "(select period from error_periods where is_expired)"
+_OR_EXTEND: Final = (
+    "on conflict do update set first_ns = min(first_ns, excluded.first_ns),"
+    " last_ns = max(last_ns, excluded.last_ns)"
+)
 
 _GAP_PREFIX: Final = "gap:"
 """A gap is stored like a group of its service, so that it expires and is erased like one."""
@@ -78,14 +82,52 @@ class ErrorTable:
             self._database.write("delete from errors where period = ?", zip(live))
             self._database.write(
                 f"insert into errors(period, {_COLUMNS}) values (?, ?, ?, ?, ?, ?, ?)"  # noqa: S608  # constants
-                " on conflict do update set first_ns = min(first_ns, excluded.first_ns),"
-                " last_ns = max(last_ns, excluded.last_ns)",
+                f" {_OR_EXTEND}",
                 [(number, *each) for number, each in found],
             )
             self._database.write(
                 "replace into error_periods values (?, ?, ?, ?, ?)",
                 [(number, *each) for number, each in periods.items()],
             )
+
+    def add_successors(self, pairs: Iterable[tuple[str, str]]) -> None:
+        """Record former and current ids. A group from before the upgrade passes on its history."""
+        for pair in pairs:
+            added = self._database.rows(
+                "insert or ignore into error_ids values (?1, ?2,"
+                " exists (select 1 from error_ids where former = ?1 and id = ?1))"
+                " returning inherits_state",
+                *pair,
+            )
+            if any(inherits for (inherits,) in added):
+                self._database.rows(
+                    f"insert into errors(period, {_COLUMNS})"  # noqa: S608  # constants
+                    " select period, ?2, environment, service, version, first_ns, last_ns"
+                    f" from errors where id = ?1 {_OR_EXTEND}",
+                    *pair,
+                )
+
+    def former_ids(self) -> dict[str, list[str]]:
+        """Return the ids that the occurrences of each group had under earlier rules."""
+        found = defaultdict(list)
+        for former, key in self._database.rows(
+            "select former, id from error_ids where former != id"
+        ):
+            found[key].append(former)
+        return found
+
+    def heirs(self) -> list[tuple[str, str]]:
+        """Return the former and current ids of the groups that have yet to inherit a state."""
+        return self._database.rows(
+            "select former, id from error_ids where inherits_state"
+        )
+
+    def mark_inherited(self, pairs: Iterable[tuple[str, str]]) -> None:
+        statement = (
+            "update error_ids set inherits_state = 0 where former = ? and id = ?"
+        )
+        with self._database.transaction():
+            self._database.write(statement, pairs)
 
     def totals(self, group_ids: Collection[str]) -> dict[str, list[Occurrences]]:
         """Return the occurrences of each group over all periods."""
@@ -151,6 +193,10 @@ class ErrorTable:
             self._database.rows(
                 "delete from error_periods where spans + logs = 0"
                 " and not exists (select 1 from errors where period = error_periods.period)"
+            )
+            self._database.rows(
+                "delete from error_ids where former != id"
+                " and not exists (select 1 from errors where id = error_ids.id)"
             )
 
     def erase_unsearchable(self) -> None:

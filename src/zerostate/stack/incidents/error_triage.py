@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from operator import attrgetter
 from typing import Final, NamedTuple, cast, final
 
@@ -80,8 +81,11 @@ class ErrorTriage:
                 self.history.table.totals, grouping.digests
             )
             doubtful = await asyncio.to_thread(self.history.table.after_gaps, totals)
+            former = await asyncio.to_thread(self.history.table.former_ids)
         except StoreError:  # The history's own task reports the failure.
-            totals, doubtful, is_complete = {}, set(), False
+            totals, doubtful, former, is_complete = {}, set(), {}, False
+        with suppress(StoreError):  # the next request tries again
+            await self._inherit_states()
         decisions = dict(self.decisions())
         _adopt(decisions, grouping)
         resolved = _times_ns(decisions, "resolved", totals)
@@ -108,17 +112,42 @@ class ErrorTriage:
             )
             for group in grouping.body["groups"]
         ]
+        for group in groups:
+            if group["id"] in former:
+                group["formerIds"] = former[group["id"]]
         return grouping._replace(body=grouping.body | {"groups": groups})
+
+    async def _inherit_states(self) -> None:
+        """Copy the states of former groups to their successors, once."""
+        pairs = await asyncio.to_thread(self.history.table.heirs)
+        if not pairs or self._store.is_read_only:
+            return
+
+        def change(entries: Section) -> None:
+            for former, key in pairs:
+                if entry := entries.get(former):
+                    entries.setdefault(key, entry)
+                    # It may have other successors, but `_adopt` must not undo a reopening.
+                    entries[former] = replace(entry, digests=())
+
+        await self._store.update(_DECISIONS, change)
+        await asyncio.to_thread(self.history.table.mark_inherited, pairs)
 
     async def history_of(
         self, group_id: str, *, waits: bool = True
     ) -> ErrorGroupHistory:
         """Return the history of a group. It has no environments if it has expired."""
         is_complete = await self.history.is_ready(waits=waits)
-        totals = await asyncio.to_thread(self.history.table.totals, [group_id])
+        former = await asyncio.to_thread(self.history.table.former_ids)
+        ids = [group_id, *(key for key, own in former.items() if group_id in own)]
+        totals = await asyncio.to_thread(self.history.table.totals, ids)
+        # A link to a former id must lead to the latest occurrence.
+        own = max(
+            totals.values(), key=lambda rows: max(e.last_ns for e in rows), default=[]
+        )
         if await asyncio.to_thread(self.history.table.after_gaps, totals):
             is_complete = False
-        return _history(totals.get(group_id, ()), is_complete=is_complete)
+        return _history(own, is_complete=is_complete)
 
     async def environments(self, group_id: str) -> list[EnvironmentHistory]:
         """Like `history_of`, but without waiting for new data."""
@@ -131,6 +160,7 @@ class ErrorTriage:
         Raises:
             StoreError: The history cannot be read, or a regression cannot be stored.
         """
+        await self._inherit_states()
         resolved = _times_ns(self.decisions(), "resolved", self.decisions())
         if regressed := await self._regressions(resolved):
             await self._store.update(
@@ -209,7 +239,7 @@ class ErrorTriage:
         """
         grouping = await self.groups(window)
         groups = {group["id"]: group for group in grouping.body["groups"]}
-        key = find_group(groups.keys() | self.decisions(), prefix)
+        key = find_group(grouping.body["groups"], prefix, self.decisions())
         # The clock of the service may be ahead.
         last_ns = int(groups[key]["lastSeenUnixNano"]) if key in groups else 0
         at_ns = max(self._clock.wall_ns(), last_ns)
@@ -225,9 +255,16 @@ class ErrorTriage:
         return key
 
 
-def find_group(ids: Iterable[str], prefix: str) -> str:
-    """Return the only id that starts with `prefix`, or raise `InvalidQueryError`."""
-    matches = sorted(key for key in ids if prefix and key.startswith(prefix.lower()))
+def find_group(
+    groups: Sequence[ErrorGroup], prefix: str, other_ids: Iterable[str] = ()
+) -> str:
+    """Return the only group whose id or former id has a prefix, or raise `InvalidQueryError`."""
+    ids = {key: key for key in other_ids}
+    ids |= {key: g["id"] for g in reversed(groups) for key in g.get("formerIds", ())}
+    ids |= {group["id"]: group["id"] for group in groups}
+    matches = sorted(
+        {ids[key] for key in ids if prefix and key.startswith(prefix.lower())}
+    )
     if len(matches) == 1:
         return matches[0]
     raise InvalidQueryError(

@@ -35,7 +35,7 @@ from zerostate.trace_analysis.changes.measure.spans import Origin
 from zerostate.trace_analysis.changes.measure.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.changes.tracks import Effect, Track
 
-FORMAT_VERSION: Final = 6
+FORMAT_VERSION: Final = 7
 
 _Value = TypeVar("_Value")
 

@@ -13,6 +13,7 @@ _TABLES: Final = (
     "facts",
     "errors",
     "error_periods",
+    "error_ids",
     "minutes",
     "summaries",
     "presence",

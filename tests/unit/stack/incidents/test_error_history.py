@@ -189,6 +189,7 @@ def test_database_of_format_1_gains_the_history(with_stack, tmp_path):
             for table in (
                 "errors",
                 "error_periods",
+                "error_ids",
                 "digests",
                 "feed",
                 "presence_hours",

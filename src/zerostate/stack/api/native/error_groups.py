@@ -65,7 +65,7 @@ class ErrorGroupsApi:
         ]
         counts = dict(Counter(group["status"] for group in groups))
         if prefix := params.get("group"):
-            key = find_group((group["id"] for group in groups), prefix)
+            key = find_group(groups, prefix)
             text = await self._triage.search.stack_trace(grouping.examples[key])
             groups = [g | {"stackTrace": text} for g in groups if g["id"] == key]
         groups = sorted((g for g in groups if g["status"] in statuses), key=order)
