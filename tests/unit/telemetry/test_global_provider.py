@@ -91,10 +91,10 @@ def test_layer_tracers_default_to_global_provider(config, layer):
                 assert span.instrumentation_scope.name == f"zerostate.{layer}"
 
 
-@pytest.mark.parametrize("redacted", [(), ("stacktrace",)])
+@pytest.mark.parametrize("redacted", [{}, {"exception.stacktrace": "drop"}])
 def test_exception_of_a_database_call_has_the_line_of_its_caller(config, redacted):
     exporter = InMemorySpanExporter()
-    with init_tracer(config(sanitising=SanitiseConfig(secret_names=redacted))):
+    with init_tracer(config(sanitising=SanitiseConfig(attributes=redacted))):
         trace.get_tracer_provider().add_span_processor(SimpleSpanProcessor(exporter))
         with trace.get_tracer("t").start_span(
             "GET", attributes={"db.system": "redis"}

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from opentelemetry import context
 
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _WSGI: Final = "opentelemetry.instrumentation.wsgi"
@@ -106,6 +107,26 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
 
     for name in _DJANGO_HOOKS:
         setattr(middleware, name, guarded(name, getattr(middleware, name)))
+    key = middleware._environ_exception_key  # noqa: SLF001  # likewise
+    when_imported("django.core.handlers.base", functools.partial(_keep_exceptions, key))
+
+
+def _keep_exceptions(key: str, module: Any) -> None:
+    """Pass on an exception that another middleware turns into a server error.
+
+    Django stops at the first middleware that responds, and the instrumentation's is the last.
+    """
+    process = module.BaseHandler.process_exception_by_middleware
+
+    @functools.wraps(process)
+    def process_and_keep(self: object, exception: Exception, request: Any) -> object:
+        with HIDDEN_FRAME:
+            response = process(self, exception, request)
+        if getattr(response, "status_code", None) in range(500, 600):
+            request.META.setdefault(key, exception)
+        return response
+
+    module.BaseHandler.process_exception_by_middleware = process_and_keep
 
 
 def _end_span(activation: Any, token: Any) -> None:
