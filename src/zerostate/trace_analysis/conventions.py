@@ -39,6 +39,11 @@ NETWORK_KEYS: Final = {
 }
 """The fields of `PeerFacts`, in spans whose scope starts with `NETWORK_SCOPE`."""
 
+# The source line that started a span.
+CODE_FILE: Final = ("code.file.path", "code.filepath")
+CODE_LINE: Final = ("code.line.number", "code.lineno")
+CODE_FUNCTION: Final = ("code.function.name", "code.function")
+
 # Databases. Datadog and OpenCensus write ``sql.query``.
 DB_SYSTEM: Final = PEER_KEYS["system"]
 STATEMENT: Final = ("db.query.text", "db.statement", "sql.query")

@@ -1,11 +1,11 @@
-"""The charges of the requests that start in given minutes."""
+"""The charges of the requests that start in given minutes, and the counts of their statements."""
 
 import asyncio
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, final
+from typing import Final, NamedTuple, Self, final
 
 import numpy as np
 
@@ -15,6 +15,7 @@ from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
 from zerostate.trace_analysis.changes.measure.spans import Spans, roots
+from zerostate.trace_analysis.changes.measure.statement_counts import StatementCounts
 from zerostate.trace_analysis.changes.measure.summaries import with_shared_operations
 from zerostate.trace_analysis.changes.network.tasks import charges_with_tasks
 from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
@@ -61,6 +62,23 @@ def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[
         yield batch[::-1]
 
 
+class Reading(NamedTuple):
+    charges: Charges
+    statements: StatementCounts
+
+    @classmethod
+    def join(cls, parts: Sequence[Self]) -> Self:
+        return cls(
+            Charges.join([each.charges for each in parts]),
+            StatementCounts.join([each.statements for each in parts]),
+        )
+
+    @property
+    def size_bytes(self) -> int:
+        names = sum(map(len, self.statements.names))
+        return _size_bytes(self.charges) + self.statements.rows.nbytes + names
+
+
 @final
 class SpanReader:
     """The charges of a minute do not depend on the other minutes of its batch."""
@@ -71,8 +89,8 @@ class SpanReader:
         """With `extends`, the caller must report all changes to `outdate`."""
         self._samples, self._problems, self._extends = samples, problems, extends
         self._cache = LruCache[int, Charges](_CACHE_BYTES)
-        self._open = LruCache[int, tuple[Charges, float]](_OPEN_BYTES)
-        """The charges of each minute, and the earliest start of the spans that they lack."""
+        self._open = LruCache[int, tuple[Reading, float]](_OPEN_BYTES)
+        """The reading of each minute, and the earliest start of the spans that it lacks."""
 
     def outdate(self, minute: int, since_s: float) -> None:
         """Note that the spans of a minute's requests have changed from a time on."""
@@ -80,21 +98,23 @@ class SpanReader:
             self._open.discard(minute)
         elif known := self._open.get(minute):
             entry = known[0], min(known[1], since_s)
-            self._open.put(minute, entry, _size_bytes(known[0]))
+            self._open.put(minute, entry, known[0].size_bytes)
 
-    async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Charges:
-        """Return the charges of one of the `batches` from the store."""
+    async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
+        """Read one of the `batches` from the store."""
         with self._problems.isolate(_PART):
             return await self._read(batch, counts)
         # Only the minutes whose spans cannot be converted are omitted.
         halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
-        return Charges.join([await self.read(e, counts) for e in halves if all(halves)])
+        return Reading.join([await self.read(e, counts) for e in halves if all(halves)])
 
-    async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Charges:
+    async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
         first_s, end_s, kept = batch[0] * 60, (batch[-1] + 1) * 60, []
         if (known := self._open.get(batch[0])) and known[1] < math.inf:
-            first_s = max(first_s, _first_affected_s(*known, batch[0]))
-            kept = [known[0].where(known[0].rows["request_start_s"] < first_s)]
+            (charges, statements), since_s = known
+            first_s = max(first_s, _first_affected_s(charges, since_s, batch[0]))
+            charges = charges.where(charges.rows["request_start_s"] < first_s)
+            kept = [Reading(charges, statements.during(range(first_s)))]
         spans = await self._spans(first_s, end_s)
         starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
         is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
@@ -105,16 +125,22 @@ class SpanReader:
         for minute in batch:
             self._cache.discard(minute)
 
-        def measure() -> Charges:
+        def measure() -> Reading:
             with CPU_LIMITER:
-                charges = _charges(spans, first_s, end_s, self._problems)
-                charges = Charges.join([*kept, charges]) if kept else charges
+                new = Reading(
+                    _charges(spans, first_s, end_s, self._problems),
+                    _statements(spans, self._problems).during(range(first_s, end_s)),
+                )
+                charges, statements = Reading.join([*kept, new]) if kept else new
                 for minute in batch[:-_OPEN_MINUTES]:
                     self._open.discard(minute)
                 for minute in batch[-_OPEN_MINUTES:] if self._extends else ():
-                    own = _of_minute(charges, minute)
-                    self._open.put(minute, (own, math.inf), _size_bytes(own))
-                return with_shared_operations(charges)
+                    times_s = range(minute * 60, minute * 60 + 60)
+                    own = Reading(
+                        _of_minute(charges, minute), statements.during(times_s)
+                    )
+                    self._open.put(minute, (own, math.inf), own.size_bytes)
+                return Reading(with_shared_operations(charges), statements)
 
         return await asyncio.to_thread(measure)
 
@@ -127,7 +153,7 @@ class SpanReader:
         parts = [each for each in cached.values() if each is not None]
         missing = [minute for minute, each in cached.items() if each is None]
         for batch in batches(missing, counts):
-            parts.append(await self.read(batch, counts))
+            parts.append((await self.read(batch, counts)).charges)
             if batch[-1] > now_s / 60 - _CACHED_MINUTES:
                 await asyncio.to_thread(self._remember, batch, parts[-1])
         return parts
@@ -179,6 +205,13 @@ def _charges(spans: Spans, first_s: int, end_s: int, problems: Problems) -> Char
     return replace(
         charges, rows=rows.compress((starts_s >= first_s) & (starts_s < end_s))
     )
+
+
+def _statements(spans: Spans, problems: Problems) -> StatementCounts:
+    """Count statements in the steps by which an open minute is extended."""
+    with problems.isolate("the count of statements"):
+        return StatementCounts.of(spans.detached(MARGIN_S, MAX_REQUEST_S), MARGIN_S)
+    return StatementCounts()
 
 
 def _first_affected_s(charges: Charges, since_s: float, minute: int) -> int:

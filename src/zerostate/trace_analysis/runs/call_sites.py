@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from zerostate._base.run_files import TEST_FILE
 from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.source_lines import Frame, frame_of
 
 MAX_CALLERS: Final = 2
 """The callers of a location that are reported."""
@@ -19,17 +20,6 @@ _FIXTURE: Final = re.compile(
 )
 _FACTORY: Final = re.compile(r"(?:(?<![a-z])f|F)actor(?:y|ies)")
 _TEST_NAME: Final = re.compile(r"(?:^|\.)test")
-
-
-class Frame(NamedTuple):
-    file: str
-    line: str
-    function: str
-
-    @property
-    def text(self) -> str:
-        line, function = self.line and f":{self.line}", self.function
-        return f"{self.file}{line} in {function}" if function else f"{self.file}{line}"
 
 
 class Stack(NamedTuple):
@@ -101,11 +91,7 @@ def stack_of(attributes: Mapping[str, object]) -> Stack:
         # Redaction or a limit on attributes may have changed one of them.
         if frames and len(frames) == len(invocations):
             return Stack(frames, tuple(invocations))
-    frame = Frame(
-        first_text(attributes, "code.file.path", "code.filepath"),
-        first_text(attributes, "code.line.number", "code.lineno"),
-        first_text(attributes, "code.function.name", "code.function"),
-    )
+    frame = frame_of(attributes)
     return Stack((frame,), (0,)) if frame.file else Stack()
 
 

@@ -21,13 +21,13 @@ from zerostate.trace_analysis.error_fingerprint import root_cause
 from zerostate.trace_analysis.finding import FindingKind
 from zerostate.trace_analysis.findings import MANY_CALLS, find_problems
 from zerostate.trace_analysis.runs.call_sites import (
-    Frame,
     Site,
     Stack,
     sites_of,
     stack_of,
 )
 from zerostate.trace_analysis.runs.subjects import Subject, stable_text, subject_of
+from zerostate.trace_analysis.source_lines import Frame
 from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
 
 THE_TEST: Final = "the test"

@@ -1,1 +1,1 @@
-"""The stored digests of periods, from which error groups and findings are added up."""
+"""The stored digests of periods, from which error groups, findings and queries are added up."""

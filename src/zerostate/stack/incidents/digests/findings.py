@@ -1,38 +1,28 @@
 """The stored tallies of findings, which serve the ranges that are too large to sample anew."""
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
-from time import monotonic
-from typing import TYPE_CHECKING, Final, TypeAlias, final
+from typing import Final, TypeAlias, final
 
 import numpy as np
+from typing_extensions import override
 
-from zerostate.clock import Clock
 from zerostate.stack.diagnosis.finding_tally import Tally
 from zerostate.stack.diagnosis.findings import tallies_of
 from zerostate.stack.diagnosis.trace_sample import MAX_READ_SPANS, within_budget
 from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.digests.follower import (
+    MAX_DIRECT_SPANS,
+    MinuteDigests,
+    is_large,
+)
 from zerostate.stack.incidents.digests.sampling import CHOICE, choices
 from zerostate.stack.incidents.digests.table import PERIOD_MINUTES, DigestTable
-from zerostate.stack.incidents.feed import ChangeFeed, FeedState
-from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.span_reader import SpanReader, batches
-from zerostate.stack.incidents.summariser import SLICE_S
+from zerostate.stack.incidents.feed import FeedState
+from zerostate.stack.incidents.span_reader import Reading
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.measure.charges import Charges
-from zerostate.units import NS_PER_S
-
-if TYPE_CHECKING:
-    from zerostate.trace_analysis.changes.measure.spans import Array
-
-MAX_DIRECT_SPANS: Final = 100_000
-"""A range of up to this size lies in a few segments, and is sampled when it is requested."""
-
-_SETTLING_NS: Final = 40 * NS_PER_S
-"""A minute is analysed this long after its end, when missing spans are no longer expected."""
+from zerostate.trace_analysis.changes.measure.spans import Array
 
 _MAX_BACKLOG_RATIO: Final = 0.1
 _MAX_PENDING_RATIO: Final = 0.5
@@ -46,41 +36,7 @@ _Digest: TypeAlias = dict[int, Tally]
 
 
 @final
-class StoredFindings:
-    """Methods raise like `Database`, and like the queries of the store."""
-
-    def __init__(
-        self,
-        database: Database,
-        sources: Sources,
-        feed: ChangeFeed,
-        clock: Clock,
-        problems: Problems,
-    ) -> None:
-        self._table = DigestTable(database, "findings", _REVISION, _Digest, _merge)
-        self._analysis, self._feed, self._clock = sources.analysis, feed, clock
-        self._reader = SpanReader(sources.samples, problems)
-        self._problems = problems
-        self._lock = asyncio.Lock()
-        self._epoch, self._cursor = -1, 0
-        self._pending: dict[int, int] = {}
-        """For each changed minute, the sequence number up to which it is analysed."""
-        self._offers: dict[int, tuple[int, Array]] = {}
-
-    @property
-    def backlog(self) -> int:
-        """The spans of the minutes that are due."""
-        state = self._feed.state
-        return sum(state.counts.get(each, 1) for each in self._due(state))
-
-    def offer(self, batch: Sequence[int], charges: Charges, state: FeedState) -> None:
-        """Choose traces from minutes that have been read for their summaries. Blocks."""
-        if _is_large(state):
-            chosen = dict.fromkeys(batch, np.empty(0, CHOICE))
-            with self._problems.isolate("the sample of findings"):
-                chosen.update(choices(charges, state.counts))
-            self._offers |= {n: (state.sequence, chosen[n]) for n in batch}
-
+class StoredFindings(MinuteDigests[Array, Tally, _Digest]):
     async def tally(self, start_ns: int, end_ns: int) -> Tally | None:
         """Return the tally of a range's entire minutes, or None if it is better sampled."""
         state = self._feed.state
@@ -91,9 +47,7 @@ class StoredFindings:
 
         if (total := spans(state.counts)) <= MAX_DIRECT_SPANS:
             return None
-        if self._epoch != state.epoch:
-            await self.drop_removed()
-        pending = {*self._pending, *_changed(state, self._cursor)}
+        pending = await self._outdated(state)
         past = [each for each in pending if each < self._first_open_minute()]
         if (
             spans(past) > total * _MAX_BACKLOG_RATIO
@@ -108,62 +62,26 @@ class StoredFindings:
 
         return await asyncio.to_thread(add_up)
 
-    async def drop_removed(self) -> None:
-        """Follow the feed, and remove the tallies of the minutes that have lost spans."""
-        async with self._lock:
-            await asyncio.to_thread(self._follow, self._feed.state)
+    @override
+    def _is_worthwhile(self, state: FeedState, /) -> bool:
+        return is_large(state)
 
-    async def advance(self) -> None:
-        """Analyse the minutes that are due, newest first, for about `SLICE_S`."""
-        async with self._lock:
-            state, deadline_s = self._feed.state, monotonic() + SLICE_S
-            await asyncio.to_thread(self._follow, state)
-            due = self._due(state)
-            for batch in batches(due, state.counts):
-                if monotonic() > deadline_s:
-                    return
-                tallies = await self._analyse(batch, state)
-                pending = {n: at for n, at in self._pending.items() if n not in tallies}
-                await asyncio.to_thread(self._store, tallies, pending, state.sequence)
-            if due:
-                unsettled = (*self._pending, self._first_open_minute())
-                periods = {each // PERIOD_MINUTES for each in unsettled}
-                await asyncio.to_thread(self._table.merge_settled, periods)
+    @override
+    def _open_table(self, database: Database) -> DigestTable[_Digest]:
+        return DigestTable(database, "findings", _REVISION, _Digest, _merge)
 
-    def _first_open_minute(self) -> int:
-        return (self._clock.wall_ns() - _SETTLING_NS) // MINUTE_NS
+    @override
+    def _extract(
+        self, batch: Sequence[int], reading: Reading, state: FeedState
+    ) -> dict[int, Array]:
+        chosen = dict.fromkeys(batch, np.empty(0, CHOICE))
+        with self._problems.isolate("the sample of findings"):
+            chosen.update(choices(reading.charges, state.counts))
+        return chosen
 
-    def _due(self, state: FeedState) -> list[int]:
-        end = self._first_open_minute() if _is_large(state) else 0
-        return [each for each in self._pending if each < end]
-
-    def _follow(self, state: FeedState) -> None:
-        cursor, sequences, pending = self._cursor, {}, dict(self._pending)
-        if self._epoch != state.epoch:
-            cursor, sequences, pending = 0, self._table.sequences(), {}
-        removed = {}
-        for minute, entry in state.changes_since(cursor).items():
-            known = sequences.get(minute // PERIOD_MINUTES, cursor)
-            if max(entry.expired, entry.deleted) > known:
-                removed[minute] = Tally()
-            if not entry.spans:
-                pending.pop(minute, None)
-            elif minute in removed or entry.arrived > known:
-                pending.setdefault(minute, known)
-        # These include the minutes whose requests have gained spans in a later one.
-        pending = dict.fromkeys(list(self._offers), cursor) | pending
-        self._store(removed, pending, state.sequence)
-        self._epoch, self._cursor = state.epoch, state.sequence
-
-    async def _analyse(self, batch: Sequence[int], state: FeedState) -> _Digest:
-        offers, changed = self._offers, state.entries
-        if any(
-            n not in offers or (n in changed and offers[n][0] < changed[n].sequence)
-            for n in batch
-        ):
-            charges = await self._reader.read(batch, state.counts)
-            await asyncio.to_thread(self.offer, batch, charges, state)
-        chosen = {minute: dict(offers.pop(minute)[1].tolist()) for minute in batch}
+    @override
+    async def _analyse(self, offers: Mapping[int, Array]) -> _Digest:
+        chosen = {minute: dict(each.tolist()) for minute, each in offers.items()}
         ids = list({key for own in chosen.values() for key in own})
         sizes = await self._analysis.sizes(ids) if ids else {}
         wanted = dict[bytes, TraceSize]()
@@ -182,30 +100,12 @@ class StoredFindings:
             for minute, own in chosen.items()
         }
 
-    def _store(
-        self, tallies: Mapping[int, Tally], pending: dict[int, int], sequence: int
-    ) -> None:
-        """Replace the tallies of minutes, after which only those in `pending` are outdated."""
-        by_period = defaultdict[int, _Digest](dict)
-        for minute, tally in tallies.items():
-            by_period[minute // PERIOD_MINUTES][minute] = tally
-        counts = self._feed.state.counts
-        for period, new in by_period.items():
-            minutes = range(period * PERIOD_MINUTES, (period + 1) * PERIOD_MINUTES)
-            digest = (self._table.get(period) or {}) | new
-            digest = {n: each for n, each in sorted(digest.items()) if each.traces}
-            has_spans = any(each in counts for each in minutes)
-            reached = min(pending.get(each, sequence) for each in minutes)
-            self._table.store({period: digest if has_spans else None}, reached)
-        self._pending = pending
-
-
-def _is_large(state: FeedState) -> bool:
-    return sum(state.counts.values()) > MAX_DIRECT_SPANS
-
-
-def _changed(state: FeedState, cursor: int) -> list[int]:
-    return [n for n, e in state.changes_since(cursor).items() if e.arrived > cursor]
+    @override
+    def _updated(
+        self, digest: _Digest | None, minutes: Mapping[int, Tally | None]
+    ) -> _Digest:
+        tallies = sorted({**(digest or {}), **minutes}.items())
+        return {minute: each for minute, each in tallies if each and each.traces}
 
 
 def _merge(digests: Sequence[_Digest]) -> _Digest:

@@ -9,7 +9,7 @@ from zerostate.stack.incidents.records import pack, unpack
 
 PERIOD_MINUTES: Final = 10
 
-_LENGTHS: Final = (144, 12, 1)
+LENGTHS: Final = (144, 12, 1)
 """The periods in a digest: a day, two hours, or one. A week is read in at most 50 rows."""
 
 _Digest = TypeVar("_Digest")
@@ -56,7 +56,7 @@ class DigestTable(Generic[_Digest]):
     def store(self, digests: Mapping[int, _Digest | None], sequence: int) -> None:
         """Replace the digests of periods, or remove those that are None."""
         contents = {n: pack(each) for n, each in digests.items() if each is not None}
-        outdated = {(self._name, size, n // size) for n in digests for size in _LENGTHS}
+        outdated = {(self._name, size, n // size) for n in digests for size in LENGTHS}
         with self._database.transaction():
             self._database.write(
                 "delete from digests where name = ? and length = ? and number = ?",
@@ -65,11 +65,18 @@ class DigestTable(Generic[_Digest]):
             for number, content in contents.items():
                 self._insert(1, number, sequence, content)
 
-    def covering(self, periods: range) -> Iterator[_Digest]:
-        """Yield the fewest digests that cover periods. The first and the last stand alone."""
+    def covering(
+        self,
+        periods: range,
+        *,
+        alone: Collection[int] = (),
+        max_length: int = LENGTHS[0],
+    ) -> Iterator[_Digest]:
+        """Yield the fewest digests that cover periods. The first and the last are also `alone`."""
         # Without the lock, a merged digest could be outdated between its listing and its read.
         with self._database.transaction():
-            merged = self._merged_keys()
+            merged = {key for key in self._merged_keys() if key[0] <= max_length}
+            merged -= {(length, n // length) for n in alone for length in LENGTHS}
             inner = range(periods.start + 1, periods.stop - 1)
             keys = dict.fromkeys(_key(n, inner, merged) for n in self._periods(periods))
             digests = [self.get(number, length) for length, number in keys]
@@ -78,7 +85,7 @@ class DigestTable(Generic[_Digest]):
     def merge_settled(self, unsettled: Collection[int]) -> None:
         """Merge the missing long digests that have none of the `unsettled` periods."""
         periods, merged = self._periods(range(2**62)), self._merged_keys()
-        for length, shorter in zip(_LENGTHS[-2::-1], _LENGTHS[:0:-1], strict=True):
+        for length, shorter in zip(LENGTHS[-2::-1], LENGTHS[:0:-1], strict=True):
             numbers = {n // length for n in periods} - {n // length for n in unsettled}
             count = length // shorter
             for number in (n for n in numbers if (length, n) not in merged):
@@ -109,7 +116,7 @@ def _key(
     period: int, within: range, merged: Collection[tuple[int, int]]
 ) -> tuple[int, int]:
     """Return the length and the number of the longest digest of a period inside a range."""
-    for length in _LENGTHS[:-1]:
+    for length in LENGTHS[:-1]:
         first = period - period % length
         is_inside = first in within and first + length - 1 in within
         if is_inside and (length, period // length) in merged:

@@ -68,6 +68,7 @@ SPAN_KEYS: Final = tuple(
             *_PEER_KEYS,
             *keys.RELAY,
             *keys.CALL_KEYS,
+            *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
             *ERROR_KEYS,
             *keys.NETWORK_KEYS.values(),
         )
@@ -78,7 +79,7 @@ RESPONSE_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS))
 
 _NUMERIC_KEYS: Final = frozenset(
     (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
-) | {ORIGIN_KEYS["process"][-1], keys.NETWORK_KEYS["fuel"]}
+) | {ORIGIN_KEYS["process"][-1], keys.NETWORK_KEYS["fuel"], *keys.CODE_LINE}
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
 
 _MASKS: Final = {

@@ -46,6 +46,20 @@ def request_keys(spans: Spans) -> Array:
     return np.asarray(spans.rows["key"][_Forest(spans).request])
 
 
+def queries_of(spans: Spans) -> tuple[Array, Array]:
+    """Return the indices of the queries that do not wait by design, and of their requests.
+
+    A query that both an ORM and its driver record is returned once.
+    """
+    forest = _Forest(spans)
+    is_query = forest.fact("is_query") > 0
+    is_query[forest.parent[is_query & forest.has_parent]] = False
+    at = np.flatnonzero(
+        is_query & ~forest.are_copies() & (forest.fact("is_blocking") == 0)
+    )
+    return at, forest.request[at]
+
+
 class _Forest:
     """Spans as arrays. A span without a parent is its own parent."""
 
@@ -227,7 +241,7 @@ class _Forest:
         """Return the rows of calls, and a mask of the requests that a call may have failed."""
         failed, count = self.rows["failed"], len(self.rows)
         is_propagated = self._pass_on_failures()
-        at = np.flatnonzero(self.is_call & ~self._are_copies())
+        at = np.flatnonzero(self.is_call & ~self.are_copies())
         signals = np.where(self.fact("is_connection")[at], 2, self.server[at] >= 0)
         rows = np.empty(len(at), CHARGE)
         for code, signal in enumerate((Signal.CALL, Signal.TRANSIT, Signal.CONNECTION)):
@@ -288,7 +302,7 @@ class _Forest:
         total_s = np.bincount(groups, time_s, count)
         return np.asarray(np.maximum(total_s / np.maximum(covered_s, 1e-9), 1))
 
-    def _are_copies(self) -> Array:
+    def are_copies(self) -> Array:
         """Return a mask of the `duplicate_calls`."""
         at = np.flatnonzero((self.fact("is_query") > 0) & self.has_parent)
         shapes, shape = self.spans.shapes, self.rows["shape"][at]

@@ -18,6 +18,7 @@ from zerostate.trace_analysis.call_status import (
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.service_names import qualified_name
+from zerostate.trace_analysis.source_lines import frame_of
 from zerostate.trace_analysis.statements import BLOCKING, fold_columns, tables_of
 from zerostate.units import NS_PER_S
 
@@ -135,6 +136,8 @@ class Shape(NamedTuple):
         is_rejected: Whether the callee responded that the request is invalid.
         rejection: The status of a server span that declined its request. Such a span has
             not failed, although some instrumentations mark it as an error.
+        statement: The template of a query, of which `text` is only the start.
+        location: The source line of a query.
     """
 
     name: str
@@ -153,6 +156,8 @@ class Shape(NamedTuple):
     is_model: bool = False
     network: PeerFacts | None = None
     tables: tuple[str, ...] = ()
+    statement: str = ""
+    location: str = ""
 
     @classmethod
     def of(
@@ -195,6 +200,10 @@ class Shape(NamedTuple):
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
         if call is None or call.kind is CallKind.TOOL:
             return shape
+        if call.kind is CallKind.QUERY:
+            frame = frame_of(attributes)
+            location = frame.text[-MAX_TEXT_CHARS:] if frame.file else ""
+            shape = shape._replace(statement=call.template, location=location)
         peer = Peer.of(attributes)
         fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))
         return shape._replace(
