@@ -19,7 +19,7 @@ from zerostate.stack.incidents.coarsening import (
     oldest_affordable_s,
 )
 from zerostate.stack.incidents.database import Database
-from zerostate.stack.incidents.digests.findings import StoredFindings
+from zerostate.stack.incidents.digests.stored import StoredDigests
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.feed import ChangeFeed, FeedState
 from zerostate.stack.incidents.presence import Presence
@@ -120,7 +120,7 @@ class Evaluator:
         self.feed: Final = ChangeFeed(
             self.database, sources, clock, self.retention.keep_s
         )
-        self.findings: Final = StoredFindings(
+        self.digests: Final = StoredDigests(
             self.database, sources, self.feed, clock, self._problems
         )
         self.results = Results()
@@ -307,7 +307,7 @@ class Evaluator:
         self._problems.now_s = now_s
         if self._state is None:
             self._state = await asyncio.to_thread(
-                _State, self.database, self.sources, self._problems, self.findings.offer
+                _State, self.database, self.sources, self._problems, self.digests.offer
             )
         state, erasures = self._state, self._erasures
         is_upkeep_due = now_s - state.upkeep_s >= min(
@@ -319,7 +319,7 @@ class Evaluator:
         if is_erasing:
             await asyncio.to_thread(self._erase_unsearchable, state)
             await state.explainer.forget_logs()
-            await self.findings.drop_removed()
+            await self.digests.drop_removed()
             self._done_erasures = erasures
         has_changed = await state.summariser.refresh(now_s)
         has_changed |= await asyncio.to_thread(self._detect, state, now_s)

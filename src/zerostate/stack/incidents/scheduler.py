@@ -72,10 +72,14 @@ class Scheduler:
                 listener.set()
         if problem := evaluator.health.problem:
             raise StoreUnavailableError(problem)
-        findings = evaluator.findings
+        digests = evaluator.digests
         self._has_backlog = bool(evaluator.health.backlog_spans or errors.backlog)
-        if not self._has_backlog:
+        if self._has_backlog:
+            # The counters of a long backlog would not fit in memory.
+            with evaluator.reporting_damage():
+                await digests.statements.advance(only_offered=True)
+        else:
             with self._memory.request(), evaluator.reporting_damage():
-                await findings.advance()
+                await digests.advance()
                 await evaluator.feed.drop_empty(min(evaluator.cursor, errors.cursor))
-            self._has_backlog = bool(findings.backlog) or evaluator.owes_upkeep
+            self._has_backlog = bool(digests.backlog) or evaluator.owes_upkeep

@@ -15,7 +15,7 @@ from zerostate.stack.incidents.feed import FIRST_SEQUENCE, Entry, FeedState
 from zerostate.stack.incidents.hanging_requests import HangingRequests
 from zerostate.stack.incidents.presence import Presence
 from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.span_reader import MARGIN_S, SpanReader, batches
+from zerostate.stack.incidents.span_reader import MARGIN_S, Reading, SpanReader, batches
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.changes.detector.replay import Position
 from zerostate.trace_analysis.changes.isolation import Problems
@@ -36,7 +36,7 @@ _STALE: Final = -1
 _REACH_MINUTES: Final = 2 + MAX_REQUEST_S // 60
 """The spans of a request start within this many minutes after its own."""
 
-Offer: TypeAlias = Callable[[Sequence[int], Charges, FeedState], None]
+Offer: TypeAlias = Callable[[Sequence[int], Reading, FeedState], None]
 """Receives the minutes that have been read, so that no other consumer reads them again."""
 
 
@@ -136,8 +136,9 @@ class Summariser:
             batch, has_changed = next(batches(due, self.counts)), True
             if batch[0] * 60 < now_s - LIVE_S:
                 deadline_s = min(deadline_s, monotonic() + SLICE_S)
-            charges = await self.reader.read(batch, self.counts)
-            await asyncio.to_thread(self._store, batch, charges, now_s)
+            reading = await self.reader.read(batch, self.counts)
+            await asyncio.to_thread(self._offer, batch, reading, self._feed)
+            await asyncio.to_thread(self._store, batch, reading.charges, now_s)
         await self._restore(now_s, min(deadline_s, monotonic() + SLICE_S))
         with self._problems.isolate("the summary of log records"):
             has_changed |= await self._refresh_logs(now_s)
@@ -158,7 +159,7 @@ class Summariser:
         }
         while archive.wanted and monotonic() < deadline_s:
             batch = next(batches(archive.wanted, self.counts))
-            charges = await self.reader.read(batch, self.counts)
+            charges, _ = await self.reader.read(batch, self.counts)
             summaries = await asyncio.to_thread(self._summaries, batch, charges)
             await asyncio.to_thread(archive.restore, summaries, now_s)
 
@@ -218,7 +219,6 @@ class Summariser:
     def _store(self, batch: Sequence[int], charges: Charges, now_s: float) -> None:
         """Store the summaries of a batch, and mark the later minutes that it outdates."""
         summaries = self._summaries(batch, charges)
-        self._offer(batch, charges, self._feed)
         reaches_s = _reaches_s(charges, batch)
         old = {number: self.archive.minutes.get(number, Minute()) for number in batch}
         new = {

@@ -71,7 +71,7 @@ class FindingsApi:
         with suppress(StoreError), evaluator.reporting_damage():
             if waits(request):
                 await evaluator.feed.poll()
-            stored = await evaluator.findings.tally(
+            stored = await evaluator.digests.findings.tally(
                 window.requested_start_ns, window.end_ns
             )
         allows_preview = params.get("preview") == "true" and not waits(request)
