@@ -67,6 +67,7 @@ parameters:
   words@errors: case-insensitive substrings of the title, operation, message, frames or endpoints
   sort@errors: "`impact` (the default), `count`, `last-seen` or `first-seen`"
   group@errors: the `id` of one group or a unique prefix; adds its `stackTrace`
+  database: the name of a database in the service graph
   silence_id: the `id` of a silence
   labels: JSON object of the labels that a notification must all have
   start@silence: when the silence starts, as an RFC 3339 or Unix time; now by default, and at most 365 days ahead
@@ -174,6 +175,9 @@ fields:
   RankedFinding.affected: number of the `analysed` requests that have the finding
   RankedFinding.count: number of affected requests in the whole time range
   RankedFinding.precision: "of `count`; an estimate is from a uniform sample"
+  RankedQuery.trend: nanoseconds per minute, in steps that are aligned to multiples of `stepSeconds`
+  RankedQuery.spanId: the slowest call
+  QueryEndpoint.operation: empty for calls outside requests
   Edge.condition: TraceQL condition for the spans that name the topic or one of up to 3 `peers`; may be empty
   rootOperations: the operations by which a service without incoming calls is measured
   statementKeys: the attributes that hold a database statement, in order of precedence
@@ -347,6 +351,10 @@ sections:
       summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `incidents=true`, a finding that an incident explains has its `incidentId`.
       query: start end since service environment preview incidents maxAge wait
       returns: RankedFindings
+    /api/zs/queries:
+      summary: The 100 database statements with the most total time, of `queryCount`; see [Queries](queries.md). Unless `complete`, some minutes have not been counted yet.
+      query: start end since service environment database wait
+      returns: RankedQueries
     /api/zs/errors:
       summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing.
       query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge wait

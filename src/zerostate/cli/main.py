@@ -53,6 +53,7 @@ from zerostate.cli.stack.commands import (
     incidents,
     mcp,
     metrics,
+    queries,
     repair,
     services,
 )
@@ -263,6 +264,7 @@ for command in (
     incidents,
     errors,
     findings,
+    queries,
     mcp,
 ):
     app.command()(command)

@@ -184,10 +184,11 @@ def test_incident_links_to_the_commits(page: Page, url: str) -> None:
     expect(links.first).to_have_text("aaaaaaa..bbbbbbb")
 
 
-def test_service_page_leads_with_its_incidents(page: Page, url: str) -> None:
+def test_service_page_lists_incidents_below_endpoints(page: Page, url: str) -> None:
     page.goto(f"{url}/service?name=api")
-    expect(page.get_by_role("heading", level=2).nth(0)).to_have_text("Incidents")
-    expect(page.get_by_role("heading", level=2).nth(1)).to_have_text("Findings")
+    titles = ["Endpoints", "Queries", "Incidents", "Findings"]
+    for at, title in enumerate(titles):
+        expect(page.get_by_role("heading", level=2).nth(at)).to_have_text(title)
     expect(page.get_by_test_id("incident").filter(has_text="api 2")).to_be_visible()
     labels = page.locator(".service-charts .chart").first.locator(".chart-deployment")
     expect(labels).to_contain_text(["2", "1 rollback"])

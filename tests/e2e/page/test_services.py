@@ -82,6 +82,45 @@ def test_service_map_focuses_on_service_and_neighbours(page: Page, ui: str) -> N
     expect(nodes).to_have_count(3)
 
 
+@pytest.fixture
+def own_stack(tmp_path):
+    with StackProcess(tmp_path) as stack:
+        yield stack
+
+
+def test_costliest_endpoint_and_query_are_one_click_from_overview(
+    own_stack: StackProcess, page: Page
+) -> None:
+    facts = (
+        ("db.system", "postgresql"),
+        ("db.statement", "SELECT <img> FROM books WHERE id = 1"),
+        ("code.file.path", "shop/views.py"),
+        ("code.line.number", 7),
+    )
+    spans = (
+        span(1, 1, "GET /about", kind=SpanKind.SERVER, duration_ms=5),
+        span(2, 1, "GET /books", kind=SpanKind.SERVER, duration_ms=90),
+        span(2, 2, "SELECT", parent=1, kind=SpanKind.CLIENT, attributes=facts),
+    )
+    send(own_stack, of_service("library", *spans))
+    ui, queries = own_stack.ready["ui"], page.get_by_role("table", name="Queries")
+
+    page.goto(ui)
+    page.locator(".home-services").get_by_role("link", name="library").first.click()
+    endpoints = page.get_by_role("table", name="Endpoints").get_by_role("rowheader")
+    expect(endpoints).to_have_text(["GET /books", "GET /about"])
+    expect(queries).to_contain_text("shop/views.py:7")
+
+    page.get_by_role("link", name="Queries", exact=True).click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Queries")
+    expect(queries.get_by_text("shop/views.py:7").first).to_be_visible()
+    accessible(page)
+
+    page.goto(f"{ui}/services?focus=database:postgresql")
+    queries.get_by_role("link", name="SELECT <img> FROM books WHERE id = ?").click()
+    expect(page).to_have_url(re.compile(f"/trace/{2:032x}"))
+
+
 def test_root_cause_attribute_is_shown_and_links_to_traces(page: Page, ui: str) -> None:
     page.goto(f"{ui}/services?q=map-shop")
     page.get_by_role("table", name="Services").get_by_role(
@@ -122,7 +161,7 @@ def test_service_views_fit_phone_viewport(phone: Page, ui: str) -> None:
     expect(phone.get_by_role("table", name="Services")).to_contain_text("map-shop")
     accessible(phone)
     phone.goto(f"{ui}/service?name=map-shop")
-    expect(phone.get_by_role("table", name="Operations")).to_contain_text("GET /cart")
+    expect(phone.get_by_role("table", name="Endpoints")).to_contain_text("GET /cart")
     expect(phone.locator(".why-first")).to_be_visible()
     accessible(phone)
 
@@ -134,7 +173,7 @@ def test_untrusted_service_names_render_as_text(page: Page, ui: str) -> None:
         page.get_by_label("Filter services").fill(service[:12])
         row = page.get_by_role("table", name="Services").get_by_role("row").nth(1)
         row.get_by_role("link").first.click()
-        expect(page.get_by_role("table", name="Operations")).to_be_visible()
+        expect(page.get_by_role("table", name="Endpoints")).to_be_visible()
         fits(page)
     page.goto(f"{ui}/service?name={MARKUP_NAME}")
     page.get_by_role("link", name=LONG_NAME[:50]).click()
@@ -173,7 +212,7 @@ def test_services_are_split_by_namespace_and_filtered_by_environment(
     expect(services.get_by_role("rowheader")).to_have_count(2)
     expect(page.get_by_text("estimated from sampled spans")).to_be_visible()
     services.get_by_role("link", name="ads/twin").click()
-    operations = page.get_by_role("table", name="Operations")
+    operations = page.get_by_role("table", name="Endpoints")
     expect(operations.get_by_role("rowheader")).to_have_text(["GET /ads/prod"])
     operations.get_by_role("link", name=re.compile("^~")).click()
     expect(page).to_have_url(re.compile("/search"))

@@ -157,6 +157,27 @@ def findings(
     return run_async(show_findings(params, url=url, as_json=as_json), as_json=as_json)
 
 
+def queries(
+    service: ServiceName = "",
+    *,
+    since: Since = "1h",
+    environment: Environment = "",
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Rank database statements by their total time.
+
+    Prints the first 10 with their endpoints and source lines; --json has up to 100.
+    """
+    from zerostate.cli.stack.diagnoses import range_params
+    from zerostate.cli.stack.queries import show_queries
+
+    with json_errors(as_json=as_json):
+        params = range_params("--since", since, service, environment)
+    return run_async(show_queries(params, url=url, as_json=as_json), as_json=as_json)
+
+
 def incidents(
     service: ServiceName = "",
     *,

@@ -19,7 +19,7 @@ from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.options import seconds_of
 from zerostate.cli.profiles import profile_lines
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
-from zerostate.cli.stack import diagnoses, services
+from zerostate.cli.stack import diagnoses, queries, services
 from zerostate.cli.stack.comparison import compare, table
 from zerostate.cli.stack.error_groups import error_lines, fetch_errors
 from zerostate.cli.stack.incidents import fetch_incidents, incident_lines
@@ -76,6 +76,7 @@ def build_server(tools: "TraceTools") -> MCPServer:
         tools.list_incidents,
         tools.list_errors,
         tools.list_findings,
+        tools.list_queries,
         tools.find_traces,
         tools.running_spans,
         tools.show_trace,
@@ -293,6 +294,24 @@ class TraceTools:
         async with self._stack() as query:
             response = await diagnoses.fetch_findings(query, params)
         return join_page(diagnoses.ranking_lines(response), offset)
+
+    async def list_queries(
+        self,
+        since: str = "1h",
+        service: str = "",
+        environment: str = "",
+        offset: int = 0,
+    ) -> str:
+        """Rank database statements by total time, grouped without their arguments.
+
+        Each has its calls per request, trend, source lines, endpoints and slowest span.
+        since: lookback period, such as 15m or 7d. service, environment: empty for all.
+        offset: number of lines to skip, to continue a truncated response.
+        """
+        params = diagnoses.range_params("since", since, service, environment)
+        async with self._stack() as query:
+            response = await queries.fetch_queries(query, params)
+        return join_page(queries.query_lines(response), offset)
 
     async def critical_path(self, trace_id: str) -> str:
         """List the spans on a trace's critical path, largest share first.

@@ -16,6 +16,7 @@ from zerostate.stack.api.native.evaluation import evaluation_route
 from zerostate.stack.api.native.findings import FindingsApi
 from zerostate.stack.api.native.incidents import IncidentsApi
 from zerostate.stack.api.native.operations import OperationsApi
+from zerostate.stack.api.native.queries.route import queries_route
 from zerostate.stack.api.native.running import RunningApi
 from zerostate.stack.api.native.service_graph import ServiceGraphApi
 from zerostate.stack.api.native.spans import SpansApi
@@ -86,6 +87,7 @@ def query_routes(
         *ErrorGroupsApi(reader, errors, clock).routes(),
         evaluation_route(finder.evaluator, errors.history),
         *FindingsApi(reader, live, clock, jobs, finder).routes(),
+        queries_route(finder.evaluator),
         *incidents.routes(),
         *jobs.routes(),
         *LinksApi(reader).routes(),

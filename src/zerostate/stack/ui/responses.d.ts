@@ -1041,6 +1041,20 @@ export interface Quantiles {
   p99: number;
 }
 
+export interface QueryEndpoint {
+  service: string;
+  /** empty for calls outside requests */
+  operation: string;
+  calls: number;
+  callsPerRequest: number;
+  totalNano: number;
+}
+
+export interface QueryLocation {
+  location: string;
+  calls: number;
+}
+
 export interface RankedFinding extends Finding {
   /** number of the `analysed` requests that have the finding */
   affected: number;
@@ -1058,6 +1072,37 @@ export interface RankedFindings {
   findings: RankedFinding[];
   analysedTraces: number;
   preview: boolean;
+}
+
+export interface RankedQueries {
+  queries: RankedQuery[];
+  queryCount: number;
+  totalNano: number;
+  stepSeconds: number;
+  /** the deployment environments that have spans, regardless of the filter */
+  environments: string[];
+  /** `true` if the figures are extrapolated from sampled spans */
+  estimated: boolean;
+  complete: boolean;
+}
+
+export interface RankedQuery {
+  fingerprint: string;
+  statement: string;
+  database: string;
+  calls: number;
+  /** number of failed calls */
+  errors: number;
+  callsPerRequest: number;
+  totalNano: number;
+  /** nanoseconds per minute, in steps that are aligned to multiples of `stepSeconds` */
+  trend: number[];
+  endpoints: QueryEndpoint[];
+  endpointCount: number;
+  locations: QueryLocation[];
+  traceId: string;
+  /** the slowest call */
+  spanId: string;
 }
 
 export interface Reason {

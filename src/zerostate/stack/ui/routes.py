@@ -76,6 +76,7 @@ _VIEWS: Final = (
     "/incidents",
     "/incidents/{incident_id}",
     "/errors",
+    "/queries",
     "/running",
     "/logs",
     "/services",

@@ -155,6 +155,19 @@ def test_find_traces_continues_from_page_token():
     assert (first.split()[-1], second.split()[-1]) == ("new", "old")
 
 
+def test_list_queries_has_lines_and_endpoints():
+    ago_ms = _a_minute_ago_ms()
+    facts = ("db.statement", "SELECT 1"), ("code.file.path", "a.py"), ("code.lineno", 7)
+    query = span(1, 2, parent=1, start_ms=ago_ms, attributes=facts)
+    stored = batch(of_service("shop", span(1, 1, "GET /", start_ms=ago_ms), query))
+
+    text = "\n".join(_call_tool("list_queries", stored))
+
+    assert "\nSELECT ?\n" in text
+    assert "at a.py:7 (1 call)\n  from shop GET / (" in text
+    assert _call_tool("list_queries", stored, service="bank") == ["no queries"]
+
+
 def test_list_errors_and_findings():
     assert _call_tool("list_errors")[0] == "Error in bank (1 trace, handled)"
     assert _call_tool("list_errors", service="shop") == ["no errors"]

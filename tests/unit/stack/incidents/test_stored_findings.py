@@ -10,7 +10,7 @@ from kit.stack.incidents import erase, expire, stored, watched
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.diagnosis import findings as ranking
-from zerostate.stack.incidents.digests import findings, sampling
+from zerostate.stack.incidents.digests import findings, follower, sampling
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.scheduler import Scheduler
 from zerostate.stack.incidents.span_reader import SpanReader
@@ -23,6 +23,7 @@ _END_S = 6 * 3_600
 @pytest.fixture(autouse=True)
 def _small_limits(monkeypatch):
     monkeypatch.setattr(findings, "MAX_DIRECT_SPANS", 50)
+    monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", 50)
     monkeypatch.setattr(sampling, "SPANS_PER_TRACE", 1)
     monkeypatch.setattr(ranking, "RECENT_TRACES", 1)
 

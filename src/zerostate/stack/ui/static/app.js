@@ -28,6 +28,7 @@ const VIEWS = [
   [/^\/incidents$/, () => import("./incidents/history.js")],
   [/^\/incidents\/[^/]*$/, () => import("./incidents/incident.js")],
   [/^\/errors$/, () => import("./errors/errors.js")],
+  [/^\/queries$/, () => import("./services/statements.js")],
   [/^\/running$/, () => import("./running/running.js")],
   [/^\/logs$/, () => import("./logs/logs.js")],
   [/^\/services$/, () => import("./services/services.js")],

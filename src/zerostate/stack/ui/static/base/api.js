@@ -37,7 +37,7 @@ export function listenForPartial(listener) {
 const SHARED_ROUTE = /^\/api\/zs\/(errors|findings|incidents|service-graph|services)\?/;
 
 /** The routes that would otherwise wait for the evaluation of the newest data. */
-const STORED_ROUTE = /^\/api\/zs\/(errors|findings|incidents)\b/;
+const STORED_ROUTE = /^\/api\/zs\/(errors|findings|incidents|queries)\b/;
 
 /** @type {(load: () => Promise<any>, isRefresh: boolean) => Promise<any>} */
 let readStored = (load) => load();

@@ -12,6 +12,7 @@ const DESTINATIONS = {
   c: ["/incidents", "Incidents"],
   s: ["/search", "Traces"],
   e: ["/errors", "Errors"],
+  q: ["/queries", "Queries"],
   r: ["/running", "Running"],
   l: ["/logs", "Logs"],
   m: ["/service-metrics", "Metrics"],

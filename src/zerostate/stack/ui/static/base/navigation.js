@@ -14,7 +14,7 @@ const ALERTS_INTERVAL_MS = 10_000;
 /** Span attributes that only peers of the task network record. */
 const PEER_ATTRIBUTES = ["peer.id", "guild.id"];
 
-const VIEWS_WITH_ENVIRONMENT = ["/", "/errors", "/services", "/service", "/service-metrics", "/logs"];
+const VIEWS_WITH_ENVIRONMENT = ["/", "/errors", "/queries", "/services", "/service", "/service-metrics", "/logs"];
 const VIEWS_WITH_RANGE = [...VIEWS_WITH_ENVIRONMENT, "/search", "/tasks", "/network"];
 
 /** The latest choices. They outlast the views that have no such filter, such as a trace. */

@@ -26,6 +26,7 @@ import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
 import { conditionsOf, spansWith, tracesUrl } from "./queries.js";
 import { relatedOperations } from "./related.js";
+import { queriesCard } from "./statements.js";
 import { stepsOf } from "./steps.js";
 import { sortedTable } from "./table.js";
 import { metricColumns, trendColumns } from "./tables.js";
@@ -33,6 +34,9 @@ import { comparison } from "./root_cause.js";
 
 const CHART_POINTS = 120;
 const TREND_POINTS = 40;
+
+/** The rest are collapsed, so that the sections below stay within reach. */
+const MAX_OPERATIONS = 10;
 
 /** @param {Page} page */
 export function show(page) {
@@ -50,17 +54,23 @@ export function show(page) {
   const filters = rangePicker(page, range);
   const found = getIncidents(range, page.signal, scope.service);
   const events = found.catch(() => null);
+  const measured = getHistory(scope, steps, page.signal);
+  const details = h("div", { class: "service-part" });
   /** @param {History} metrics */
   const draw = (metrics) => {
     filters.prepend(...environmentPicker(page, metrics.environments ?? []));
-    return drawDetails(page, scope, range, metrics, events);
+    const { charts, analysis } = drawDetails(page, scope, range, metrics, events);
+    details.replaceChildren(...analysis);
+    return charts;
   };
-  page.view.replaceChildren(
-    head(page, scope, range, filters),
-    ...(isOperation ? [] : [diagnosis(page, scope, range, found)]),
-    asyncSection(page, getHistory(scope, steps, page.signal), draw, "service-part"),
-    isOperation ? relatedOperations(page, scope, range) : operations(page, scope, range),
-  );
+  page.view.replaceChildren(head(page, scope, range, filters), asyncSection(page, measured, draw, "service-part"));
+  if (isOperation) {
+    page.view.append(details, relatedOperations(page, scope, range));
+    return;
+  }
+  const [endpoints, others] = operations(page, scope, range, measured);
+  const queries = h("div", { class: "service-part" }, queriesCard(page, range, { service: scope.service }));
+  page.view.append(endpoints, queries, diagnosis(page, scope, range, found), details, others);
 }
 
 /**
@@ -93,7 +103,7 @@ function head(page, { service, operation }, range, filters) {
  * @param {Promise<Incidents | null>} events
  */
 function drawDetails(page, scope, range, metrics, events) {
-  if (!metrics.calls) return [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))];
+  if (!metrics.calls) return { charts: [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))], analysis: [] };
   // Without an operation, the server counts incoming requests, or root spans if there are none.
   scope = { ...scope, rootOperations: metrics.rootOperations };
   const receives = scope.operation !== undefined || metrics.receivesCalls;
@@ -113,11 +123,13 @@ function drawDetails(page, scope, range, metrics, events) {
     onSelect: (region) => choose(withParams(new URL(location.href), { ...regionParams(region), compare: "" })),
   });
   drawWhy();
-  return [
+  const charts = [
     summaryStats(scope, range, metrics, conditions),
     ...(metrics.estimated ? [h("p", { class: "service-hint" }, ESTIMATE_HINT)] : []),
     samplingNotice(page.signal),
     historyCharts(page, metrics.steps, metrics, conditions, events),
+  ];
+  const analysis = [
     runtimeMetrics(page, scope.service, range, metrics.steps),
     h(
       "section",
@@ -127,6 +139,7 @@ function drawDetails(page, scope, range, metrics, events) {
       why,
     ),
   ];
+  return { charts, analysis };
 }
 
 /**
@@ -174,22 +187,27 @@ function diagnosis(page, { service }, range, found) {
 }
 
 /**
+ * Render the operations at which work enters a service, and the others, as two sections.
+ *
  * @param {Page} page
  * @param {Scope} scope
  * @param {TimeRange} range
+ * @param {Promise<History>} measured
  */
-function operations(page, { service, environment }, range) {
-  return h(
-    "section",
-    { class: "card" },
-    h("h2", {}, "Operations"),
-    asyncSection(page, getOperationTrends(service, stepsOf(range, TREND_POINTS), page.signal), ({ operations: measured, steps }) => [
+function operations(page, { service, environment }, range, measured) {
+  const loaded = Promise.all([getOperationTrends(service, stepsOf(range, TREND_POINTS), page.signal), measured]);
+  /** @type {(label: string, param: string, rows: OperationRow[], steps: import("./steps.js").Steps) => HTMLElement} */
+  const table = (label, param, rows, steps) =>
+    card(
+      label,
+      null,
       sortedTable({
-        label: "Operations",
-        param: "sort",
+        label,
+        param,
         first: "-total",
         noun: "operation",
-        rows: measured,
+        maxRows: MAX_OPERATIONS,
+        rows,
         columns: [
           {
             key: "name",
@@ -206,6 +224,15 @@ function operations(page, { service, environment }, range) {
           .../** @type {import("./table.js").Column<OperationRow>[]} */ (trendColumns(steps)),
         ],
       }),
-    ]),
-  );
+    );
+  /** @type {(label: string, param: string, wantsEndpoints: boolean) => HTMLElement} */
+  const section = (label, param, wantsEndpoints) =>
+    asyncSection(page, loaded, ([{ operations: all, steps }, { receivesCalls, rootOperations }]) => {
+      // These are the operations that the charts measure.
+      const isEndpoint = (/** @type {OperationRow} */ { kind, operation }) =>
+        receivesCalls ? kind === "server" || kind === "consumer" : (rootOperations?.includes(operation) ?? true);
+      const rows = all.filter((row) => isEndpoint(row) === wantsEndpoints);
+      return rows.length ? [table(label, param, rows, steps)] : [];
+    }, "service-part");
+  return [section("Endpoints", "sort", true), section("Other operations", "operations", false)];
 }

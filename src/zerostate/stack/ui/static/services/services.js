@@ -19,7 +19,7 @@ import { lineStyle, serviceMap } from "./map.js";
 import { readView, serviceUrl, withParams } from "./urls.js";
 import { stepsOf } from "./steps.js";
 import { callsTable, servicesTable } from "./tables.js";
-import { topQueries } from "./top_queries.js";
+import { queriesCard } from "./statements.js";
 
 /** Points per sparkline. */
 const POINTS = 40;
@@ -90,7 +90,7 @@ function drawServices(page, range, response) {
       [...response.services.map(metricsOf), ...response.calls].some(({ estimated }) => estimated) && h("p", { class: "service-hint" }, ESTIMATE_HINT),
       samplingNotice(page.signal),
     ),
-    focus?.type === "database" && topQueries(page, range, response, focus.name),
+    focus?.type === "database" && queriesCard(page, range, { database: focus.name }),
     h("section", { class: "card", "aria-label": "Tables" }, tables),
   );
 }

@@ -42,8 +42,9 @@ export function sorted(rows, by, isDescending) {
  * @param {T[]} options.rows
  * @param {string} options.first Default sort order.
  * @param {string} [options.noun] Singular noun for a row.
+ * @param {number} [options.maxRows] The rows that are shown at first.
  */
-export function sortedTable({ label, param, columns, rows, first, noun = "row" }) {
+export function sortedTable({ label, param, columns, rows, first, noun = "row", maxRows = MAX_ROWS }) {
   const body = h("tbody");
   const rest = h("p", { class: "service-hint" });
   const heads = columns.map((column) => {
@@ -72,7 +73,7 @@ export function sortedTable({ label, param, columns, rows, first, noun = "row" }
       else heads[index].removeAttribute("aria-sort");
     }
     const all = known?.by ? sorted(rows, known.by, isDescending) : rows;
-    const shown = showsAll ? all : all.slice(0, MAX_ROWS);
+    const shown = showsAll ? all : all.slice(0, maxRows);
     body.replaceChildren(
       ...shown.map((row) =>
         h(

@@ -88,7 +88,7 @@ export function trendColumns(steps) {
  * @param {string} metric
  * @param {(value: number) => string} format
  */
-function trend(values, metric, format) {
+export function trend(values, metric, format) {
   const known = values.filter((value) => value !== null);
   return sparkline(values, known.length ? `${metric} from ${format(Math.min(...known))} to ${format(Math.max(...known))}` : `${metric}: no data`);
 }

@@ -1,0 +1,77 @@
+"""The ranking of database statements as text, for ``zerostate queries`` and MCP."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from zerostate.cli.failures import EXIT_OK
+from zerostate.cli.output import print_json, print_text
+from zerostate.cli.query import QueryClient, open_query
+from zerostate.cli.responses import check_response
+from zerostate.cli.text import display_name, format_count, number
+from zerostate.stack.api.native.queries.schemas import RankedQueries, RankedQuery
+from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.units import format_duration
+
+_MAX_PRINTED: Final = 10
+_MAX_CALLERS: Final = 3
+_MAX_NAME_COLUMNS: Final = 300
+
+
+async def show_queries(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
+    async with open_query(url) as query:
+        response = await fetch_queries(query, params)
+    if as_json:
+        print_json(response)
+    else:
+        del response["queries"][_MAX_PRINTED:]
+        print_text(query_lines(response))
+    return EXIT_OK
+
+
+async def fetch_queries(query: QueryClient, params: Mapping[str, str]) -> RankedQueries:
+    response = await query.request("/api/zs/queries", params)
+    return check_response(RankedQueries, response, "queries")
+
+
+def query_lines(response: RankedQueries) -> Iterator[str]:
+    queries, count = (
+        response["queries"],
+        format_count(response["queryCount"], "statement"),
+    )
+    yield f"{len(queries)} of {count}, by total time" if queries else "no queries"
+    if response["estimated"]:
+        yield "The figures are estimated from sampled spans."
+    if not response["complete"]:
+        yield "Part of the time range has not been counted yet."
+    for each in queries:
+        yield ""
+        yield _name(each["statement"])
+        yield from (f"  {line}" for line in _details(each, response["totalNano"]))
+
+
+def _details(query: RankedQuery, total_ns: int) -> Iterator[str]:
+    time_ns, trend = query["totalNano"], query["trend"]
+    yield (
+        f"{format_duration(time_ns)} ({time_ns / max(total_ns, 1):.0%})"
+        f" in {_name(query['database'] or 'a database')}: {format_count(query['calls'], 'call')},"
+        f" {number(query['callsPerRequest'])} per request, {query['errors']:,} failed"
+    )
+    if half := len(trend) // 2:
+        early, late = (
+            format_duration(sum(e) // half) for e in (trend[:half], trend[-half:])
+        )
+        yield f"trend: {early} per minute in the first half, {late} in the second"
+    for line in query["locations"][:_MAX_CALLERS]:
+        yield f"at {_name(line['location'])} ({format_count(line['calls'], 'call')})"
+    for each in query["endpoints"][:_MAX_CALLERS]:
+        yield (
+            f"from {_name(each['service'])} {_name(each['operation'] or 'outside requests')}"
+            f" ({format_duration(each['totalNano'])}, {number(each['callsPerRequest'])} per request)"
+        )
+    if (rest := query["endpointCount"] - _MAX_CALLERS) > 0:
+        yield f"and {format_count(rest, 'more endpoint')}"
+    yield f"slowest: trace {_name(query['traceId'])}, span {_name(query['spanId'])}"
+
+
+def _name(text: str) -> str:
+    return display_name(readable_name(text), _MAX_NAME_COLUMNS)

@@ -1,0 +1,107 @@
+// @ts-check
+// Queries view: database statements, ranked by their total time.
+
+/** @import { QueryEndpoint, RankedQueries, RankedQuery } from "../../responses.js" */
+/** @import { Page } from "../base/page.js" */
+/** @import { TimeRange } from "../base/timerange.js" */
+import { getJson } from "../base/api.js";
+import { h, untrustedText } from "../base/dom.js";
+import { duration, escapeName, number, plural } from "../base/format.js";
+import { asyncSection, card, setTitle } from "../base/page.js";
+import { buildUrl, rangePicker } from "../base/timerange.js";
+import { environmentPicker } from "./environment.js";
+import { formatRatio } from "./format.js";
+import { sortedTable } from "./table.js";
+import { trend } from "./tables.js";
+import { readView, viewParams } from "./urls.js";
+
+const MAX_IN_CARD = 5;
+
+/** @typedef {{service?: string, database?: string}} Filter */
+
+/** @param {Page} page */
+export function show(page) {
+  setTitle("Queries");
+  const params = page.url.searchParams;
+  const range = readView(params);
+  const filter = { service: params.get("service") ?? "", database: params.get("database") ?? "" };
+  const subject = Object.values(filter).filter(Boolean).join(" in ");
+  const filters = rangePicker(page, range);
+  page.view.replaceChildren(
+    h("div", { class: "view-head" }, h("h1", {}, "Queries", ...(subject ? [" of ", untrustedText(subject)] : [])), filters),
+    asyncSection(page, getQueries(page, range, filter), (result) => {
+      filters.prepend(...environmentPicker(page, result.environments));
+      return [h("section", { class: "card" }, ranking(result, result.queries))];
+    }),
+  );
+}
+
+/**
+ * Render the most expensive statements of a service or a database.
+ *
+ * @param {Page} page
+ * @param {TimeRange} range
+ * @param {Filter} filter
+ */
+export function queriesCard(page, range, filter) {
+  const link = h("a", { href: buildUrl("/queries", { ...filter, ...viewParams(range) }), "data-nav": true }, "All queries");
+  return card("Queries", link, asyncSection(page, getQueries(page, range, filter), (result) => [ranking(result, result.queries.slice(0, MAX_IN_CARD))]));
+}
+
+/** @type {(page: Page, range: TimeRange, filter: Filter) => Promise<RankedQueries>} */
+const getQueries = (page, { startMs, endMs, environment }, filter) =>
+  getJson(buildUrl("/api/zs/queries", { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, ...filter }), page.signal);
+
+/**
+ * @param {RankedQueries} result
+ * @param {RankedQuery[]} rows
+ */
+function ranking({ queryCount, totalNano, estimated, complete }, rows) {
+  const notes = [
+    rows.length ? `${number(rows.length)} of ${plural(queryCount, "statement")}, by total time.` : "No database queries in this time range.",
+    estimated && "The figures are estimated from sampled spans.",
+    !complete && "Part of the time range has not been counted yet.",
+    rows.length && rows.every(({ locations }) => !locations.length) && "Their spans record no source lines (code.file.path).",
+  ];
+  const mark = estimated ? "~" : "";
+  /** @type {(key: string, title: string, by: (row: RankedQuery) => number, format: (value: number) => string) => import("./table.js").Column<RankedQuery>} */
+  const figure = (key, title, by, format) => ({ key, title, isNumber: true, by, cell: (row) => format(by(row)) });
+  const table = sortedTable({
+    label: "Queries",
+    param: "queries",
+    first: "-total",
+    noun: "statement",
+    rows,
+    columns: [
+      { key: "statement", title: "Statement", cell: statement },
+      figure("total", "Total time", (row) => row.totalNano, (ns) => `${mark}${duration(ns)}`),
+      figure("share", "Share", (row) => row.totalNano / (totalNano || 1), formatRatio),
+      figure("calls", "Calls", (row) => row.calls, (calls) => `${mark}${number(calls)}`),
+      figure("repeats", "Per request", (row) => row.callsPerRequest, (calls) => calls.toFixed(1)),
+      figure("mean", "Mean", (row) => row.totalNano / row.calls, duration),
+      figure("errors", "Errors", (row) => row.errors / row.calls, formatRatio),
+      { key: "trend", title: "Time trend", cell: (row) => trend(row.trend, "Time per minute", duration) },
+    ],
+  });
+  return h("div", { class: "statements" }, h("p", { class: "service-hint" }, notes.filter(Boolean).join(" ")), rows.length > 0 && table);
+}
+
+/** @param {RankedQuery} query */
+function statement({ statement: text, database, endpoints, endpointCount, locations, traceId, spanId }) {
+  /** @param {QueryEndpoint} endpoint */
+  const name = ({ service, operation }) => [untrustedText(service), " ", untrustedText(operation, "", "outside requests")];
+  return h(
+    "div",
+    {},
+    h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, untrustedText(text, "mono")),
+    locations.length > 0 && h("p", {}, untrustedText(locations[0].location, "mono")),
+    h(
+      "details",
+      { class: "service-hint" },
+      h("summary", {}, ...name(endpoints[0]), endpointCount > 1 && ` and ${plural(endpointCount - 1, "more endpoint")}`),
+      ...endpoints.map((each) => h("p", {}, ...name(each), `: ${duration(each.totalNano)}, ${each.callsPerRequest.toFixed(1)} per request`)),
+      ...locations.map(({ location, calls }) => h("p", {}, untrustedText(location, "mono"), `: ${plural(calls, "call")}`)),
+      h("p", {}, untrustedText(database), ": ", h("bdi", { class: "mono" }, escapeName(text))),
+    ),
+  );
+}

@@ -1,0 +1,203 @@
+"""The ranking of statements equals a count of the spans, on every backend."""
+
+from collections import Counter
+from contextlib import closing
+from types import SimpleNamespace
+
+import httpx
+import pytest
+from starlette.applications import Starlette
+
+from kit.stack.deletion import deletion_of, files_with, run_deletion
+from kit.stack.recording import Recording
+from kit.stack.spans import T0_NS
+from zerostate.stack.api.native.queries.route import queries_route
+from zerostate.stack.incidents.database import Database
+from zerostate.stack.incidents.digests import follower, statements
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.span_reader import SpanReader
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.triage.store import TriageStore
+from zerostate.trace_analysis.changes.isolation import Problems
+from zerostate.trace_analysis.changes.measure import statement_counts
+
+DAY_S = 86_400
+BOOKS = "SELECT title FROM books WHERE id = ?"
+SECRET = "SELECT a FROM secret_table"
+LINE = {"code.filepath": "shop/views.py", "code.lineno": 7, "code.function": "index"}
+
+
+def call(recording, parent, at_s, text, time_s=0.01, *, facts=(), **fields):
+    facts = {"db.system": "postgresql", "db.statement": text, **dict(facts)}
+    fields |= {"parent": parent, "kind": SpanKind.CLIENT, "facts": facts}
+    return recording.add("web SELECT", at_s, time_s, **fields)
+
+
+def evaluator_of(store, database=None):
+    reader = store.reader
+    sources = Sources(
+        samples=reader.samples, analysis=reader.analysis, triage=TriageStore(None)
+    )
+    clock = SimpleNamespace(wall_ns=lambda: T0_NS + DAY_S * 10**9)
+    return Evaluator(sources, clock, database)
+
+
+async def ranked(evaluator, first_s=0, end_s=DAY_S, **params):
+    params |= {"start": T0_NS + first_s * 10**9, "end": T0_NS + end_s * 10**9}
+    app = Starlette(routes=[queries_route(evaluator)])
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as http:
+        return (await http.get("http://stack/api/zs/queries", params=params)).json()
+
+
+def calls_of(body):
+    return {each["statement"]: each["calls"] for each in body["queries"]}
+
+
+def test_statements_are_ranked_with_endpoints_and_lines(with_store):
+    recording = Recording({"deployment.environment.name": "prod"})
+    page, other = recording.add("web GET /", 59, 3), recording.add("web POST /", 70, 9)
+    for number in range(3):
+        call(
+            recording,
+            page,
+            59 + number,
+            BOOKS.replace("?", str(number)),
+            0.5,
+            facts=LINE,
+        )
+    orm = call(recording, other, 70, BOOKS, 1)
+    slowest = call(recording, orm, 70, BOOKS, 0.9, error="timeout")
+    long = "SELECT a FROM b WHERE " + "c = d AND " * 40
+    inserts = [f"INSERT INTO b VALUES (1, 'it''s'){', (2, 3)' * n}" for n in range(3)]
+    for text in (f"{long}e", f"{long}f", 'SAVEPOINT "s1"', 'SAVEPOINT "s2"', *inserts):
+        call(recording, other, 72, text)
+    call(recording, other, 73, "BLPOP jobs", 5, facts={"db.system": "redis"})
+
+    async def scenario(store):
+        await store.write(recording.batch())
+        with closing(evaluator_of(store)) as evaluator:
+            filters = {
+                "service": "web",
+                "environment": "prod",
+                "database": "postgresql",
+            }
+            for name in filters:
+                assert calls_of(await ranked(evaluator, **{name: "other"})) == {}
+            return await ranked(evaluator, end_s=180, **filters)
+
+    body = with_store(scenario)
+
+    assert list(calls_of(body).values()) == [4, 3, 2, 1, 1]
+    assert len({each["fingerprint"] for each in body["queries"]}) == 5
+    top = body["queries"][0]
+    assert (top["statement"], top["errors"], top["callsPerRequest"]) == (BOOKS, 1, 2)
+    assert top["trend"] == [500_000_000, 1_900_000_000, 0]
+    assert top["locations"] == [{"location": "shop/views.py:7 in index", "calls": 3}]
+    endpoints = [(e["operation"], e["callsPerRequest"]) for e in top["endpoints"]]
+    assert endpoints == [("GET /", 3), ("POST /", 1)]
+    assert top["traceId"] + top["spanId"] == (slowest.trace_id + slowest.span_id).hex()
+
+
+def test_counters_follow_late_spans_and_deletions(with_store, tmp_path, monkeypatch):
+    recording, written = Recording(), []
+    (directory := tmp_path / "derived").mkdir()
+
+    async def write(store, text, *times_s):
+        for at_s in times_s:
+            call(recording, recording.add("web GET /", at_s, 0.1), at_s, text)
+            await store.write(recording.batch(at_s, at_s + 1))
+            written.append((at_s, text))
+
+    async def check(evaluator):
+        for first_s, end_s in ((0, DAY_S), (60, 9060)):
+            body = await ranked(evaluator, first_s, end_s)
+            assert calls_of(body) == Counter(
+                t for at, t in written if first_s <= at < end_s
+            )
+            assert (body["complete"], body["estimated"]) == (True, False)
+
+    async def check_each_stage(store, evaluator):
+        await check(evaluator)
+        await evaluator.advance()
+        with monkeypatch.context() as patch:
+            # The summariser's pass suffices, also after a restart.
+            patch.delattr(SpanReader, "read")
+            await check(evaluator)
+            await evaluator.digests.advance()
+            await check(evaluator)
+            await check(evaluator_of(store, evaluator.database))
+
+    async def scenario(store):
+        database = Database(directory / "incidents.db")
+        with closing(evaluator_of(store, database)) as evaluator:
+            await write(store, BOOKS, 5, 65, 9001, 9045, 9900, 30_000)
+            await check_each_stage(store, evaluator)
+            await write(store, SECRET, 9050, 30_055)
+            await check_each_stage(store, evaluator)
+            assert files_with(directory, "secret_table")
+
+            deletion = await deletion_of(store, f'{{ span.db.statement = "{SECRET}" }}')
+            await run_deletion(store, tmp_path, deletion)
+            await evaluator.erase_deleted()
+            del written[-2:]
+            assert not files_with(directory, "secret_table")
+            await check_each_stage(store, evaluator)
+
+    with_store(scenario)
+
+
+def test_extended_minute_counts_each_call_once(with_store):
+    recording, minute = Recording(), T0_NS // (60 * 10**9)
+    for at_s in range(60):
+        recording.query("web GET /", at_s)
+
+    async def scenario(store):
+        reader = SpanReader(store.reader.samples, Problems(), extends=True)
+        for first_s, end_s in ((0, 35), (35, 60)):
+            await store.write(recording.batch(first_s, end_s))
+            reader.outdate(minute, minute * 60 + first_s)
+            reading = await reader.read([minute], {})
+        return reading.statements.summed(0, stored_spans=120)
+
+    counts = with_store(scenario)
+
+    assert counts.rows[["calls", "requests"]].tolist() == [(60, 60)]
+    assert not counts.inexact_s
+
+
+@pytest.mark.parametrize(
+    ("weight", "limits", "expected"),
+    [
+        (4, [], (8, True, True)),
+        (1, [(period_sample, "STEP_SPANS", 2)], (0, True, True)),
+        (1, [(statement_counts, "MAX_ROWS", 1)], (1, True, True)),
+        (
+            1,
+            [(follower, "MAX_DIRECT_SPANS", 0), (statements, "SLICE_S", -1)],
+            (0, False, False),
+        ),
+    ],
+    ids=["sampled", "huge trace", "many statements", "backlog"],
+)
+def test_inexact_counts_are_marked(with_store, monkeypatch, weight, limits, expected):
+    for limit in limits:
+        monkeypatch.setattr(*limit)
+    recording = Recording()
+    request = recording.add("web GET /", 1, weight=weight)
+    for text in (BOOKS, SECRET):
+        call(recording, request, 1, text)
+
+    async def scenario(store):
+        await store.write(recording.batch())
+        with closing(evaluator_of(store)) as evaluator:
+            return await ranked(evaluator)
+
+    body = with_store(scenario)
+
+    assert (
+        sum(calls_of(body).values()),
+        body["estimated"],
+        body["complete"],
+    ) == expected
