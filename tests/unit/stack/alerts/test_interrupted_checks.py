@@ -85,10 +85,10 @@ def test_failed_checks_do_not_use_up_the_limit(tmp_path, monkeypatch):
     async def scenario(stack):
         original = stack.errors.groups
 
-        async def fail_in_staging(window):
+        async def fail_in_staging(window, **options):
             if window.environment == "staging":
                 raise StoreUnavailableError("the query failed")
-            return await original(window)
+            return await original(window, **options)
 
         with monkeypatch.context() as patch:
             patch.setattr(stack.errors, "groups", fail_in_staging)
