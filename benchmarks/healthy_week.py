@@ -36,7 +36,7 @@ from zerostate.stack.alerts.topics import News
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.triage.store import TriageStore
@@ -330,7 +330,7 @@ async def notifications(week: Week) -> list[tuple[float, dict]]:
             triage=triage,
             logs=store.logs,
             metrics=store.metrics,
-            arrivals=clock.wall_ns,
+            journals=Journals.of(store),
         )
         evaluator = Evaluator(sources, clock)
         resources.callback(evaluator.close)

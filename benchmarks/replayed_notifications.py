@@ -19,7 +19,7 @@ from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.otlp import decode_json
 from zerostate.stack.otlp.json_codec.log_json import logs_from_json
 from zerostate.stack.otlp.json_codec.metric_json import metrics_from_json
@@ -84,7 +84,7 @@ async def replay(exports: dict[int, dict[str, bytes]]) -> list[Notification]:
             logs=store.logs,
             metrics=store.metrics,
             running=running,
-            arrivals=clock.wall_ns,
+            journals=Journals.of(store),
         )
         evaluator = Evaluator(sources, clock)
         resources.callback(evaluator.close)

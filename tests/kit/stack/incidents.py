@@ -43,9 +43,7 @@ def listing_of(store, clock, directory=None, retention=None, triage=None):
         triage=triage,
         logs=store.logs,
         metrics=store.metrics,
-        journals=Journals(
-            store.journal, store.logs.journal, store.metric_segments.journal
-        ),
+        journals=Journals.of(store),
     )
     evaluator = Evaluator(sources, clock, Database(directory), retention)
     return IncidentListing(evaluator, triage)

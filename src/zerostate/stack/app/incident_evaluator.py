@@ -105,11 +105,7 @@ class StoredIncidents:
 
 
 def _sources(store: Store, triage: TriageStore, running: RunningSpans) -> Sources:
-    journals = None
-    if isinstance(store, DurableStore):
-        journals = Journals(
-            store.journal, store.logs.journal, store.metric_segments.journal
-        )
+    journals = Journals.of(store) if isinstance(store, DurableStore) else None
     return Sources(
         samples=store.reader.samples,
         analysis=store.reader.analysis,

@@ -1,11 +1,11 @@
 """The telemetry and the decisions from which incidents are evaluated."""
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from zerostate.stack.diagnosis.evidence import EvidenceReader
 from zerostate.stack.running import RunningSpans
-from zerostate.stack.store import LogReader
+from zerostate.stack.store import DurableStore, LogReader
 from zerostate.stack.store.capabilities.analysis import Analysis
 from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
@@ -17,6 +17,10 @@ class Journals(NamedTuple):
     spans: Journal
     logs: Journal
     metrics: Journal
+
+    @classmethod
+    def of(cls, store: DurableStore) -> Self:
+        return cls(store.journal, store.logs.journal, store.metric_segments.journal)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
