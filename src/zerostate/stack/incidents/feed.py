@@ -30,6 +30,9 @@ FIRST_SEQUENCE: Final = 1
 _RECOUNT_S: Final = 60
 """How often all log records are counted in a shared database, or after a timeout."""
 
+_MAX_RECOUNT_SHARE: Final = 0.01
+"""A large database is counted less often, so that this takes at most this share of the time."""
+
 _MAX_POLLS: Final = 32
 """A consumer that is further behind reads its minutes from their start."""
 
@@ -108,7 +111,7 @@ class ChangeFeed:
         self._keep_s = keep_s
         self._lock = asyncio.Lock()
         self._is_loaded = self._is_journaled = False
-        self._quiet_s = self._recounted_s = -math.inf
+        self._quiet_s = self._next_recount_s = -math.inf
         self._has_uncounted_logs = False
         self._unexplained: set[int] = set()
         """The minutes whose loss of spans the last poll counted, perhaps before its event."""
@@ -163,7 +166,7 @@ class ChangeFeed:
         counts = {n: each.spans for n, each in entries.items() if each.spans}
         self.state = FeedState(entries, counts, sequence, self.state.epoch)
         self._quiet_s = max((each.changed_s for each in entries.values()), default=0)
-        self._recounted_s, self._is_loaded = -math.inf, True
+        self._next_recount_s, self._is_loaded = -math.inf, True
 
     def _take_events(self) -> tuple[Events, Events] | None:
         if (journals := self._sources.journals) is None:
@@ -220,7 +223,7 @@ class ChangeFeed:
         erased = logged & logs.deleted
         minutes = logs.arrived.keys() | erased | _within(logged, logs.expired)
         await self._count_logs(draft, _runs(minutes), is_deleting=is_deleting)
-        if self._has_uncounted_logs and draft.now_s >= self._recounted_s + _RECOUNT_S:
+        if self._has_uncounted_logs and draft.now_s >= self._next_recount_s:
             await self._count_all_logs(draft)
         draft.mark(counted, "deleted")
         # New records may have replaced as many deleted ones.
@@ -233,7 +236,7 @@ class ChangeFeed:
         is_shared = self._sources.journals is None
         recent = range(int(now_s - RECENT_S) // 60, int(now_s) // 60 + 1)
         minutes = {*recent, *self._active_minutes(now_s), *draft.changed}
-        is_recount_due = not is_shared or now_s >= self._recounted_s + _RECOUNT_S
+        is_recount_due = not is_shared or now_s >= self._next_recount_s
         if is_deleting or is_recount_due:
             minutes |= draft.logged_minutes()
         if not (is_recount_due and await self._count_all_logs(draft)):
@@ -254,9 +257,12 @@ class ChangeFeed:
 
     async def _count_all_logs(self, draft: "_Draft") -> bool:
         self._has_uncounted_logs = False
+        start_ns = self._clock.monotonic_ns()
         is_finished = await self._count_logs(draft, [_ALL_MINUTES])
-        # The interval starts afterwards, so that slow counts do not follow each other.
-        self._recounted_s = self._clock.wall_ns() / NS_PER_S
+        time_s = (self._clock.monotonic_ns() - start_ns) / NS_PER_S
+        self._next_recount_s = draft.now_s + max(
+            _RECOUNT_S, time_s / _MAX_RECOUNT_SHARE
+        )
         return is_finished
 
     async def _count_logs(

@@ -67,13 +67,19 @@ class Scheduler:
         await evaluator.advance()
         try:
             await errors.advance()
-        finally:
-            for listener in evaluator.listeners:
-                listener.set()
+        except Exception:
+            # Error groups that cannot be counted must not hold up the other results.
+            await self._finish_round(error_backlog=0)
+            raise
+        await self._finish_round(errors.backlog)
+
+    async def _finish_round(self, error_backlog: int) -> None:
+        evaluator, digests = self._evaluator, self._evaluator.digests
+        for listener in evaluator.listeners:
+            listener.set()
         if problem := evaluator.health.problem:
             raise StoreUnavailableError(problem)
-        digests = evaluator.digests
-        self._has_backlog = bool(evaluator.health.backlog_spans or errors.backlog)
+        self._has_backlog = bool(evaluator.health.backlog_spans or error_backlog)
         if self._has_backlog:
             # The counters of a long backlog would not fit in memory.
             with evaluator.reporting_damage():
@@ -81,5 +87,7 @@ class Scheduler:
         else:
             with self._memory.request(), evaluator.reporting_damage():
                 await digests.advance()
-                await evaluator.feed.drop_empty(min(evaluator.cursor, errors.cursor))
+                await evaluator.feed.drop_empty(
+                    min(evaluator.cursor, self._errors.cursor)
+                )
             self._has_backlog = bool(digests.backlog) or evaluator.owes_upkeep

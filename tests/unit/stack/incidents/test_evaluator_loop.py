@@ -113,6 +113,25 @@ def test_expensive_rounds_do_not_start_early(timer, monkeypatch):
     assert starts_s == [0, 3, 3 + INTERVAL_S, 3 + 2 * INTERVAL_S]
 
 
+def test_failure_of_error_groups_does_not_hold_up_other_results():
+    async def fail():
+        raise StoreUnavailableError("the query failed")
+
+    async def run():
+        async with watched(_outage().batch()) as stack:
+            stack.clock.now_s, evaluator = 400, stack.listing.evaluator
+            has_results = evaluator.subscribe()
+            has_results.clear()
+            errors = ErrorTriage(stack.store.reader, evaluator).history
+            errors.advance = fail
+            with pytest.raises(StoreUnavailableError):
+                await Scheduler(evaluator, errors).advance()
+            await evaluator.digests.drop_removed()
+            assert (evaluator.digests.backlog, has_results.is_set()) == (0, True)
+
+    asyncio.run(run())
+
+
 def test_only_a_request_that_waits_starts_a_round(timer):
     async def run():
         async with _running() as (stack, running, _):

@@ -164,6 +164,23 @@ def test_loss_that_is_counted_before_its_event_gets_its_cause(cause, signal, cou
     assert (cause, signal) != ("delete", "spans") or not early
 
 
+def test_large_shared_database_is_counted_less_often():
+    store, full_counts = _Store(has_journals=False), set()
+    volume = store.logs.volume
+
+    async def slow_volume(query, step_ns):
+        if query.start_ns == 0:
+            full_counts.add(store.clock.now_s // 60)
+            store.clock.now_s += 1.5
+        return await volume(query, step_ns)
+
+    store.logs.volume = slow_volume
+    for _ in range(12):
+        store.causes()
+
+    assert full_counts == {2, 7, 12}
+
+
 def test_log_records_are_counted_again_after_a_timeout():
     store = _Store()
     store.logs.add(_RECENT)
