@@ -10,6 +10,7 @@ from jsonschema import validate
 from starlette.responses import JSONResponse
 
 from architecture.repository import ROOT, package_files
+from kit.processes.namespaces import wait_until
 from kit.processes.stack import StackProcess
 from kit.stack.client import AppClient
 from kit.stack.response_schemas import check_schema
@@ -157,7 +158,8 @@ def test_native_responses_match_their_schemas(tmp_path):
     ]
     sparse = resource("bank", traceId="12" * 16, spanId=SPAN, kind=2)
     staging = {"key": "deployment.environment.name", "value": {"stringValue": "s"}}
-    sparse["resource"]["attributes"].append(staging)
+    for each in (sparse, *spans[1:]):
+        each["resource"]["attributes"].append(staging)
     spans += [sparse, *bad_deployment()]
     rules = tmp_path / "alerts.yaml"
     rules.write_text(RULES)
@@ -186,6 +188,9 @@ def test_native_responses_match_their_schemas(tmp_path):
         ids["incident_id"] = client.get("/api/zs/incidents").json()["incidents"][0][
             "id"
         ]
+        # An incident is opened only after a later round has confirmed it.
+        history = f"/api/zs/incidents/{ids['incident_id']}/transitions"
+        wait_until(lambda: client.get(history).json()["transitions"])
         ids["group_id"] = client.get("/api/zs/errors").json()["groups"][0]["id"]
         statuses = set()
         for path, item in SPEC["paths"].items():
@@ -205,6 +210,7 @@ def test_native_responses_match_their_schemas(tmp_path):
                 assert response.is_success, path
                 empty = {key for key, value in response.json().items() if value == []}
                 assert empty <= {
+                    "aliases",
                     "attributes",
                     "clocks",
                     "logs",

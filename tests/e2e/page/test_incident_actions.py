@@ -97,7 +97,7 @@ def test_healthy_requests_are_those_during_the_incident_if_enough_remain(
     for each in incident["operations"]:
         each["requests"] = 70
     page.route(
-        f"**/api/zs/incidents/{incident['id']}", lambda r: r.fulfill(json=incident)
+        f"**/api/zs/incidents/{incident['id']}?*", lambda r: r.fulfill(json=incident)
     )
     _open(page, url)
     hint = page.get_by_text("Only the request spans are compared")

@@ -66,8 +66,8 @@ def _open_incident(
     incident |= fields
     path = f"/incidents/{incident['id']}"
     history = {"id": incident["id"], "aliases": [], "transitions": transitions}
-    page.route(f"**/api/zs{path}", lambda route: route.fulfill(json=incident))
-    page.route("**/transitions", lambda route: route.fulfill(json=history))
+    page.route(f"**/api/zs{path}?*", lambda route: route.fulfill(json=incident))
+    page.route("**/transitions?*", lambda route: route.fulfill(json=history))
     page.goto(url + path)
     return incident
 
@@ -186,7 +186,7 @@ def test_traffic_loss_is_shown_although_its_history_fails(page: Page, url: str) 
     fields = {"effect": "silent", "symptom": "traffic_loss", "mechanism": None}
     fields |= {"operations": [], "path": [], "example": example, "healthyExample": None}
     _open_incident(page, url, [], **fields)
-    page.route("**/transitions", lambda route: route.fulfill(status=503, body="busy"))
+    page.route("**/transitions?*", lambda route: route.fulfill(status=503, body="busy"))
     page.reload()
 
     expect(page.get_by_text("The history cannot be loaded. busy")).to_be_visible()

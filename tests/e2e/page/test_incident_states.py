@@ -63,6 +63,21 @@ def test_notice_is_shown_and_only_a_current_state_claims_no_incidents(
             )
 
 
+def test_banner_shows_the_progress_and_the_age_of_the_evaluation(
+    unwatched: Page, url: str
+) -> None:
+    page, state = unwatched, {"current": False, "ageSeconds": 600, "progress": 0.4}
+    page.route("**/api/zs/evaluation", lambda route: route.fulfill(json=state))
+    page.goto(url + "/errors")
+    banner = page.locator("#evaluation")
+
+    expect(banner).to_contain_text("40% done")
+    del state["progress"]
+    expect(banner).to_contain_text("10 min old")
+    state.update(current=True, ageSeconds=0)
+    expect(banner).to_be_hidden()
+
+
 def test_overview_is_not_green_while_requests_for_incidents_fail(
     unwatched: Page, url: str
 ) -> None:
@@ -90,7 +105,7 @@ def test_incident_page_copes_with_episodes_and_missing_evidence(
     }
     _override(
         page,
-        re.compile(f"/api/zs/incidents/{incident['id']}$"),
+        re.compile(rf"/api/zs/incidents/{incident['id']}\?"),
         startTimeUnixNano=str(start_ns),
         episodes=[first, *incident["episodes"]],
         operations=[],
