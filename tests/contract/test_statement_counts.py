@@ -70,7 +70,9 @@ def test_statements_are_ranked_with_endpoints_and_lines(with_store):
     orm = call(recording, other, 70, BOOKS, 1)
     slowest = call(recording, orm, 70, BOOKS, 0.9, error="timeout")
     long = "SELECT a FROM b WHERE " + "c = d AND " * 40
-    inserts = [f"INSERT INTO b VALUES (1, 'it''s'){', (2, 3)' * n}" for n in range(3)]
+    inserts = [
+        f"INSERT INTO b VALUES (1, 'it''s'){', (-2, NULL)' * n}" for n in range(3)
+    ]
     for text in (f"{long}e", f"{long}f", 'SAVEPOINT "s1"', 'SAVEPOINT "s2"', *inserts):
         call(recording, other, 72, text)
     call(recording, other, 73, "BLPOP jobs", 5, facts={"db.system": "redis"})

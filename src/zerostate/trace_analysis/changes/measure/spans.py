@@ -19,6 +19,7 @@ from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.trace_analysis.source_lines import frame_of
+from zerostate.trace_analysis.statement_fingerprint import fingerprint_text
 from zerostate.trace_analysis.statements import BLOCKING, fold_columns, tables_of
 from zerostate.units import NS_PER_S
 
@@ -136,7 +137,7 @@ class Shape(NamedTuple):
         is_rejected: Whether the callee responded that the request is invalid.
         rejection: The status of a server span that declined its request. Such a span has
             not failed, although some instrumentations mark it as an error.
-        statement: The template of a query, of which `text` is only the start.
+        statement: The `fingerprint_text` of a query.
         location: The source line of a query.
     """
 
@@ -203,7 +204,9 @@ class Shape(NamedTuple):
         if call.kind is CallKind.QUERY:
             frame = frame_of(attributes)
             location = frame.text[-MAX_TEXT_CHARS:] if frame.file else ""
-            shape = shape._replace(statement=call.template, location=location)
+            shape = shape._replace(
+                statement=fingerprint_text(call.template), location=location
+            )
         peer = Peer.of(attributes)
         fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))
         return shape._replace(
