@@ -145,10 +145,13 @@ def _constant_parts(message: str) -> tuple[list[str], bool]:
 def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
     """Return the root cause of an exception, given its type, message and stack trace."""
     chain = parse_stack_trace(stacktrace)
-    # Node.js records the numeric code of a DOMException as its type.
+    # Node.js records the numeric code of a DOMException as its type, and Celery logs a wrapper.
+    is_placeholder = kind.lstrip("-").isdigit() or kind.endswith(
+        "ExceptionWithTraceback"
+    )
     if (
         chain
-        and (len(chain) > 1 or not kind or kind.lstrip("-").isdigit())
+        and (len(chain) > 1 or not kind or is_placeholder)
         and (own := _HEADER.match(chain[0].header))
     ):
         kind, message = own[1], own[2] or ""

@@ -127,6 +127,9 @@ def _python_blocks(lines: list[str]) -> Iterator[tuple[list[str], bool]]:
         if line.startswith((_PYTHON_CAUSE, _PYTHON_CONTEXT)):
             yield block, is_context
             block, is_context = [], line.startswith(_PYTHON_CONTEXT)
+        elif line == '"""' and len(block) == 1 and block[0].endswith("Traceback:"):
+            # A process pool quotes its child's traceback as the message of a placeholder.
+            block = []
         elif line:
             block.append(line)
     yield block, is_context

@@ -1,5 +1,6 @@
 import json
 import traceback
+from multiprocessing.pool import ExceptionWithTraceback
 from pathlib import Path
 
 import pytest
@@ -258,3 +259,35 @@ def test_browsers_agree_on_the_location(text):
         "cart.js pay",
     )
     assert "total" in "".join(re2.findall(FRAME_LINE, text))
+
+
+def test_root_cause_in_a_process_pool_is_the_exception_of_the_child():
+    def resize():
+        raise KeyError("width")
+
+    with pytest.raises(KeyError) as in_child:
+        resize()
+    rebuild, arguments = ExceptionWithTraceback(
+        in_child.value, in_child.tb
+    ).__reduce__()
+    with pytest.raises(KeyError) as in_parent:
+        raise rebuild(*arguments).with_traceback(None)
+
+    root = root_cause(
+        "KeyError", "", "".join(traceback.format_exception(in_parent.value))
+    )
+
+    assert (root.type, root.message) == ("KeyError", "'width'")
+    assert root.frames[0].function == "resize"
+
+
+def test_root_cause_of_celerys_wrapper_is_the_exception_that_it_quotes():
+    kind = "billiard.einfo.ExceptionWithTraceback"
+    message = (
+        '\n"""\nTraceback (most recent call last):\n'
+        '  File "/site-packages/pool.py", line 1, in check\nWorkerLostError: gone\n"""'
+    )
+
+    root = root_cause(kind, message, f"{kind}: {message}")
+
+    assert (root.type, root.message) == ("WorkerLostError", "gone")
