@@ -22,6 +22,10 @@ URL = "unix://" + SOCKET
 def charge(amount):
     trace.get_tracer("shop").start_span("step").end()
     redis.from_url(URL).rpush("charged", amount)
+    if amount == 9:
+        os.kill(os.getpid(), signal.SIGKILL)
+    if amount == 8:
+        raise PermissionError("declined")
     if not amount:
         os.kill(int(os.environ["WORKER_PID"]), signal.{stop})
         raise KeyError("card")
@@ -45,7 +49,7 @@ TASKS = {
 CELERY = """
 import celery
 app = celery.Celery("tasks", broker="redis+socket://" + SOCKET)
-@app.task"""
+@app.task(throws=(PermissionError,))"""
 DJANGO = """
 import django, django_tasks
 django.setup()
@@ -53,7 +57,7 @@ django.setup()
 DRAMATIQ = """
 import dramatiq.brokers.redis
 dramatiq.set_broker(dramatiq.brokers.redis.RedisBroker(url=URL))
-@dramatiq.actor(max_retries=0)"""
+@dramatiq.actor(max_retries=0, throws=PermissionError)"""
 HUEY = """
 import huey.serializer
 signed = huey.serializer.SignedSerializer(secret="test", compression=True)
@@ -122,11 +126,11 @@ def run_jobs(request, redis_socket, tmp_path):
         variables["DJANGO_SETTINGS_MODULE"] = "settings"
         worker += " --pythonpath ."
 
-    def run(*, is_worker_traced):
+    def run(*, is_worker_traced, second_amount=1):
         traced = f"'{ZEROSTATE}' run"
         commands = [
             "python send.py 2",
-            f"{traced} send.py 1 0",
+            f"{traced} send.py {second_amount} 0",
             f"WORKER_PID=$$ exec {traced if is_worker_traced else ''} {worker}",
             "python -c \"import redis; print(redis.from_url('unix://$SOCKET').llen('charged'))\"",
         ]
@@ -166,6 +170,26 @@ def test_each_job_is_a_trace_that_links_to_its_sender(run_jobs):
         if span.name in {"django-admin", "huey_consumer"}:
             assert span.end_time_unix_nano < jobs[0].start_time_unix_nano
             assert "zerostate.long_running" in {pair.key for pair in span.attributes}
+
+
+@pytest.mark.parametrize("run_jobs", ["celery", "rq"], indirect=True)
+def test_job_whose_process_is_killed_is_a_failed_trace(run_jobs):
+    spans = run_jobs(is_worker_traced=True, second_amount=9)
+
+    sender = next(span for span in spans if span.kind == span.SPAN_KIND_PRODUCER)
+    killed, last = [span for span in spans if span.links]
+    assert killed.links[0].span_id == sender.span_id
+    assert (killed.name, killed.kind) == (last.name, last.kind)
+    assert killed.status.code == killed.status.STATUS_CODE_ERROR
+    assert "signal 9" in str(killed.events)
+
+
+@pytest.mark.parametrize("run_jobs", ["celery", "dramatiq"], indirect=True)
+def test_expected_exception_does_not_fail_its_job(run_jobs):
+    spans = run_jobs(is_worker_traced=True, second_amount=8)
+
+    statuses = [span.status for span in spans if span.links]
+    assert [each.code == each.STATUS_CODE_ERROR for each in statuses] == [False, True]
 
 
 def test_untraced_worker_runs_the_jobs_of_a_traced_sender(run_jobs):

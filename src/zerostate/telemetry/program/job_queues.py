@@ -8,19 +8,23 @@ Each stores a job's headers where a worker that is not traced ignores them.
 import functools
 import json
 import logging
+import os
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
-from datetime import datetime
+from datetime import UTC, datetime
 from importlib import import_module
 from typing import Any, Final
+
+from opentelemetry import trace
 
 from zerostate.telemetry.program import instrumentations, job_spans
 from zerostate.telemetry.program.job_spans import (
     Headers,
     Job,
+    killed,
     processing,
     record_failure,
     sending,
@@ -48,6 +52,9 @@ _OTHER_INSTRUMENTATIONS: Final = {
 """Packages that a program may apply itself. They have no entry point to activate."""
 
 _KEY: Final = "zerostate_headers"
+_RQ_FUNCTION: Final = "zerostate_function"
+"""The header that names a job for the main process, which must not load its arguments."""
+
 _HUEY_MARKER: Final = f"\n{_KEY}=".encode()
 _HUEY_HEADERS: Final = ContextVar[Headers | None](_KEY, default=None)
 """The headers of the task that is being serialised or deserialised."""
@@ -121,7 +128,7 @@ def _decode(encoded: bytes) -> Headers:
 
 
 def _adapt_celery(_: Any) -> None:
-    """Add the wait to the spans of OpenTelemetry's instrumentation."""
+    """Complete the spans of OpenTelemetry's instrumentation."""
 
     def stamp(headers: Any = None, **_: Any) -> None:
         if headers is not None:
@@ -132,11 +139,38 @@ def _adapt_celery(_: Any) -> None:
         due_unix_s = datetime.fromisoformat(str(eta)).timestamp() if eta else 0
         job_spans.record_wait(vars(task.request), due_unix_s)
 
+    def excuse(sender: Any, exception: Any, **_: Any) -> None:
+        # The instrumentation compares `throws` with a wrapper of the exception.
+        if isinstance(exception, tuple(sender.throws)) and not _is_killed(exception):
+            trace.get_current_span().set_status(trace.StatusCode.OK)
+
     # Its receivers are then connected already, so the task's span precedes `measure`.
     if instrumentations.is_automatic("opentelemetry.instrumentation.celery"):
         signals = import_module("celery.signals")
         signals.before_task_publish.connect(stamp, weak=False)
         signals.task_prerun.connect(measure, weak=False)
+        signals.task_failure.connect(excuse, weak=False)
+        when_imported("celery.worker.request", _adapt_celery_request)
+
+
+def _is_killed(error: object) -> bool:
+    errors = import_module("celery.exceptions")
+    return isinstance(error, (errors.WorkerLostError, errors.TimeLimitExceeded))
+
+
+def _adapt_celery_request(module: Any) -> None:
+    def fail(
+        request: Any, exc_info: Any, *_: Any, return_ok: bool = False, **__: Any
+    ) -> object:
+        error = getattr(exc_info.exception, "exc", exc_info.exception)
+        # With `return_ok`, the child has reported the error, and has its own span.
+        if return_ok or not _is_killed(error):
+            return None
+        queue = request.delivery_info.get("routing_key") or ""
+        job = Job("celery", queue, request.task.name, request.id, request.request_dict)
+        return killed(job, f"run/{job.name}", request.time_start or time.time(), error)
+
+    _hook(module.Request, "on_failure", fail)
 
 
 def _adapt_rq(rq: Any) -> None:
@@ -155,6 +189,8 @@ def _adapt_rq(rq: Any) -> None:
     def send(queue: Any, job: Any, *_: Any, **__: Any) -> object:
         # A scheduler must not load the job's arguments, as reading its name would.
         name = "" if _headers(job) else job.func_name
+        if name and _is_ours("rq"):
+            _headers(job)[_RQ_FUNCTION] = name
         described = Job("rq", queue.name, name, job.id, _headers(job))
         return _is_ours("rq") and sending(described)
 
@@ -168,12 +204,30 @@ def _adapt_rq(rq: Any) -> None:
     def fail(_worker: Any, _job: Any, *exc_info: Any) -> None:
         record_failure(exc_info[1] if _is_ours("rq") else None)
 
+    def lose(_worker: Any, job: Any, _pid: Any, status: int | None, *_: Any) -> object:
+        name = _headers(job).get(_RQ_FUNCTION, "(unknown job)")
+        described = Job("rq", job.origin, name, job.id, _headers(job))
+        started_unix_s = job.started_at.replace(tzinfo=UTC).timestamp()
+        error = ChildProcessError(f"the job's process {_describe_exit(status)}")
+        return _is_ours("rq") and killed(
+            described, f"process {name}", started_unix_s, error
+        )
+
     rq.job.Job.to_dict = store
     _hook(rq.job.Job, "restore", restore)
     for method in ("enqueue_job", "schedule_job", "_enqueue_job"):
         _hook(rq.Queue, method, send)
     _hook(_definer(rq.Worker, "perform_job"), "perform_job", process)
     _hook(_definer(rq.Worker, "handle_exception"), "handle_exception", fail)
+    if hasattr(rq.Worker, method := "handle_work_horse_killed"):
+        _hook(_definer(rq.Worker, method), method, lose)
+
+
+def _describe_exit(wait_status: int | None) -> str:
+    if wait_status is None:
+        return "was killed after its timeout"
+    code = os.waitstatus_to_exitcode(wait_status)
+    return f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
 
 
 def _adapt_dramatiq(dramatiq: Any) -> None:

@@ -9,6 +9,7 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.trace import SpanKind, StatusCode
 
 from zerostate.telemetry.program.own_providers import global_provider
+from zerostate.units import NS_PER_S
 
 SCOPE: Final = "zerostate.queues"
 QUEUE_WAIT_S: Final = "zerostate.queue.wait_s"
@@ -68,6 +69,26 @@ def processing(job: Job) -> Iterator[None]:
         context.detach(token)
 
 
+@contextmanager
+def killed(
+    job: Job, span_name: str, started_unix_s: float, error: BaseException
+) -> Iterator[None]:
+    """Trace a job in the worker's main process, because its span died with the child."""
+    received = propagate.extract(job.headers, context.Context())
+    sender = trace.get_current_span(received).get_span_context()
+    tracer = global_provider().get_tracer(SCOPE)
+    with tracer.start_as_current_span(
+        span_name,
+        trace.set_span_in_context(trace.INVALID_SPAN, received),
+        kind=SpanKind.CONSUMER,
+        attributes=_attributes(job, "process"),
+        links=[trace.Link(sender)] if sender.is_valid else [],
+        start_time=int(started_unix_s * NS_PER_S),
+    ):
+        record_failure(error)
+        yield
+
+
 def record_wait(headers: Mapping[str, str], due_unix_s: float) -> None:
     """Add the time in the queue to the current span, if the sender was traced."""
     with suppress(KeyError, TypeError, ValueError):
@@ -84,15 +105,19 @@ def record_failure(error: BaseException | None) -> None:
         span.set_status(StatusCode.ERROR, name)
 
 
-def _span(
-    job: Job, operation: str, kind: SpanKind, links: list[trace.Link]
-) -> AbstractContextManager[object]:
-    attributes = {
+def _attributes(job: Job, operation: str) -> dict[str, str]:
+    return {
         "messaging.system": job.system,
         "messaging.operation.type": operation,
         "messaging.destination.name": job.queue,
         "messaging.message.id": job.id,
     }
+
+
+def _span(
+    job: Job, operation: str, kind: SpanKind, links: list[trace.Link]
+) -> AbstractContextManager[object]:
+    attributes = _attributes(job, operation)
     tracer = global_provider().get_tracer(SCOPE)
     return tracer.start_as_current_span(
         f"{operation} {job.name}", kind=kind, attributes=attributes, links=links
