@@ -30,6 +30,7 @@ FIRST_SEQUENCE: Final = 1
 _RECOUNT_S: Final = 60
 """How often all log records are counted in a shared database, or after a timeout."""
 
+_MAX_RECOUNT_S: Final = 3_600
 _MAX_RECOUNT_SHARE: Final = 0.01
 """A large database is counted less often, so that this takes at most this share of the time."""
 
@@ -257,12 +258,11 @@ class ChangeFeed:
 
     async def _count_all_logs(self, draft: "_Draft") -> bool:
         self._has_uncounted_logs = False
-        start_ns = self._clock.monotonic_ns()
+        start_ns = self._clock.wall_ns()
         is_finished = await self._count_logs(draft, [_ALL_MINUTES])
-        time_s = (self._clock.monotonic_ns() - start_ns) / NS_PER_S
-        self._next_recount_s = draft.now_s + max(
-            _RECOUNT_S, time_s / _MAX_RECOUNT_SHARE
-        )
+        time_s = (self._clock.wall_ns() - start_ns) / NS_PER_S
+        interval_s = min(max(time_s / _MAX_RECOUNT_SHARE, _RECOUNT_S), _MAX_RECOUNT_S)
+        self._next_recount_s = draft.now_s + interval_s
         return is_finished
 
     async def _count_logs(
