@@ -150,6 +150,57 @@ def test_counters_follow_late_spans_and_deletions(with_store, tmp_path, monkeypa
     with_store(scenario)
 
 
+def test_summed_period_stays_exact(with_store, tmp_path, monkeypatch):
+    monkeypatch.setattr(statements, "_MIN_SUMMED_ROWS", 0)
+    recording, written = Recording(), []
+    start_s = -(T0_NS // 10**9) % 600
+
+    async def write(store, text, *minutes):
+        for at_s in (start_s + each * 60 + 5 for each in minutes):
+            call(recording, recording.add("web GET /", at_s, 0.1), at_s, text)
+            await store.write(recording.batch(at_s, at_s + 1))
+            written.append((at_s, text))
+
+    async def check(evaluator):
+        for first_s in (0, start_s + 120):
+            body = await ranked(evaluator, first_s)
+            assert calls_of(body) == Counter(t for at, t in written if at >= first_s)
+        body = await ranked(evaluator, start_s, start_s + 600)
+        assert [at for at, ns in enumerate(body["queries"][0]["trend"]) if ns] == [
+            1,
+            4,
+            8,
+        ]
+
+    async def check_each_stage(store, evaluator):
+        await check(evaluator)
+        await evaluator.advance()
+        await evaluator.digests.advance()
+        await check(evaluator)
+        await check(evaluator_of(store, evaluator.database))
+        await evaluator.digests.advance()
+        await check(evaluator)
+        with monkeypatch.context() as patch:
+            patch.delattr(SpanReader, "read")
+            day = range(T0_NS // (60 * 10**9), (T0_NS // 10**9 + DAY_S) // 60)
+            counts, _ = await evaluator.digests.statements.counts(day, 10, waits=True)
+        assert len(counts.rows) == len({text for _, text in written})
+
+    async def scenario(store):
+        with closing(evaluator_of(store)) as evaluator:
+            await write(store, BOOKS, 1, 4, 8)
+            await check_each_stage(store, evaluator)
+            await write(store, SECRET, 6)
+            await check_each_stage(store, evaluator)
+            deletion = await deletion_of(store, f'{{ span.db.statement = "{SECRET}" }}')
+            await run_deletion(store, tmp_path, deletion)
+            await evaluator.erase_deleted()
+            written.pop()
+            await check_each_stage(store, evaluator)
+
+    with_store(scenario)
+
+
 def test_extended_minute_counts_each_call_once(with_store):
     recording, minute = Recording(), T0_NS // (60 * 10**9)
     for at_s in range(60):

@@ -3,7 +3,7 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from time import monotonic
 from typing import Final, Generic, TypeVar
 
@@ -77,6 +77,14 @@ class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
         """Return whether digests are made at all."""
         return True
 
+    def _lacking(self, _digest: _Digest, /) -> Collection[int]:
+        """Return the minutes that a digest has lost when others were replaced."""
+        return ()
+
+    def _compact(self, unsettled: Collection[int]) -> None:
+        """Merge the digests of all other periods. Blocks."""
+        self._table.merge_settled(unsettled)
+
     @property
     def backlog(self) -> int:
         """The spans of the minutes that are due."""
@@ -116,7 +124,7 @@ class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
             if due:
                 unsettled = (*self._pending, self._first_open_minute())
                 periods = {each // PERIOD_MINUTES for each in unsettled}
-                await asyncio.to_thread(self._table.merge_settled, periods)
+                await asyncio.to_thread(self._compact, periods)
 
     async def _outdated(self, state: FeedState) -> set[int]:
         """Return the minutes whose stored results are missing or no longer valid."""
@@ -175,6 +183,7 @@ class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
         for period, new in by_period.items():
             minutes = range(period * PERIOD_MINUTES, (period + 1) * PERIOD_MINUTES)
             digest = self._updated(self._table.get(period), new)
+            pending |= {each: 0 for each in self._lacking(digest) if each in counts}
             has_spans = any(each in counts for each in minutes)
             reached = min(pending.get(each, sequence) for each in minutes)
             self._table.store({period: digest if has_spans else None}, reached)

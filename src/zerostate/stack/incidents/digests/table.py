@@ -65,6 +65,13 @@ class DigestTable(Generic[_Digest]):
             for number, content in contents.items():
                 self._insert(1, number, sequence, content)
 
+    def rewrite(self, period: int, digest: _Digest) -> None:
+        """Store another form of a period's digest, from which the same long ones result."""
+        self._database.rows(
+            "update digests set content = ? where name = ? and length = 1 and number = ?",
+            *(pack(digest), self._name, period),
+        )
+
     def covering(
         self,
         periods: range,

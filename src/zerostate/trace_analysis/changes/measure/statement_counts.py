@@ -1,6 +1,5 @@
 """Mergeable counters of database statements, by the time at which their calls start."""
 
-import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -33,9 +32,6 @@ _ROW: Final = np.dtype(
 ``requests`` made at least one such call, and ``weighted`` spans stand for several calls.
 ``slowest_ids`` has the halves of a trace id, and a span id.
 """
-
-_VARYING: Final = re.compile(r"(?i)(?<=SAVEPOINT )\S+$|\?(?:(?:, ?|\), ?\()?\?)+")
-"""What differs between the templates of one statement: savepoints, and rows of values."""
 
 
 class Packed(NamedTuple):
@@ -77,7 +73,7 @@ class StatementCounts:
             ("service", (each.name for each in origins), origin),
             ("namespace", (each.namespace for each in origins), origin),
             ("database", (each.peer for each in shapes), shape),
-            ("statement", (_VARYING.sub("?", e.statement) for e in shapes), shape),
+            ("statement", (each.statement for each in shapes), shape),
             ("location", (each.location for each in shapes), shape),
             (
                 "endpoint",
