@@ -116,6 +116,16 @@ class ErrorTable:
             found[key].append(former)
         return found
 
+    def predecessors(self, group_ids: Iterable[str]) -> dict[str, set[str]]:
+        """Return the former ids of groups, with the own id of one that predates the upgrade."""
+        found = defaultdict(set)
+        for former, key in self._database.rows(
+            "select former, id from error_ids where id in (select value from json_each(?))",
+            json.dumps(list(group_ids)),
+        ):
+            found[key].add(former)
+        return found
+
     def heirs(self) -> list[tuple[str, str]]:
         """Return the former and current ids of the groups that have yet to inherit a state."""
         return self._database.rows(

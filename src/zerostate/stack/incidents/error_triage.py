@@ -37,6 +37,8 @@ STATES: Final = ("open", "resolved", "ignored")
 
 _DECISIONS: Final = "errors"
 
+_MOST_VISIBLE_LAST: Final = ("ignored", "resolved", "regressed")
+
 _log: Final = logging.getLogger(__name__)
 
 
@@ -87,14 +89,17 @@ class ErrorTriage:
         with suppress(StoreError):  # the next request tries again
             await self._inherit_states()
         decisions = dict(self.decisions())
-        _adopt(decisions, grouping)
+        predecessors = defaultdict(set)
+        for cause in failures.causes:
+            predecessors[cause.group_id].add(cause.former_id or cause.group_id)
+        _adopt(decisions, grouping, predecessors)
         resolved = _times_ns(decisions, "resolved", totals)
         regressed = await self._regressions(resolved, waits=waits)
         _mark_regressed(decisions, resolved, regressed)
         if decisions != self.decisions() and not self._store.is_read_only:
 
             def change(entries: Section) -> None:
-                _adopt(entries, grouping)
+                _adopt(entries, grouping, predecessors)
                 _mark_regressed(entries, resolved, regressed)
 
             try:
@@ -123,12 +128,15 @@ class ErrorTriage:
         if not pairs or self._store.is_read_only:
             return
 
+        predecessors = await asyncio.to_thread(
+            self.history.table.predecessors, {key for _, key in pairs}
+        )
+
         def change(entries: Section) -> None:
-            for former, key in pairs:
-                if entry := entries.get(former):
-                    entries.setdefault(key, entry)
-                    # It may have other successors, but `_adopt` must not undo a reopening.
-                    entries[former] = replace(entry, digests=())
+            for key, ids in predecessors.items():
+                is_first = all((former, key) in pairs for former in ids - {key})
+                _inherit(entries, key, ids, is_first=is_first)
+            _retire(entries, {former for former, _ in pairs})
 
         await self._store.update(_DECISIONS, change)
         await asyncio.to_thread(self.history.table.mark_inherited, pairs)
@@ -275,7 +283,35 @@ def find_group(
     )
 
 
-def _adopt(entries: Section, grouping: Grouping) -> None:
+def _inherit(entries: Section, key: str, ids: set[str], *, is_first: bool) -> None:
+    """Give a group the most visible state of the groups `ids`, which it replaces.
+
+    These become known one by one, so an inherited state is revised, but a decision is not.
+    """
+    if own := entries.get(key):
+        sources = filter(None, map(entries.get, ids if is_first else ids - {key}))
+        if (own.state, own.at_ns) not in {(e.state, e.at_ns) for e in sources}:
+            return
+    elif not is_first:
+        return
+    if ids <= entries.keys():
+        entries[key] = max(
+            (entries[each] for each in ids),
+            key=lambda entry: (_MOST_VISIBLE_LAST.index(entry.state), entry.at_ns),
+        )
+    else:
+        entries.pop(key, None)
+
+
+def _retire(entries: Section, ids: set[str]) -> None:
+    """Retain entries for other successors, but keep `_adopt` from undoing a reopening."""
+    for key in ids & entries.keys():
+        entries[key] = replace(entries[key], digests=())
+
+
+def _adopt(
+    entries: Section, grouping: Grouping, predecessors: Mapping[str, set[str]]
+) -> None:
     """Move the entries of former groups to the groups that now have their occurrences."""
     former = {
         digest: key
@@ -283,12 +319,18 @@ def _adopt(entries: Section, grouping: Grouping) -> None:
         if key not in grouping.digests
         for digest in entry.digests
     }
-    adopted = set()
+    adopted, renamed = set(), set()
     for key, digests in grouping.digests.items():
         source = next((former[each] for each in digests if each in former), None)
-        if source and key not in entries:
+        if source is None or key in entries:
+            continue
+        if source in predecessors[key]:
+            _inherit(entries, key, predecessors[key], is_first=True)
+            renamed |= predecessors[key] - {key}
+        else:
             entries[key] = entries[source]
             adopted.add(source)
+    _retire(entries, renamed)
     for key in adopted:
         del entries[key]
 

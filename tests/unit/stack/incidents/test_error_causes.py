@@ -169,3 +169,65 @@ def test_new_id_is_not_notified_again(tmp_path):
             await fail(stack, 2)
 
     asyncio.run(run())
+
+
+async def upgrade_with_states(stack, directory, *states):
+    """Make a group with each state, all of which the current rules merge."""
+    with former_rules(directory):
+        stack.restart()
+        for kind, state in zip(("KeyError", "OSError"), states, strict=True):
+            await stack.fail(kind, PASSWORD)
+            await stack.decide(kind, state)
+
+
+@pytest.mark.parametrize(
+    ("states", "merged"),
+    [
+        (("ignored", "open"), "open"),
+        (("open", "resolved"), "open"),
+        (("ignored", "resolved"), "resolved"),
+        (("resolved", "ignored"), "regressed"),
+        (("resolved", "resolved"), "resolved"),
+        (("ignored", "ignored"), "ignored"),
+    ],
+)
+def test_merged_group_has_the_most_visible_state(with_stack, tmp_path, states, merged):
+    async def scenario(stack):
+        await upgrade_with_states(stack, tmp_path, *states)
+        stack.restart()
+        assert [each["status"] for each in await stack.groups()] == [merged]
+
+    with_stack(scenario)
+
+
+def test_merged_group_is_not_ignored_after_its_history_is_lost(with_stack, tmp_path):
+    async def scenario(stack):
+        await upgrade_with_states(stack, tmp_path, "ignored", "open")
+        stack.listing.evaluator.close()
+        stack.listing = None
+        for path in tmp_path.rglob("incidents.db*"):
+            path.unlink()
+        stack.restart()
+        assert [each["status"] for each in await stack.groups()] == ["open"]
+
+    with_stack(scenario)
+
+
+@pytest.mark.parametrize(
+    ("late", "decision", "merged"),
+    [("open", "", "open"), ("open", "ignored", "ignored"), ("ignored", "open", "open")],
+)
+def test_group_that_merges_later_changes_only_an_inherited_state(
+    with_stack, tmp_path, late, decision, merged
+):
+    async def scenario(stack):
+        await upgrade_with_states(stack, tmp_path, "ignored", late)
+        await expire(stack, [trace_id(2)])
+        stack.restart()
+        assert await stack.statuses() == {"KeyError": "ignored"}
+        if decision:
+            await stack.decide("KeyError", decision)
+        await stack.fail("OSError", PASSWORD)
+        assert [each["status"] for each in await stack.groups()] == [merged]
+
+    with_stack(scenario)
