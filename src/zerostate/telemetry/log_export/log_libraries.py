@@ -11,6 +11,7 @@ import logging
 import os
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
@@ -83,7 +84,10 @@ class _EventProcessing:
             # The program's own renderer may omit fields on purpose.
             text = line.decode(errors="replace") if isinstance(line, bytes) else line
             fields = {"event": text}
-        if "exception" in fields and sys.exception():
+        if "event" not in fields:
+            # These are the usual targets of structlog's `EventRenamer`.
+            fields["event"] = fields.pop("message", None) or fields.pop("msg", "")
+        if "exception" in fields and _is_current_exception(fields["exception"]):
             # A processor has formatted it, but error groups need its type.
             del fields["exception"]
             fields["exc_info"] = True
@@ -92,6 +96,18 @@ class _EventProcessing:
         level = _LEVELS.get(method.upper(), logging.INFO)
         self._emit(_record(str(fields.pop("logger", "structlog")), level, fields))
         return line
+
+
+def _is_current_exception(formatted: object) -> bool:
+    """Return whether a field shows the handled exception, and no processor has censored it."""
+    if (error := sys.exception()) is None:
+        return False
+    text = "".join(traceback.format_exception(error))
+    if isinstance(formatted, list) and formatted:
+        with suppress(KeyError, TypeError):  # not the result of `dict_tracebacks`
+            lines = (f"{each['exc_type']}: {each['exc_value']}" for each in formatted)
+            return all(f"{line.removesuffix(': ')}\n" in text for line in lines)
+    return isinstance(formatted, str) and formatted.strip() == text.strip()
 
 
 def _needs_capture(bound: Any) -> bool:
