@@ -145,6 +145,9 @@ class LogValueNormaliser:
         return self.describe(value)
 
     def _clean(self, key: str, value: JsonScalar) -> JsonValue:
+        if isinstance(value, str) and "\x1b" in value:
+            # A code between a name and its value would hide a secret from the sanitiser.
+            value = type(value)(COLOUR_CODE.sub("", value))
         if self._sanitise is None or value is None:
             return value
         try:
@@ -289,9 +292,6 @@ class JsonLineFormatter(logging.Formatter):
         text = self._cleaner.describe(message)
         if args:
             text = self._interpolated(text, args)
-        if "\x1b" in text:
-            # A code between a name and its value would hide a secret from the sanitiser.
-            text = COLOUR_CODE.sub("", text)
         return self._cleaner.text("message", text)
 
     def _interpolated(self, text: str, args: object) -> str:

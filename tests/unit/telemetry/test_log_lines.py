@@ -281,3 +281,14 @@ def test_formatting_does_not_modify_span():
         entry(record(a=1))
 
     assert recorder.named("order").attributes == {}
+
+
+def test_colour_codes_hide_no_secret_in_fields_or_exceptions():
+    text = "token\x1b[0m=\x1b[35mhunter2"
+
+    def sanitise(_key, value):
+        return value.replace("token=hunter2", "[redacted]")
+
+    logged = record(text, exc=ValueError(text), output={"lines": [text]})
+
+    assert "hunter2" not in str(entry(logged, sanitise=sanitise))
