@@ -45,11 +45,12 @@ def decode_logs(
     A malformed request contributes no records. A record with a malformed id is accepted
     without that id, because its message is still useful. Colour codes are removed.
     """
-    plain = list(map(_without_colours, bodies))
+    plain = list(map(without_colours, bodies))
     return decode_in_groups(plain, _decode_fast, _decode_slow)
 
 
-def _without_colours(body: bytes) -> bytes:
+def without_colours(body: bytes) -> bytes:
+    """Remove the colour codes from a request's records. A malformed one is unchanged."""
     if not _ENCODED_COLOUR_CODE.search(body):
         return body
     try:

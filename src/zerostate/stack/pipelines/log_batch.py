@@ -17,7 +17,7 @@ from zerostate.stack.otlp.editable_logs import (
     encode_entries,
 )
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.otlp.log_decoder import decode_logs
+from zerostate.stack.otlp.log_decoder import decode_logs, without_colours
 from zerostate.stack.otlp.metric_points import (
     MetricOrigin,
     MetricPoint,
@@ -84,6 +84,8 @@ class LogBatch(_MessageBatch[LogEntry]):
         Raises:
             OtlpDecodeError: `body` is malformed.
         """
+        # A colour code would hide a secret from redaction, and the store would then reveal it.
+        body = without_colours(body)
         _, [outcome] = decode_logs([body])
         if isinstance(outcome, OtlpDecodeError):
             raise outcome
