@@ -2,9 +2,11 @@
 
 import unittest
 from types import SimpleNamespace
+from unittest import mock
 
 from opentelemetry import trace
 
+from zerostate.telemetry.profiling import code_hash
 from zerostate.telemetry.program import unittest_spans
 from zerostate.testing import SpanRecorder
 
@@ -31,3 +33,19 @@ def test_status_of_a_test_does_not_depend_on_earlier_tests(monkeypatch):
 
     statuses = [span.attributes["test.case.result.status"] for span in recorder.spans]
     assert statuses == ["fail", "skipped", "pass", "fail"]
+
+
+def test_git_is_not_run_through_the_mocks_of_a_test_class(monkeypatch):
+    class Case(unittest.TestCase):
+        def passes(self):
+            pass
+
+    monkeypatch.delenv("PYTEST_CURRENT_TEST")
+    code_hash.application_hash.cache_clear()
+    unittest_spans._wrap(SimpleNamespace(TestCase=Case))
+    case = Case("passes")
+
+    with mock.patch("subprocess.run") as run:
+        case.run(unittest.TestResult())
+
+    run.assert_not_called()

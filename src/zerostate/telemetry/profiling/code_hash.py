@@ -21,11 +21,11 @@ _SOURCE_SUFFIXES: Final = frozenset(
 
 
 def hash_attributes(function: object) -> dict[str, str]:
-    return {ATTRIBUTE: code_hash(function), APPLICATION_HASH: _application_hash()}
+    return {ATTRIBUTE: code_hash(function), APPLICATION_HASH: application_hash()}
 
 
 @functools.cache
-def _application_hash() -> str:
+def application_hash() -> str:
     """Return a hash of the repository's sources without its tests, or "" if unknown."""
     checksum = 0
     for name, path in working_tree().items():

@@ -8,7 +8,7 @@ from typing import Any, Final
 from opentelemetry import trace
 from opentelemetry.context import Context, attach, get_current
 
-from zerostate.telemetry.profiling.code_hash import hash_attributes
+from zerostate.telemetry.profiling.code_hash import application_hash, hash_attributes
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _STATUS: Final = "test.case.result.status"
@@ -20,7 +20,13 @@ def trace_unittest() -> None:
 
 
 def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
-    run = module.TestCase.run
+    initialise, run = module.TestCase.__init__, module.TestCase.run
+
+    @functools.wraps(initialise)
+    def loaded(self: object, *args: object, **options: object) -> None:
+        # Cached now, because ``setUpClass`` may mock `subprocess` or change the directory.
+        application_hash()
+        initialise(self, *args, **options)
 
     @functools.wraps(run)
     def traced(self: Any, result: Any = None) -> object:  # noqa: ANN401  # any runner's
@@ -46,7 +52,7 @@ def _wrap(module: Any) -> None:  # noqa: ANN401  # `unittest.case`
                 span.set_status(trace.StatusCode.ERROR, _failure_line(self, result))
             return returned
 
-    module.TestCase.run = traced
+    module.TestCase.__init__, module.TestCase.run = loaded, traced
 
 
 def _failure_line(test: object, result: object) -> str:

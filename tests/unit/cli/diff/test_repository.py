@@ -44,7 +44,7 @@ def test_application_hash_covers_sources_but_not_tests_or_reports(
     def hash_after_editing(name):
         with (tmp_path / name).open("a") as file:
             file.write("edited")
-        return code_hash._application_hash.__wrapped__()
+        return code_hash.application_hash.__wrapped__()
 
     (tmp_path / "tests").mkdir()
     monkeypatch.chdir(tmp_path / "tests")
