@@ -12,6 +12,7 @@ from zerostate._base.settings_file import no_such_setting, read_text
 from zerostate.cli.text import format_count
 from zerostate.errors import ConfigError
 from zerostate.trace_analysis.finding import FindingKind
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation
 
@@ -59,7 +60,9 @@ class Policy:
         if not operation.service:
             names += _names_of_test(operation.name)
         return any(
-            _contains(change.subject, pattern) for pattern in self.ignore_statements
+            _contains(statement, pattern)
+            for pattern in self.ignore_statements
+            for statement in (change.subject, readable_name(change.subject))
         ) or any(
             _is_within(name, pattern) for name in names for pattern in self.ignore_paths
         )

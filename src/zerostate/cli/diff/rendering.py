@@ -7,6 +7,7 @@ from typing import Final
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import format_count
+from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.runs.causes import NOISE, TIMES, RunCause, causes_of
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation
@@ -22,8 +23,6 @@ MAX_OTHER_CAUSES: Final = 10
 """Further causes are listed until there are this many."""
 
 _MAX_TEXT_CHARS: Final = 240
-
-_COLUMNS: Final = re.compile(r"\ASELECT (?:DISTINCT )?([^()]{60,}?) FROM ")
 
 _PLACE: Final = re.compile(r"(.+?):(\d+)(?: in \S+)?")
 
@@ -203,11 +202,9 @@ def _footer(
 
 
 def _name(operation: Operation) -> str:
-    return (
-        f"{operation.name} ({operation.service})"
-        if operation.service
-        else operation.name
-    )
+    if operation.service:
+        return f"{readable_name(operation.name)} ({operation.service})"
+    return operation.name
 
 
 def _label(change: Change, quote: Callable[[str], str]) -> str:
@@ -222,11 +219,7 @@ def _label(change: Change, quote: Callable[[str], str]) -> str:
 
 def _short(text: str) -> str:
     """Shorten a long statement; its end has the table and the conditions."""
-    if len(text) > _MAX_TEXT_CHARS // 2 and (columns := _COLUMNS.match(text)):
-        first, *others = columns[1].split(", ")
-        if others:
-            rest = f"{first}, … {format_count(len(others), 'more column')}"
-            text = text[: columns.start(1)] + rest + text[columns.end(1) :]
+    text = readable_name(text)
     if len(text) > _MAX_TEXT_CHARS:
         text = f"{text[: _MAX_TEXT_CHARS // 2]}…{text[1 - _MAX_TEXT_CHARS // 2 :]}"
     return one_line(text)

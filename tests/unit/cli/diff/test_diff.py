@@ -177,13 +177,13 @@ def test_time_is_reported_and_attributed_but_never_fails(diff):
 def test_markdown_quotes_all_text_and_fits_in_a_comment(diff):
     names = [f"t[{n}` <img> @all\n#]{'x' * 200}" for n in range(300)]
     after = [
-        unit(name, f"SELECT `a` FROM `t{n}` WHERE {'b = c AND ' * 50}")
+        unit(name, f"SELECT `a` FROM `my t{n}` WHERE {'b = c AND ' * 50}")
         for n, name in enumerate(names)
     ]
     code, out = diff(list(map(unit, names)), after, "--markdown")
     assert code == 1
     assert "\n  - in `` t[0` <img> @all\\n#]x" in out
-    assert "- **new call, 0 → 1**: `` SELECT `a` FROM `t0` WHERE b" in out
+    assert "- **new call, 0 → 1**: `` SELECT a FROM `my t0` WHERE b" in out
     assert "--json lists 275 more changes, including 275 regressions." in out
     assert len(out) < 65_536
 

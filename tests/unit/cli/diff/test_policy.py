@@ -6,6 +6,7 @@ import pytest
 
 from kit.recorded_runs import AUTHOR, BOOKS, unit, write
 from zerostate.cli.diff.policy import Policy
+from zerostate.cli.diff.rendering import text_lines
 from zerostate.cli.main import main
 from zerostate.trace_analysis.finding import Finding, FindingKind
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
@@ -115,3 +116,19 @@ def test_path_matches_a_function_or_the_module_of_a_unittest(check, pattern, cod
     settings = f"ignore-paths = ['{pattern}']"
 
     assert check(settings, BOOKS, name="shop.tests.Books.test_list") == code
+
+
+def test_reported_names_are_readable_and_a_statement_can_be_pasted():
+    columns = ", ".join(f'"book"."column_{letter}"' for letter in "abcdefgh")
+    statement = f'SELECT {columns} FROM "book" WHERE "book"."id" = ?'
+    change = Change(ChangeKind.NEW_CALL, statement, is_regression=True)
+    route = Operation("GET ^books/(?P<pk>[^/.]+)/$", "shop")
+    result = Difference(1, [], [], {route: [change]})
+    shown = "SELECT … FROM book WHERE id = ?"
+
+    report = "\n".join(line for line, _ in text_lines(result))
+    Policy(ignore_statements=[shown]).apply(result)
+
+    assert shown in report
+    assert "in GET /books/{pk}/ (shop)" in report
+    assert not result.regressions
