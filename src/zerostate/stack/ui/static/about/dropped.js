@@ -2,7 +2,7 @@
 // Table of the spans most recently dropped by pipelines.
 
 /** @import { DroppedSpan } from "../../responses.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateMinute } from "../base/format.js";
 import { dropReason } from "./labels.js";
 
@@ -47,7 +47,7 @@ function row(span) {
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, untrustedText(span.name)),
+    h("th", { scope: "row" }, untrustedName(span.name)),
     h("td", { "data-label": "Service" }, untrustedText(span.service)),
     h("td", { "data-label": "Reason" }, untrustedText(dropReason(span))),
     h("td", { "data-label": "Time" }, dateMinute(BigInt(span.timeNs))),

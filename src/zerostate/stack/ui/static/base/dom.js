@@ -66,8 +66,7 @@ export function afterPaint() {
 const MAX_NAME_CHARS = 300;
 
 /**
- * Render an untrusted name, isolated so that right-to-left text cannot reorder its surroundings.
- * Routes and statements are shown in their readable form, and the tooltip has the recorded one.
+ * Render untrusted text, isolated so that right-to-left text cannot reorder its surroundings.
  *
  * @param {string} text
  * @param {string} [className]
@@ -75,7 +74,21 @@ const MAX_NAME_CHARS = 300;
  */
 export function untrustedText(text, className = "", placeholder = "unnamed") {
   if (!text) return h("span", { class: `${className} nothing` }, placeholder);
-  return h("bdi", { class: className, title: displayName(text) }, displayName(readableName(text)));
+  const shown = displayName(text);
+  return h("bdi", { class: className, title: shown }, shown);
+}
+
+/**
+ * Render an operation or a statement in its readable form. The tooltip has the recorded one.
+ *
+ * @param {string} name
+ * @param {string} [className]
+ * @param {string} [placeholder] Placeholder for an empty string.
+ */
+export function untrustedName(name, className = "", placeholder = "unnamed") {
+  const element = untrustedText(name && readableName(name), className, placeholder);
+  if (name) element.title = displayName(name);
+  return element;
 }
 
 /**

@@ -5,7 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getJson, postJson } from "../base/api.js";
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, number, percent, shortId } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
 import { stackTrace } from "../base/stack_trace.js";
@@ -42,7 +42,7 @@ export function groupDetails(page, range, group, onStatus) {
   const traces = samples.map(({ traceId, spanId, startTimeUnixNano }) =>
     h("li", {}, h("a", { class: "mono", href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, shortId(traceId)), ` ${dateTime(BigInt(startTimeUnixNano))}`),
   );
-  const affected = endpoints.map(({ service, name, count }) => h("li", {}, untrustedText(name), h("small", {}, untrustedText(service), ` · ${PREFIXES[group.precision]}${number(count)}`)));
+  const affected = endpoints.map(({ service, name, count }) => h("li", {}, untrustedName(name), h("small", {}, untrustedText(service), ` · ${PREFIXES[group.precision]}${number(count)}`)));
   const example = getJson(buildUrl("/api/zs/errors", { ...scope, group: group.id }), page.signal);
   return h(
     "div",

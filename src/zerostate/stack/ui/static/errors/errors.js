@@ -5,7 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { sparkline } from "../base/chart.js";
-import { h, notice, untrustedText } from "../base/dom.js";
+import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { ago, dateTime, number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
@@ -110,7 +110,7 @@ function entry(page, range, group, isOpen, onStatus) {
   /** @type {(term: string, value: Node | string, title?: string) => HTMLElement} */
   const fact = (term, value, title) => h("span", { class: "error-fact", title }, h("small", {}, term), value);
   const status = h("span", {}, statusMark(group));
-  const evidence = [group.operation, group.message].filter(Boolean).flatMap((text, index) => [index > 0 && " – ", untrustedText(text)]);
+  const evidence = [group.operation && untrustedName(group.operation), group.operation && group.message && " – ", group.message && untrustedText(group.message)];
   const summary = h(
     "summary",
     {},

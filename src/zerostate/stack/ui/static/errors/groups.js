@@ -3,7 +3,7 @@
 
 /** @import { ErrorGroup, ErrorGroups, Incident } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { ago, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { isSymptom } from "../incidents/model.js";
@@ -83,7 +83,7 @@ export function drawErrorSummary(result, range) {
         statusMark(group),
         usersMark(group),
         h("span", {}, `${countText(group)} ${group.impact === "logged" ? "record" : "trace"}${group.count === 1 ? "" : "s"}`),
-        group.operation && untrustedText(group.operation),
+        group.operation && untrustedName(group.operation),
         h("span", {}, ago(BigInt(group.lastInRangeUnixNano ?? group.lastSeenUnixNano), Date.now())),
       ),
     ),

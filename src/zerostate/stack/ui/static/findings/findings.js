@@ -5,7 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getJson } from "../base/api.js";
-import { afterPaint, h, untrustedText } from "../base/dom.js";
+import { afterPaint, h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { PREFIXES } from "../errors/groups.js";
@@ -75,13 +75,13 @@ function entry({ kind, title, service, operation, subject, evidence, criticalPat
   return h(
     "li",
     { "data-testid": "finding", "data-kind": kind },
-    h("div", { class: "finding-head" }, h("span", { class: "mark warn" }, title), h("a", { href, "data-nav": true }, untrustedText(subject, "main mono"))),
+    h("div", { class: "finding-head" }, h("span", { class: "mark warn" }, title), h("a", { href, "data-nav": true }, untrustedName(subject, "main mono"))),
     h("div", { class: "evidence" }, h("bdi", {}, escapeName(evidence))),
     h(
       "p",
       {},
       untrustedText(service),
-      untrustedText(operation),
+      untrustedName(operation),
       addedNs > 0 && h("span", {}, `+${duration(addedNs)} on the critical path`),
       count !== undefined && h("span", {}, PREFIXES[precision] + plural(count, "request")),
       affected !== undefined && h("span", {}, `${number(affected)} of ${number(analysed)} analysed`),

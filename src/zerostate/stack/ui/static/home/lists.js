@@ -5,7 +5,7 @@
 /** @import { Summary } from "../base/api.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { TraceGroup } from "./model.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { ago, duration, plural } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { peerName } from "../base/peers.js";
@@ -35,7 +35,7 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
     // Behind a proxy, all routes have the same root operation.
     const route = newest.title?.service ? ` && (name = ${quoted(newest.title.name)} || span.http.route = ${quoted(newest.title.name.replace(/^\S+ /, ""))})` : "";
     const title = titleName(newest);
-    const name = title === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedText(title, "main");
+    const name = title === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedName(title, "main");
     return h(
       "li",
       {},

@@ -2,7 +2,7 @@
 // Holds: the changes that a rule against false alarms does not report.
 
 /** @import { Hold } from "../../responses.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { escapeName, plural } from "../base/format.js";
 import { card } from "../base/page.js";
 import { clockPeriod, periodText, timeOf, withheldText } from "./model.js";
@@ -72,7 +72,7 @@ function holdRow(hold, hasEnvironment) {
       "p",
       {},
       hasEnvironment && environment && untrustedText(environment, "mark quiet"),
-      h("span", { class: "hold-subject" }, untrustedText(service), operation && " ", operation && untrustedText(operation), `: ${symptom.replaceAll("_", " ")}`),
+      h("span", { class: "hold-subject" }, untrustedText(service), operation && " ", operation && untrustedName(operation), `: ${symptom.replaceAll("_", " ")}`),
       h("span", { class: "mark quiet", title: "The rule that explains the change" }, rule.replaceAll("_", " ")),
       active && h("span", { class: "mark quiet" }, `held until ${timeOf(untilUnixNano)}`),
       incident && h("a", { href: `/incidents/${encodeURIComponent(incident)}`, "data-nav": true }, "View incident"),

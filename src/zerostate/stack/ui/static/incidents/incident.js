@@ -8,7 +8,7 @@ import { ApiError, getJson, getServices } from "../base/api.js";
 import { microsUnit } from "../base/axis.js";
 import { sparkline, timeChart } from "../base/chart.js";
 import { serviceColours } from "../base/colours.js";
-import { copyButton, displayName, h, notice, untrustedText } from "../base/dom.js";
+import { copyButton, displayName, h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
 import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
@@ -169,7 +169,7 @@ function causeCard(incident, conditions) {
     "Cause and impact",
     null,
     h("p", { class: "evidence" }, h("strong", {}, name(causes[0].name)), ": ", h("bdi", {}, escapeName(causes[0].evidence).replace(/([^.…])$/, "$1.")), " ", mechanism && h("bdi", {}, escapeName(mechanism.evidence))),
-    h("ol", { class: `incident-path ${severityOf(incident)}`, "aria-label": "Path from the cause to the entry point" }, ...nodes.map((node) => h("li", { class: node.name === causes[0].name && "cause" }, h("span", {}, name(node.name), node.operation && untrustedText(node.operation, "hint"))))),
+    h("ol", { class: `incident-path ${severityOf(incident)}`, "aria-label": "Path from the cause to the entry point" }, ...nodes.map((node) => h("li", { class: node.name === causes[0].name && "cause" }, h("span", {}, name(node.name), node.operation && untrustedName(node.operation, "hint"))))),
     operationTable(incident, conditions),
   );
 }

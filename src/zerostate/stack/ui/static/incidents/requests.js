@@ -4,7 +4,7 @@
 /** @import { AffectedOperation, Comparison, Incident } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson } from "../base/api.js";
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { number } from "../base/format.js";
 import { asyncSection, card } from "../base/page.js";
 import { ofService, quoted } from "../base/queries.js";
@@ -65,7 +65,7 @@ export function operationTable(incident, conditions) {
       const params = conditions[at]?.[key] && { traceql: spansWith(conditions[at].all, conditions[at][key]), show: "spans", limit: 2 * affected, ...rangeParams(during(incident)) };
       return h("td", { class: `n ${key}` }, params ? link(buildUrl("/search", params), text) : text);
     };
-    return h("tr", {}, h("th", { scope: "row" }, untrustedText(operation), " ", untrustedText(service, "hint")), cell("affected", `${count(affected)} of ${count(requests)}`), cell("failed", count(failed)));
+    return h("tr", {}, h("th", { scope: "row" }, untrustedName(operation), " ", untrustedText(service, "hint")), cell("affected", `${count(affected)} of ${count(requests)}`), cell("failed", count(failed)));
   });
   const head = h("tr", {}, ...["Operation", "Affected", "Failed"].map((title, at) => h("th", { scope: "col", class: at > 0 && "n" }, title)));
   return rows.length > 0 && h("div", { class: "scroll incident-operations", tabindex: 0 }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)));
@@ -90,7 +90,7 @@ export function comparisonCard(page, incident, conditions) {
   const params = { q: spansWith(chosen.own.all), selection: spansWith(chosen.own.affected), start, end, selectionStart, selectionEnd: end };
   /** @param {Comparison} comparison Its own summary and causes would compete with the incident's. */
   const draw = ({ attributes, selection, baseline, estimated }) => [
-    h("p", { class: "hint" }, untrustedText(chosen.operation), " in ", untrustedText(chosen.service), earlierMs ? ", from 5 minutes before the incident" : "", ". Only the request spans are compared; a reason may also come from a flag or another span."),
+    h("p", { class: "hint" }, untrustedName(chosen.operation), " in ", untrustedText(chosen.service), earlierMs ? ", from 5 minutes before the incident" : "", ". Only the request spans are compared; a reason may also come from a flag or another span."),
     differences(
       { titles: ["Affected", "Healthy"], sets: ["affected requests", "healthy ones"], conditions: [chosen.own.affected], times, params },
       { attributes: attributes.filter(({ score, restatesSelection }) => score >= MIN_SCORE && !restatesSelection), selection, baseline, estimated, causes: [] },

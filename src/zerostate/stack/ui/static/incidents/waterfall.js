@@ -3,7 +3,7 @@
 
 /** @import { ExampleSpan } from "../../responses.js" */
 /** @import { Span, Trace, TreeNode } from "../trace/model.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 
@@ -58,7 +58,7 @@ export function waterfall(trace, { traceId, spanId }, scaleNs, colour) {
       { href: buildUrl(`/trace/${traceId}`, { span: linked }), "data-nav": true },
       spans.some(({ status }) => status === "ERROR") && h("span", { class: "mark error" }, "error"),
       spans.length > 1 && `${spans.length} × `,
-      untrustedText(name),
+      untrustedName(name),
       " ",
       untrustedText(summary || service, "hint"),
     );

@@ -4,7 +4,7 @@
 /** @import { RunningList, RunningSpan } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson } from "../base/api.js";
-import { h, notice, untrustedText } from "../base/dom.js";
+import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, duration, number, plural, shortId } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { isInUse, poll } from "../base/poll.js";
@@ -82,7 +82,7 @@ function row(span, state) {
   return h(
     "tr",
     { "data-testid": "running-row", "data-key": span.traceId + span.spanId },
-    h("th", { scope: "row" }, h("a", { href, "data-nav": true }, untrustedText(span.name)), " ", span.summary ? untrustedText(span.summary, "aside mono") : null, " ", unconfirmed, span.location ? h("div", { class: "aside mono" }, untrustedText(span.location)) : null),
+    h("th", { scope: "row" }, h("a", { href, "data-nav": true }, untrustedName(span.name)), " ", span.summary ? untrustedText(span.summary, "aside mono") : null, " ", unconfirmed, span.location ? h("div", { class: "aside mono" }, untrustedText(span.location)) : null),
     h("td", { "data-label": "Service" }, h("a", { href: buildUrl("/running", { state, service: span.service }), "data-nav": true }, untrustedText(span.service))),
     h("td", { class: "n", "data-label": "Elapsed" }, elapsedText(span, state)),
     h("td", { "data-label": label }, dateTime(BigInt(time))),

@@ -5,7 +5,7 @@
 import { logTickLabel } from "../base/axis.js";
 import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
-import { h, svg, untrustedText } from "../base/dom.js";
+import { h, svg, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, timeZone } from "../base/format.js";
 import { withPrefix } from "../base/prefix.js";
 import { axesOf, durationTicks, nearest, pixelOf, pointAtPixel, timeTicks } from "./axes.js";
@@ -149,7 +149,7 @@ export function scatterChart(points, colour, onSelect, navigate) {
       element.style.setProperty("--y", `${y}px`);
     }
     tip.classList.toggle("on-left", x > axes.width / 2);
-    tip.replaceChildren(h("b", {}, untrustedText(name)), h("span", {}, untrustedText(service)), `${duration(durationNs)}${isError ? ", failed" : ""}`);
+    tip.replaceChildren(h("b", {}, untrustedName(name)), h("span", {}, untrustedText(service)), `${duration(durationNs)}${isError ? ", failed" : ""}`);
   };
 
   keepDrawn(holder, draw);
@@ -193,7 +193,7 @@ function legend(services, points, colour) {
   return h(
     "figcaption",
     { class: "scatter-legend" },
-    ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), untrustedText(name, "", "Root span missing"))),
+    ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), untrustedName(name, "", "Root span missing"))),
     services.length > shown.length && h("span", {}, mark(OTHER_SHAPE, "svc-none"), `${services.length - shown.length} more services`),
     points.some(({ isError }) => isError) && h("span", {}, mark(SHAPES[0], "with-errors"), "Failed (outlined)"),
     h("small", {}, "Drag to filter by time and duration"),

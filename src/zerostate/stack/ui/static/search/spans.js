@@ -5,7 +5,7 @@
 /** @import { SpanResult } from "./api.js" */
 /** @import { Point } from "./scatter.js" */
 /** @import { Colour } from "./traces.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, duration } from "../base/format.js";
 import { attribute, nanos, statusName } from "../base/otlp.js";
 import { SERVICE } from "./conditions.js";
@@ -105,7 +105,7 @@ export function spanRows(spans, fields, colour, longestNs) {
     return h(
       "tr",
       { "data-testid": "found-span", "data-span-id": span.spanId },
-      h("th", { scope: "row" }, h("a", { href: spanUrl(result), "data-nav": true }, untrustedText(span.name ?? "")),
+      h("th", { scope: "row" }, h("a", { href: spanUrl(result), "data-nav": true }, untrustedName(span.name ?? "")),
         isError && h("span", { class: "mark error" }, "error")),
       h("td", { class: "n" }, duration(spanLengthNs(result)), meter(spanLengthNs(result), longestNs)),
       h("td", {}, h("span", { class: `service-name ${colour(service)}` }, h("i", { class: "dot" }), untrustedText(service))),

@@ -3,7 +3,7 @@
 
 /** @import { Summary } from "../base/api.js" */
 /** @import { Point } from "./scatter.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { ago, dateMinute, dateTime, duration, number, plural, shortId } from "../base/format.js";
 import { entryService, hasFailed, statusMark, titleName, titleService } from "../base/trace_title.js";
 
@@ -79,7 +79,7 @@ function traceRow(summary, longestNs, colour) {
   // A root span always has a service, but its name may be empty.
   const entry = entryService(summary);
   const root = entry
-    ? [untrustedText(titleName(summary) ?? "", "root-name"), statusMark(summary.title), untrustedText(titleService(summary.title, entry), "root-service")]
+    ? [untrustedName(titleName(summary) ?? "", "root-name"), statusMark(summary.title), untrustedText(titleService(summary.title, entry), "root-service")]
     : [h("span", { class: "root-name absent" }, "Root span missing")];
   const [ownNs, wholeNs] = [rootNs(summary), lengthNs(summary)];
   const outlastsRoot = wholeNs > ownNs * TOTAL_DURATION_FACTOR;

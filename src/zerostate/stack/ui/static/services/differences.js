@@ -3,7 +3,7 @@
 
 /** @import { AttributeDifference, CallMetrics, Comparison, OperationChange } from "../../responses.js" */
 /** @import { ComparisonSpec } from "./comparisons.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { number, plural, rate } from "../base/format.js";
 import { reasonList } from "../incidents/reasons.js";
 import { headline, plainName } from "./comparisons.js";
@@ -132,7 +132,7 @@ function changes({ titles }, operations) {
           h(
             "tr",
             {},
-            h("th", { scope: "row" }, untrustedText(item.operation)),
+            h("th", { scope: "row" }, untrustedName(item.operation)),
             h("td", { class: "n" }, pair(item, ({ calls, callsPerSecond }) => (callsPerSecond === undefined ? number(calls) : rate(callsPerSecond)))),
             h("td", { class: "n" }, pair(item, ({ errorRatio }) => formatRatio(errorRatio))),
             h("td", { class: "n" }, pair(item, ({ p95 }) => formatMicros(p95))),

@@ -5,7 +5,7 @@
 /** @import { Interval } from "./comparisons.js" */
 /** @import { Scope } from "./queries.js" */
 import { getJson } from "../base/api.js";
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { number, plural } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
 import { scanWindow } from "./comparisons.js";
@@ -144,7 +144,7 @@ function table(label, operations, range, isDownstream) {
         title: "Operation",
         by: ({ operation }) => operation,
         cell: ({ service, operation, kind, sampled }) =>
-          sampled ? `Self time (estimated from ${plural(sampled, "span")})` : h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedText(operation)),
+          sampled ? `Self time (estimated from ${plural(sampled, "span")})` : h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedName(operation)),
       },
       { key: "service", title: "Service", by: ({ service }) => service, cell: ({ service }) => untrustedText(service) },
       { key: "spans", title: "Spans", isNumber: true, by: ({ spans }) => spans, cell: ({ spans }) => number(spans) },

@@ -6,7 +6,7 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { History } from "./api.js" */
 /** @import { Scope } from "./queries.js" */
-import { h, notice, untrustedText } from "../base/dom.js";
+import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
 import { readableName } from "../base/readable_names.js";
 import { withPrefix } from "../base/prefix.js";
@@ -89,7 +89,7 @@ function head(page, { service, operation }, range, filters) {
       "div",
       {},
       h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, ...path.flatMap((link) => [link, " / "])),
-      h("h1", {}, untrustedText(operation ?? service)),
+      h("h1", {}, untrustedName(operation ?? service)),
     ),
     filters,
   );
@@ -213,7 +213,7 @@ function operations(page, { service, environment }, range, measured) {
             key: "name",
             title: "Operation",
             by: ({ operation }) => operation,
-            cell: ({ operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedText(operation)),
+            cell: ({ operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedName(operation)),
           },
           { key: "kind", title: "Kind", by: ({ kind }) => kind, cell: ({ kind }) => kind },
           ...metricColumns(

@@ -5,7 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getJson } from "../base/api.js";
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
@@ -89,11 +89,11 @@ function ranking({ queryCount, totalNano, estimated, complete }, rows) {
 /** @param {RankedQuery} query */
 function statement({ statement: text, database, endpoints, endpointCount, locations, traceId, spanId }) {
   /** @param {QueryEndpoint} endpoint */
-  const name = ({ service, operation }) => [untrustedText(service), " ", untrustedText(operation, "", "outside requests")];
+  const name = ({ service, operation }) => [untrustedText(service), " ", untrustedName(operation, "", "outside requests")];
   return h(
     "div",
     {},
-    h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, untrustedText(text, "mono")),
+    h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, untrustedName(text, "mono")),
     locations.length > 0 && h("p", {}, untrustedText(locations[0].location, "mono")),
     h(
       "details",

@@ -7,7 +7,7 @@
 /** @import { Span, Trace } from "./model.js" */
 import { getServices, getSummaries } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
-import { h, notice, untrustedText } from "../base/dom.js";
+import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, duration, number, parseTraceId, percent, plural, shortId } from "../base/format.js";
 import { errorNotice, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
@@ -125,7 +125,7 @@ function drawComparison(page, current, baseline, others, colour) {
   const differences = differencesOf(whole, other);
   const name = current.title?.name ?? titleSpan(current)?.name ?? "";
   const swap = h("a", { href: buildUrl("/compare", { a: baseline.traceId, b: current.traceId }), "data-nav": true }, "Swap");
-  const head = h("header", { class: "view-head" }, h("h1", {}, "Compare ", untrustedText(name)), swap);
+  const head = h("header", { class: "view-head" }, h("h1", {}, "Compare ", untrustedName(name)), swap);
   const pair = h("div", { class: "cards pair" }, card("This trace", current), card("Baseline", baseline, chooser(page, current, baseline, others)));
   return [head, pair, h("p", { class: "where", "data-testid": "difference" }, ...summary(current, baseline, differences)), table(differences, current, baseline, colour)];
 }
@@ -180,7 +180,7 @@ function summary(current, baseline, differences) {
     .filter((item) => item.selfDeltaNs * deltaNs > 0 && Math.abs(item.selfDeltaNs) >= MIN_NAMED_SHARE * Math.abs(deltaNs))
     .sort((a, b) => Math.abs(b.selfDeltaNs) - Math.abs(a.selfDeltaNs))
     .slice(0, MAX_NAMED);
-  const parts = most.flatMap((item, at) => [at ? ", " : ", mostly due to ", untrustedText(item.service), ": ", untrustedText(item.name), ` (${signed(item.selfDeltaNs)})`]);
+  const parts = most.flatMap((item, at) => [at ? ", " : ", mostly due to ", untrustedText(item.service), ": ", untrustedName(item.name), ` (${signed(item.selfDeltaNs)})`]);
   return ["This trace took ", h("b", {}, text), ...parts, "."];
 }
 
@@ -209,7 +209,7 @@ function table(differences, current, baseline, colour) {
   const titles = ["Change", "This trace", "Baseline", "Duration diff", "Self time diff"];
   const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), ...titles.map((item, at) => h("th", { scope: "col", class: at ? "n" : "" }, item)));
   const rows = differences.slice(0, MAX_ROWS).map((item) => {
-    const name = h("th", { scope: "row" }, h("i", { class: `dot ${colour(item.service)}` }), untrustedText(item.name), " ", untrustedText(item.service, "aside"));
+    const name = h("th", { scope: "row" }, h("i", { class: `dot ${colour(item.service)}` }), untrustedName(item.name), " ", untrustedText(item.service, "aside"));
     name.style.setProperty("--depth", String(Math.min(item.depth, 20)));
     return h(
       "tr",

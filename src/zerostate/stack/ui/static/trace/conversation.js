@@ -4,7 +4,7 @@
 /** @import { Exchange } from "../../responses.js" */
 /** @import { Message } from "./api.js" */
 /** @import { TraceContext } from "./trace.js" */
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, plural } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
 import { batchedList, formatJson, longText, section } from "../base/values.js";
@@ -25,7 +25,7 @@ export function draw({ page, trace }) {
     if (!calls.length) return [h("p", { class: "hint" }, "No finished span of this trace has GenAI messages. Most instrumentations record them only on request."), ...limit];
     const item = (/** @type {number} */ at) => {
       const { span, exchange } = calls[at];
-      const link = h("a", { href: `/trace/${trace.traceId}?span=${span.spanId}`, "data-nav": true }, untrustedText(span.name));
+      const link = h("a", { href: `/trace/${trace.traceId}?span=${span.spanId}`, "data-nav": true }, untrustedName(span.name));
       const facts = [span.summary, duration(span.durationNs), span.service].filter(Boolean).join(" · ");
       const error = span.status === "ERROR" && h("span", { class: "mark error" }, "ERROR");
       return h("li", { class: "card" }, h("p", {}, link, " ", error, " ", untrustedText(facts, "aside")), messageList(exchange, exchange.repeated));

@@ -5,7 +5,7 @@
 /** @import { Contents } from "./api.js" */
 /** @import { Span, Trace } from "./model.js" */
 /** @import { CriticalPath } from "./critical_path.js" */
-import { copyButton, h, untrustedText } from "../base/dom.js";
+import { copyButton, h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, duration, percent, plural, shortId, signedDuration } from "../base/format.js";
 import { attribute, displayValue, nanos } from "../base/otlp.js";
 import { stackTrace } from "../base/stack_trace.js";
@@ -175,7 +175,7 @@ function parentLink(trace, parentId, onSelect) {
   const parent = trace.bySpanId.get(parentId);
   if (!parent) return h("span", { class: "absent" }, h("span", { class: "mono" }, parentId), trace.roots.some((root) => root.type === "missing" && root.isUnshared && root.spanId === parentId) ? " (not shared)" : " (missing)");
   const button = h("button", { type: "button", class: "link", onclick: () => onSelect(parentId) });
-  button.append(untrustedText(parent.name));
+  button.append(untrustedName(parent.name));
   return button;
 }
 
@@ -244,7 +244,7 @@ function linkItem(trace, link, onSelect) {
   const isSameTrace = link.traceId === trace.traceId;
   const target = isSameTrace && trace.bySpanId.get(link.spanId);
   const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-  const label = target ? untrustedText(target.name) : `trace ${shortId(link.traceId)} · span ${link.spanId}`;
+  const label = target ? untrustedName(target.name) : `trace ${shortId(link.traceId)} · span ${link.spanId}`;
   const go = isSameTrace
     ? h("button", { type: "button", class: "link", onclick: () => onSelect(link.spanId) }, label, " (this trace)")
     : h("a", { href, "data-nav": true, class: "mono" }, label);
@@ -259,7 +259,7 @@ function linksTo(span, links) {
   const incoming = links.filter((link) => link.direction === "in" && link.ownSpanIds?.includes(span.storedId));
   const item = (/** @type {Link} */ link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-    const name = link.rootServiceName ? untrustedText(link.title ?? link.rootOperationName) : `trace ${shortId(link.traceId)}`;
+    const name = link.rootServiceName ? untrustedName(link.title ?? link.rootOperationName) : `trace ${shortId(link.traceId)}`;
     return h("li", { class: "span-link" }, h("a", { href, "data-nav": true }, name), " ", untrustedText(link.rootServiceName, "aside", ""));
   };
   const part = section("Linked from", batchedList(incoming, item), incoming.length);

@@ -5,7 +5,7 @@
 /** @import { TraceContext } from "./trace.js" */
 import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
-import { h, notice, untrustedText } from "../base/dom.js";
+import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, escapeName, percent, plural } from "../base/format.js";
 import { readableName } from "../base/readable_names.js";
 import { buildUrl } from "../base/timerange.js";
@@ -84,7 +84,7 @@ export function draw({ trace, colour }) {
     if (!operation.parent) return [h("b", {}, "Total"), ` ${share} across ${plural(trace.spans.length, "span")}${overlap}`];
     const href = buildUrl(`/trace/${trace.traceId}`, { span: operation.longest?.spanId });
     return [
-      untrustedText(operation.service), ": ", h("b", {}, untrustedText(operation.name)),
+      untrustedText(operation.service), ": ", h("b", {}, untrustedName(operation.name)),
       ` · total ${share}, self ${duration(operation.selfNs)}, ${plural(operation.spanCount, "span")}`,
       operation.errorCount ? `, ${plural(operation.errorCount, "error")}` : "",
       ". ", h("a", { href, "data-nav": true }, operation.spanCount > 1 ? "View longest span" : "View in timeline"),

@@ -4,7 +4,7 @@
 /** @import { Link } from "../../responses.js" */
 /** @import { Span, Trace } from "./model.js" */
 /** @import { TraceContext } from "./trace.js" */
-import { afterPaint, copyButton, h, untrustedText } from "../base/dom.js";
+import { afterPaint, copyButton, h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, duration, escapeName, number, percent, plural, shortId, truncate } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { refreshElement } from "../base/poll.js";
@@ -108,7 +108,7 @@ export async function headUpdate(header, traceContext, previous) {
 function heading(trace, root) {
   const hasRoot = root !== null && !root.parentSpanId;
   const name = trace.title?.name ?? root?.name ?? "";
-  const title = root ? untrustedText(name, "title-name") : "Empty trace";
+  const title = root ? untrustedName(name, "title-name") : "Empty trace";
   setTitle(`${truncate(escapeName(readableName(name)), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
   return h("h1", {}, title, statusMark(trace.title), root && untrustedText(titleService(trace.title, root.service), "title-service"), !hasRoot && h("span", { class: "mark orphan" }, "Root span missing"));
 }
@@ -174,7 +174,7 @@ function criticalPathSummary({ trace, path }) {
       if (!span) return;
       const { spanCount, share, idleRatio } = summary;
       const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
-      const name = h("a", { href, "data-nav": true }, untrustedText(spanCount === 1 && span.summary ? `${readableName(span.name)} ${truncate(span.summary, MAX_TITLE_CHARS)}` : span.name));
+      const name = h("a", { href, "data-nav": true }, untrustedName(spanCount === 1 && span.summary ? `${readableName(span.name)} ${truncate(span.summary, MAX_TITLE_CHARS)}` : span.name));
       const many = spanCount > 1 ? `, ${plural(spanCount, "span")}` : "";
       line.append("Critical path: ", h("b", {}, percent(share)), ` (${duration(summary.duration)}${many}) in `, untrustedText(span.service), ": ", name, ".");
       if (idleRatio) line.prepend(h("span", {}, `Idle time: ${percent(idleRatio)} of the trace (for example, queueing). `));
@@ -271,7 +271,7 @@ function linkList(title, links) {
   const items = traces.slice(0, MAX_LINKS).map((link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
     const absent = link.spanNames.length ? "Root span missing" : "Trace not found";
-    const name = link.rootServiceName ? untrustedText(link.title ?? link.rootOperationName) : absent;
+    const name = link.rootServiceName ? untrustedName(link.title ?? link.rootOperationName) : absent;
     return h(
       "li",
       { "data-testid": "linked-trace", "data-trace-id": link.traceId },

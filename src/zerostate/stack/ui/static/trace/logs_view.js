@@ -4,7 +4,7 @@
 /** @import { Log } from "../../responses.js" */
 /** @import { TraceContext } from "./trace.js" */
 import { getJson } from "../base/api.js";
-import { h, notice, untrustedText } from "../base/dom.js";
+import { h, notice, untrustedName } from "../base/dom.js";
 import { signedDuration } from "../base/format.js";
 import { nanos } from "../base/otlp.js";
 import { asyncSection } from "../base/page.js";
@@ -25,7 +25,7 @@ export function draw({ page, trace }) {
     link({ spanId }) {
       const span = spanOf.get(spanId ?? "");
       const href = buildUrl(`/trace/${trace.traceId}`, { span: span?.spanId });
-      return span ? h("a", { href, "data-nav": true, class: "log-trace" }, untrustedText(span.name)) : false;
+      return span ? h("a", { href, "data-nav": true, class: "log-trace" }, untrustedName(span.name)) : false;
     },
   };
   const list = asyncSection(page, getJson(buildUrl("/api/zs/logs", params), page.signal), (response) =>

@@ -5,7 +5,7 @@
 /** @import { Span } from "./model.js" */
 /** @import { TraceContext } from "./trace.js" */
 import { getJson } from "../base/api.js";
-import { h, untrustedText } from "../base/dom.js";
+import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, number, percent, plural } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
@@ -129,6 +129,6 @@ function statsTable({ page, trace, colour }, by, figures) {
 function nameOf(by, { key, longest }, colour) {
   const dot = h("i", { class: `dot ${colour(longest.service)}` });
   if (by === "service") return [dot, untrustedText(longest.service)];
-  if (by === "operation") return [dot, untrustedText(longest.name), " ", untrustedText(longest.service, "aside")];
+  if (by === "operation") return [dot, untrustedName(longest.name), " ", untrustedText(longest.service, "aside")];
   return [untrustedText(key, "", "not set")];
 }
