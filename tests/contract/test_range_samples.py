@@ -3,6 +3,7 @@
 import asyncio
 from math import inf
 
+import numpy as np
 import pytest
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
@@ -14,6 +15,7 @@ from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.clickhouse import table as clickhouse_table
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
+from zerostate.stack.store.queries import range_sample
 from zerostate.stack.store.segments.read import snapshot
 from zerostate.stack.traceql import parse
 
@@ -98,3 +100,11 @@ def test_self_time_represents_the_whole_range(stored):
 
     assert len(sample) == 30
     assert 12 <= sample.count(MS_NS) <= 18
+
+
+def test_slices_with_many_selected_spans_do_not_dominate_the_baseline():
+    baseline, selected = [100] * 100, [50] * 5 + [0] * 95
+
+    estimates = range_sample._choose_slices(np.array([baseline, selected]))
+
+    assert estimates[0, :5].sum() == pytest.approx(500, rel=0.25)

@@ -79,3 +79,12 @@ def test_annotation_has_a_path_from_the_root(location, full_path, expected):
     [line] = annotation_lines(result, files)
 
     assert f",file={expected}::" in line
+
+
+def test_order_between_workers_excuses_nothing(tmp_path):
+    other = unit("write", application="a", worker=2)
+    before = [unit("read", application="a"), other]
+    after = [other, unit("read", *[BOOKS] * 12, application="a")]
+    files = write(tmp_path / "a", before), write(tmp_path / "b", after)
+
+    assert main(["diff", *files, "--check"]) == 1

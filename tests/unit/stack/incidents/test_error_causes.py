@@ -62,6 +62,15 @@ def test_wrong_password_is_one_group_wherever_it_is_raised(with_stack):
     with_stack(scenario)
 
 
+def test_connection_errors_without_a_database_are_grouped_by_frames(with_stack):
+    async def scenario(stack):
+        for function in ("add", "pay"):
+            await stack.fail("Error", "Connection refused", TRACEBACK.format(function))
+        assert len(await stack.groups()) == 2
+
+    with_stack(scenario)
+
+
 def test_database_calls_are_grouped_by_cause(with_stack):
     async def scenario(stack):
         groups = await groups_of(
