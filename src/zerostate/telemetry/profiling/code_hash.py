@@ -5,6 +5,7 @@ import inspect
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from types import CodeType
 from typing import Any, Final
 
@@ -13,11 +14,10 @@ from zerostate._base.working_tree import working_tree
 
 ATTRIBUTE: Final = "test.code.hash"
 
-_SOURCE_SUFFIXES: Final = frozenset(
-    {".py", ".pyx", ".sql", ".html", ".j2", ".jinja", ".jinja2"}
-    | {".cfg", ".ini", ".json", ".lock", ".toml", ".txt", ".yaml", ".yml"}
-)
-"""Code and templates, and the files with settings and the versions of dependencies."""
+_PROSE_SUFFIXES: Final = frozenset({".log", ".md", ".rst"})
+
+_PROBE_BYTES: Final = 8_000
+"""As in Git, a file is binary if this many of its first bytes contain a zero."""
 
 
 def hash_attributes(function: object) -> dict[str, str]:
@@ -29,12 +29,20 @@ def application_hash() -> str:
     """Return a hash of the repository's sources without its tests, or "" if unknown."""
     checksum = 0
     for name, path in working_tree().items():
-        if path.suffix in _SOURCE_SUFFIXES and not TEST_FILE.search(name):
-            with suppress(OSError):  # deleted, but still tracked
-                checksum = zlib.crc32(
-                    ascii(name).encode() + path.read_bytes(), checksum
-                )
+        if path.suffix in _PROSE_SUFFIXES or TEST_FILE.search(name):
+            continue
+        with suppress(OSError):  # deleted, but still tracked
+            if (path / ".git").exists():  # a submodule, whose files are not listed
+                return ""
+            checksum = zlib.crc32(ascii(name).encode() + _text(path), checksum)
     return f"{checksum:08x}" if checksum else ""
+
+
+def _text(path: Path) -> bytes:
+    """Return the contents of a file, unless it is binary, like a database that tests change."""
+    with path.open("rb") as file:
+        start = file.read(_PROBE_BYTES)
+        return b"" if b"\0" in start else start + file.read()
 
 
 def code_hash(function: Any) -> str:  # noqa: ANN401  # whatever a runner calls a test

@@ -38,6 +38,25 @@ def test_other_predecessors_excuse_only_an_unchanged_application(
     assert main(["diff", *files, "--check"]) == code
 
 
+def test_application_hash_covers_any_language_but_no_database(tmp_path, monkeypatch):
+    def hash_with(name, content):
+        (tmp_path / name).write_bytes(content)
+        git("add", name)
+        return code_hash.application_hash.__wrapped__()
+
+    def git(*arguments):
+        subprocess.run(["git", *arguments], check=True)
+
+    monkeypatch.chdir(tmp_path)
+    git("init", "-q")
+
+    assert hash_with("main.go", b"1") != hash_with("main.go", b"2")
+    assert hash_with("shop.db", b"\0a") == hash_with("shop.db", b"\0b")
+    git("init", "-q", "library")
+    git("update-index", "--add", "--cacheinfo", f"160000,{'1' * 40},library")
+    assert hash_with("main.go", b"3") == ""
+
+
 def test_application_hash_covers_sources_but_not_tests_or_reports(
     tmp_path, monkeypatch
 ):
