@@ -41,7 +41,7 @@ logger.remove()
 for enqueue in False, True:
     logger.add(sys.stdout, format="{function} {message}", level="INFO", enqueue=enqueue,
                diagnose=False, filter=lambda record: record["message"] != "hidden")
-fail(logger, "loguru")
+fail(logger.bind(event="payment"), "loguru")
 logger.debug("below the level")
 logger.error("hidden")
 logger.complete()
@@ -89,6 +89,7 @@ def test_each_written_record_is_exported_once_with_its_trace(tmp_path):
     [(_, root)] = received_spans(receiver)
     assert {record.trace_id for record in records} == {root.trace_id}
     assert "hunter2" not in str(records)
+    assert "payment" in str(records[messages.index("loguru")].attributes)
     for library in ("loguru", "structlog"):
         record = records[messages.index(library)]
         attributes = {pair.key: pair.value for pair in record.attributes}

@@ -45,6 +45,8 @@ def adapt_loguru(emit: _Emit, module: Any) -> None:
             ):
                 _LAST_LOGURU_TIME.set(record["time"])
                 event = {**record["extra"], "event": record["message"]}
+                if "event" in record["extra"]:  # the message has taken its key
+                    event["extra.event"] = record["extra"]["event"]
                 event["exc_info"] = record["exception"]
                 converted = _record(
                     record["name"] or "loguru", record["level"].no, event
