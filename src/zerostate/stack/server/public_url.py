@@ -26,7 +26,8 @@ _PREFIX: Final = re.compile(r"(/[\w~-][\w.~-]*)*", re.ASCII)
 
 _ROUTE: Final = re.compile(
     r"/(?:(?:api|static|tempo|trace|task|job|incidents)(?:/.*)?|about|alerts|compare|errors"
-    r"|healthz|import|logs|metrics|network|readyz|running|search|services?|service-metrics|tasks)$"
+    r"|healthz|import|logs|metrics|network|queries|readyz|running|search|services?"
+    r"|service-metrics|tasks)$"
 )
 """One of the stack's own routes at the end of a path."""
 
