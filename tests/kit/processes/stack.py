@@ -28,7 +28,8 @@ class StackProcess:
         words = ("--data", data_dir, *FREE_PORTS, "--ready-json", *arguments)
         self.process = ForkedProcess(main, *words, env=env)
         self.ready: dict[str, str] = {}
-        self._client = httpx.Client()
+        # A read may wait for an evaluation for longer than the default of 5 s.
+        self._client = httpx.Client(timeout=START_TIMEOUT_S)
 
     def __enter__(self) -> Self:
         line = self.process.stdout.readline()
