@@ -54,7 +54,10 @@ _RESOURCE_ORDER: Final = [
     key for name in ("version", "instance", "host", "zone") for key in ORIGIN_KEYS[name]
 ]
 _CALL_KEYS: Final = frozenset(
-    (*conventions.CALL_KEYS, *conventions.URL_PATH, *conventions.MESSAGE_ID)
+    (
+        *(*conventions.CALL_KEYS, *conventions.URL_PATH, *conventions.MESSAGE_ID),
+        *(*conventions.CODE_FILE, *conventions.CODE_LINE, *conventions.CODE_FUNCTION),
+    )
 )
 """They say which calls a request made, and a failure changes that."""
 

@@ -57,6 +57,7 @@ def test_attribute_of_the_slow_requests_is_named_and_found(key, odd, even, text)
 def test_attributes_that_are_incidental_or_secret_are_not_named():
     keys = (
         *("thread.id", "queue.wait_ms", "error.kind", "session.accessToken"),
+        *("code.file.path", "code.line.number", "code.function.name"),
         *("http.request.header.authorization", "http.request.header.x-api-key"),
     )
 
