@@ -137,6 +137,7 @@ class TelemetryConfig:
     stack_sampling: bool | None = None
     """Whether to sample the stacks of spans that run for more than 50 ms
     (ZEROSTATE_STACK_SAMPLING). Off by default, except under ``zerostate run``.
+    It also adds the application's line to each client and producer span.
     """
 
     pool_propagation: bool | None = None

@@ -384,11 +384,13 @@ def _recorder(
             getattr(destination.target, "url", "") for destination in configured
         ],
     )
-    if output:
+    if output or stacks is not None:
         from zerostate.telemetry.profiling import call_sites  # noqa: PLC0415  # opt-in
 
-        call_sites.follow_executors()
-        recorder._set_start_hook(call_sites.add_call_site)  # noqa: SLF001  # not for users
+        if output:
+            call_sites.follow_executors()
+        hook = call_sites.add_call_site if output else call_sites.add_call_line
+        recorder._set_start_hook(hook)  # noqa: SLF001  # not for users
     recorder._set_call_locator(lambda: _call_location(sanitiser))  # noqa: SLF001  # not for users
     _RECORDERS[recorder] = encoder
     return recorder

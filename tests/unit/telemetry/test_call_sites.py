@@ -1,12 +1,15 @@
-"""The frames that a recorded run adds to its calls."""
+"""The frames that are added to calls."""
 
 import asyncio
 import bdb
 import sys
 
 import pytest
+from opentelemetry.trace import SpanKind
 
+from zerostate.telemetry import TelemetryConfig, init_tracer
 from zerostate.telemetry.profiling import call_sites
+from zerostate.telemetry.sanitising import SanitiseConfig
 
 
 def query():
@@ -104,3 +107,43 @@ def test_frame_that_has_moved_since_a_call_has_its_new_line():
 
     assert [each.line - view.__code__.co_firstlineno for each in frames] == [3, 4, 3, 4]
     assert len({each.invocation for each in frames}) == 1
+
+
+@pytest.fixture(autouse=True)
+def no_exporter(monkeypatch):
+    monkeypatch.setenv("OTEL_TRACES_EXPORTER", "none")
+
+
+def attributes_of(kind, attributes=None, **settings):
+    with init_tracer(TelemetryConfig(**settings)) as telemetry:
+        tracer = telemetry.get_tracer("tests")
+        with tracer.start_span("SELECT", kind=kind, attributes=attributes) as span:
+            return dict(span.raw_attributes)
+
+
+def test_stack_sampling_adds_the_innermost_line_to_a_call():
+    attributes = attributes_of(SpanKind.CLIENT, stack_sampling=True)
+
+    assert attributes.pop("code.file.path").endswith("test_call_sites.py")
+    assert attributes == {
+        "code.line.number": attributes_of.__code__.co_firstlineno + 3,
+        "code.function.name": "attributes_of",
+    }
+
+
+def test_line_is_added_only_to_calls_and_only_with_stack_sampling():
+    assert attributes_of(SpanKind.SERVER, stack_sampling=True) == {}
+    assert attributes_of(SpanKind.CLIENT) == {}
+
+
+def test_line_is_not_added_if_stack_traces_are_redacted():
+    rules = SanitiseConfig(attributes={"exception.stacktrace": "drop"})
+
+    assert attributes_of(SpanKind.CLIENT, stack_sampling=True, sanitising=rules) == {}
+
+
+@pytest.mark.parametrize("key", ["code.file.path", "code.filepath"])
+def test_call_retains_its_own_location(key):
+    location = {key: "orders.py"}
+
+    assert attributes_of(SpanKind.CLIENT, location, stack_sampling=True) == location

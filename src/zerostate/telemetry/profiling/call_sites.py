@@ -1,4 +1,4 @@
-"""The application's frames at each database, HTTP or messaging call of a recorded run."""
+"""The application's frames at each database, HTTP or messaging call."""
 
 import functools
 import inspect
@@ -56,9 +56,7 @@ _cached_path: Final = functools.lru_cache(MAX_SITES)(relative_path)
 
 def add_call_site(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that is starting
     """Add the application's frames to a call, unless it has a location."""
-    if span.kind not in _CALL_KINDS or _FILE in span.raw_attributes:
-        return
-    if not (frames := _application_frames()):
+    if not _lacks_location(span) or not (frames := _application_frames()):
         return
     if len(frames) > MAX_FRAMES:
         del frames[MAX_FRAMES // 2 : -MAX_FRAMES // 2]
@@ -67,9 +65,20 @@ def add_call_site(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that i
     span.set_attribute("code.invocations", invocations)
 
 
+def add_call_line(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that is starting
+    """Add only the innermost line to a call, which is cheap enough for production."""
+    # Most instrumentations reveal that a call is a query only after starting its span.
+    if _lacks_location(span) and "code.filepath" not in span.raw_attributes:
+        span.set_attributes(current_line())
+
+
+def _lacks_location(span: Any) -> bool:  # noqa: ANN401  # a `RecordedSpan`
+    return span.kind in _CALL_KINDS and _FILE not in span.raw_attributes
+
+
 def current_line() -> dict[str, str | int]:
     """Return the attributes of the application's innermost line, if there is one."""
-    if not (frames := _application_frames()):
+    if not (frames := _application_frames(only_innermost=True)):
         return {}
     file, line, function, _ = frames[0]
     return {
@@ -131,7 +140,7 @@ class _Job(NamedTuple):
             return self.function(*args, **kwargs)
 
 
-def _application_frames() -> list[_Frame]:
+def _application_frames(*, only_innermost: bool = False) -> list[_Frame]:
     """Return the current frames of the application, from the innermost."""
     # SQLAlchemy's asyncio extension runs each query in a greenlet, whose stack ends there.
     current = getattr(sys.modules.get("greenlet"), "getcurrent", None)
@@ -144,8 +153,10 @@ def _application_frames() -> list[_Frame]:
             reader = _readers[file]
         except KeyError:
             reader = _choose_reader(file)
-        if reader is not None and reader(frame, frames):
-            break
+        if reader is not None:
+            is_complete = reader(frame, frames)
+            if is_complete or (only_innermost and frames):
+                break
         frame = frame.f_back
         if frame is None and greenlet is not None:
             greenlet = greenlet.parent
