@@ -87,7 +87,8 @@ def test_statements_are_ranked_with_endpoints_and_lines(with_store):
             }
             for name in filters:
                 assert calls_of(await ranked(evaluator, **{name: "other"})) == {}
-            return await ranked(evaluator, end_s=180, **filters)
+            # The ten minutes before the first call are not part of the trend.
+            return await ranked(evaluator, -600, 180, **filters)
 
     body = with_store(scenario)
 

@@ -86,6 +86,7 @@ class _Ranking:
             for environment, name, namespace, database in scopes
         ]
         self._rows = counts.rows.compress(np.array(is_selected, bool)[groups])
+        self._first_call_s = int(counts.rows["at_s"].min()) if len(counts.rows) else 0
         self._environments = sorted({name for name, *_ in scopes if name})
         self._services = service_names((name, space) for _, name, space, _ in scopes)
 
@@ -142,7 +143,11 @@ class _Ranking:
         }
 
     def _trend(self, rows: Array) -> list[int]:
-        """Return the time per minute of each step. The first and the last may be shorter."""
+        """Return the time per minute of each step. The first and the last may be shorter.
+
+        The steps before the first call of any statement are omitted. Otherwise every
+        statement would appear to grow in a range that starts before tracing did.
+        """
         first, end = self._minutes.start, self._minutes.stop
         step = _step_minutes(self._minutes)
         lengths = np.diff(
@@ -150,7 +155,8 @@ class _Ranking:
         )
         at = rows["at_s"] // 60 // step - first // step
         times_ns = np.bincount(at, rows["time_us"], len(lengths)) * NS_PER_US
-        return list(map(round, (times_ns / lengths).tolist()))
+        empty_steps = self._first_call_s // 60 // step - first // step
+        return list(map(round, (times_ns / lengths)[empty_steps:].tolist()))
 
 
 def _costliest(rows: Array, *keys: str) -> Array:
