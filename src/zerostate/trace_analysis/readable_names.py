@@ -55,8 +55,8 @@ _IN_LIST: Final = (
 _ELEMENT: Final = r"[\w.%?$]+(?: AS \w+)?"
 
 _STATEMENT: Final = Rule(
-    # A statement that fits in a line is shown as it is.
-    r"^(?=.{81})\s*(?:/\*[^*]*\*/\s*)?\(?"
+    # A statement that fits in a line is shown as it is, unless it was folded to fit.
+    r"^(?=.{81}|.*…)\s*(?:/\*[^*]*\*/\s*)?\(?"
     r"(?:SELECT|INSERT\s+INTO|UPDATE\s+\S+\s+SET|DELETE\s+FROM|WITH\s.{1,80}\sAS)\s",
     (
         (r"^\s*(?:/\*[^*]*\*/\s*)?", ""),

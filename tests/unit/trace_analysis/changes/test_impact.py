@@ -41,7 +41,7 @@ def test_few_long_waits_outweigh_the_many_short_ones_after_them():
 
     assert found.cause == "postgresql"
     assert seconds(found.incident["startTimeUnixNano"]) == 300
-    assert 'for 2 calls, mostly SELECT … FROM "ledger"' in found.incident["summary"]
+    assert "for 2 calls, mostly SELECT … FROM ledger WHERE" in found.incident["summary"]
 
 
 def test_table_of_several_statements_is_named_with_its_share_of_the_time():

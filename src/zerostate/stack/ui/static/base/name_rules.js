@@ -12,7 +12,7 @@ export const RULES = [
     { pattern: new RegExp("(/)\\?$|(\\()\\?:|\\\\([./$-])", "gis"), replacement: "$1$2$3" },
     { pattern: new RegExp("^(\\S+ )?/?", "gis"), replacement: "$1/" },
   ] },
-  { condition: new RegExp("^(?=.{81})\\s*(?:/\\*[^*]*\\*/\\s*)?\\(?(?:SELECT|INSERT\\s+INTO|UPDATE\\s+\\S+\\s+SET|DELETE\\s+FROM|WITH\\s.{1,80}\\sAS)\\s", "is"), substitutions: [
+  { condition: new RegExp("^(?=.{81}|.*\u2026)\\s*(?:/\\*[^*]*\\*/\\s*)?\\(?(?:SELECT|INSERT\\s+INTO|UPDATE\\s+\\S+\\s+SET|DELETE\\s+FROM|WITH\\s.{1,80}\\sAS)\\s", "is"), substitutions: [
     { pattern: new RegExp("^\\s*(?:/\\*[^*]*\\*/\\s*)?", "gis"), replacement: "" },
     { pattern: new RegExp("\\s+", "gis"), replacement: " " },
     { pattern: new RegExp("('[^']*')|[\"`](\\w+)[\"`]", "gis"), replacement: "$1$2" },
