@@ -242,4 +242,5 @@ def test_linked_job_shows_its_recorded_wait(page: Page, tmp_path):
         send(stack, of_service("worker", job))
         page.goto(f"{stack.ready['ui']}/trace/{1:032x}?span={1:016x}")
         expect(page.locator("dl.facts")).to_contain_text("Queue wait2.5 s")
+        expect(page.locator(".head-facts")).to_contain_text("Queue wait2.5 s")
         page.goto("about:blank")

@@ -13,7 +13,7 @@ import { buildUrl } from "../base/timerange.js";
 import { statusMark, titleService } from "../base/trace_title.js";
 import { traceFindings } from "../findings/findings.js";
 import { getErrorOrigin, getValues } from "./api.js";
-import { titleSpan } from "./model.js";
+import { queueWaitNs, titleSpan } from "./model.js";
 
 /** Maximum linked traces listed; a settlement may link to thousands of tasks. */
 const MAX_LINKS = 100;
@@ -139,6 +139,7 @@ function facts(trace, root) {
     "dl",
     { class: "head-facts" },
     fact("Start", dateTime(trace.startNs), "minor"),
+    root && queueWaitNs(root) ? fact("Queue wait", duration(queueWaitNs(root))) : null,
     outlastsRoot ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs)) : null,
     fact(running ? "Elapsed" : outlastsRoot ? "Total duration" : "Duration", duration(trace.durationNs)),
     fact("Services", number(trace.services.size), "minor"),
