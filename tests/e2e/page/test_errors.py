@@ -159,3 +159,13 @@ def test_link_leads_to_the_last_occurrence_of_a_group(phone, tmp_path):
         phone.goto(f"{ui}/errors?group={'0' * len(group['id'])}")
         expect(phone.get_by_role("main")).to_contain_text("has expired or was deleted")
         phone.goto("about:blank")
+
+
+def test_phone_shows_the_message_after_long_operations(phone, tmp_path):
+    route = "GET /api/warehouses/{warehouse}/shelves/{shelf}/reservations/{reservation}"
+    with StackProcess(tmp_path) as stack:
+        send(stack, failure(1, "go price", route))
+        phone.goto(f"{stack.ready['ui']}/errors")
+        evidence = phone.locator(".error-name .evidence").first
+        assert evidence.evaluate("(text) => text.scrollHeight <= text.clientHeight")
+        phone.goto("about:blank")
