@@ -196,3 +196,34 @@ def test_untraced_worker_runs_the_jobs_of_a_traced_sender(run_jobs):
     spans = run_jobs(is_worker_traced=False)
 
     assert sum(span.kind == span.SPAN_KIND_PRODUCER for span in spans) == 2
+
+
+IDLE_WORKER = """
+import fractions, os, signal, redis, rq
+
+class Connection(redis.UnixDomainSocketConnection):
+    def send_command(self, command, *arguments, **options):
+        if command in ("BLPOP", "BLMOVE") and not queue.count:
+            signal.raise_signal(signal.SIGTERM)
+        super().send_command(command, *arguments, **options)
+
+pool = redis.ConnectionPool(Connection, path=os.environ["SOCKET"])
+queue = rq.Queue(connection=redis.Redis(connection_pool=pool))
+queue.enqueue(fractions.Fraction.from_float, 0.5)
+rq.Worker([queue], connection=queue.connection).work()
+"""
+
+
+def test_rq_names_a_method_and_stops_without_an_error(redis_socket, tmp_path):
+    (tmp_path / "worker.py").write_text(IDLE_WORKER)
+    command = [ZEROSTATE, "run", "worker.py"]
+    with Receiver() as receiver:
+        done = run_in(
+            install("workers"), tmp_path, command, receiver, SOCKET=redis_socket
+        )
+
+    assert done.returncode == 0, done.stderr
+    spans = [span for _, span in received_spans(receiver)]
+    assert "process fractions.Fraction.from_float" in {span.name for span in spans}
+    [interrupted] = [span for span in spans if "StopRequested" in str(span.events)]
+    assert interrupted.status.code != interrupted.status.STATUS_CODE_ERROR

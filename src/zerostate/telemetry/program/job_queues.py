@@ -188,16 +188,24 @@ def _adapt_rq(rq: Any) -> None:
 
     def send(queue: Any, job: Any, *_: Any, **__: Any) -> object:
         # A scheduler must not load the job's arguments, as reading its name would.
-        name = "" if _headers(job) else job.func_name
+        name = "" if _headers(job) else _rq_name(job)
         if name and _is_ours("rq"):
             _headers(job)[_RQ_FUNCTION] = name
         described = Job("rq", queue.name, name, job.id, _headers(job))
         return _is_ours("rq") and sending(described)
 
+    rq.job.Job.to_dict = store
+    _hook(rq.job.Job, "restore", restore)
+    for method in ("enqueue_job", "schedule_job", "_enqueue_job"):
+        _hook(rq.Queue, method, send)
+    _adapt_rq_worker(rq)
+
+
+def _adapt_rq_worker(rq: Any) -> None:
     def process(_worker: Any, job: Any, *_: Any, **__: Any) -> object:
         name = "(unreadable job)"
         with suppress(rq.exceptions.DeserializationError):
-            name = job.func_name
+            name = _rq_name(job)
         described = Job("rq", job.origin, name, job.id, _headers(job))
         return _is_ours("rq") and processing(described)
 
@@ -213,14 +221,26 @@ def _adapt_rq(rq: Any) -> None:
             described, f"process {name}", started_unix_s, error
         )
 
-    rq.job.Job.to_dict = store
-    _hook(rq.job.Job, "restore", restore)
-    for method in ("enqueue_job", "schedule_job", "_enqueue_job"):
-        _hook(rq.Queue, method, send)
+    def stop(worker: Any) -> None:
+        # The signal handler of an idle worker interrupts its poll with an exception.
+        span = trace.get_current_span()
+        is_call = getattr(span, "kind", None) is trace.SpanKind.CLIENT
+        if is_call and worker.get_state() != "busy":
+            span.set_status(trace.StatusCode.OK)
+
     _hook(_definer(rq.Worker, "perform_job"), "perform_job", process)
     _hook(_definer(rq.Worker, "handle_exception"), "handle_exception", fail)
-    if hasattr(rq.Worker, method := "handle_work_horse_killed"):
-        _hook(_definer(rq.Worker, method), method, lose)
+    for method, hook in (("handle_work_horse_killed", lose), ("_shutdown", stop)):
+        if hasattr(rq.Worker, method):
+            _hook(_definer(rq.Worker, method), method, hook)
+
+
+def _rq_name(job: Any) -> str:
+    """Return the name of a job's function. RQ omits the class of a method."""
+    if (instance := job.instance) is None:
+        return str(job.func_name)
+    owner = instance if isinstance(instance, type) else type(instance)
+    return f"{owner.__module__}.{owner.__qualname__}.{job.func_name}"
 
 
 def _describe_exit(wait_status: int | None) -> str:
