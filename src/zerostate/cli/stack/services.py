@@ -125,6 +125,9 @@ def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
     for service, members in by_service.items():
         limit = MAX_SHOWN if len(by_service) > 1 else len(members)
         label = display_name(service, _MAX_NAME_COLUMNS)
+        if len(members) > limit:
+            # Frequent queries and polls must not push the endpoints and jobs out.
+            members.sort(key=lambda operation: operation.kind == "client")
         for operation in members[:limit]:
             # Searches need the recorded name.
             name = operation.name

@@ -98,3 +98,15 @@ def test_table_groups_and_truncates_operations():
         *["1.5", "ms", "2", "s"],
     ]
     assert len(list(lines_of(many))) == len(many) + 1
+
+
+def test_truncated_table_keeps_jobs_before_more_frequent_calls():
+    polls = [
+        Operation(service="a", name=f"poll {n}", kind="client", calls=9)
+        for n in range(MAX_SHOWN)
+    ]
+    jobs = [
+        Operation(service=name, name="job", kind="consumer", calls=1) for name in "ab"
+    ]
+
+    assert list(lines_of([*polls, *jobs]))[1].split()[:2] == ["a", "job"]

@@ -103,7 +103,7 @@ function head(page, { service, operation }, range, filters) {
  * @param {Promise<Incidents | null>} events
  */
 function drawDetails(page, scope, range, metrics, events) {
-  if (!metrics.calls) return { charts: [notice("empty", "No spans in this time range", h("p", {}, "Try a wider range."))], analysis: [] };
+  if (!metrics.calls) return { charts: [notice("empty", "No requests or jobs in this time range", h("p", {}, "Try a wider range."))], analysis: [] };
   // Without an operation, the server counts incoming requests, or root spans if there are none.
   scope = { ...scope, rootOperations: metrics.rootOperations };
   const receives = scope.operation !== undefined || metrics.receivesCalls;
