@@ -69,7 +69,7 @@ def test_statements_are_ranked_with_endpoints_and_lines(with_store):
         )
     orm = call(recording, other, 70, BOOKS, 1)
     slowest = call(recording, orm, 70, BOOKS, 0.9, error="timeout")
-    long = "SELECT a FROM b WHERE " + "c = d AND " * 40
+    long = "SELECT a FROM b WHERE " + "c = d AND " * 600
     inserts = [
         f"INSERT INTO b VALUES (1, 'it''s'){', (-2, NULL)' * n}" for n in range(3)
     ]
@@ -167,11 +167,8 @@ def test_summed_period_stays_exact(with_store, tmp_path, monkeypatch):
             body = await ranked(evaluator, first_s)
             assert calls_of(body) == Counter(t for at, t in written if at >= first_s)
         body = await ranked(evaluator, start_s, start_s + 600)
-        assert [at for at, ns in enumerate(body["queries"][0]["trend"]) if ns] == [
-            1,
-            4,
-            8,
-        ]
+        trend = body["queries"][0]["trend"]
+        assert [minute for minute, ns in enumerate(trend, 1) if ns] == [1, 4, 8]
 
     async def check_each_stage(store, evaluator):
         await check(evaluator)

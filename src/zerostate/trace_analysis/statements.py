@@ -41,6 +41,9 @@ _JSON_COMMAND: Final = re.compile(r'\{ ?"(\w+)" ?: ?(?:"([\w.-]+)")?')
 _JSON_BATCH: Final = re.compile(r"""["'](?:\$in|\$gte?|\$lte?|skip)["']""")
 
 
+MAX_FINGERPRINT_CHARS: Final = 16_000
+"""The part of a folded statement that identifies it. An ORM's condition follows its subqueries."""
+
 MAX_UNFOLDED_CHARS: Final = 50_000
 """The part of a statement that is searched for lists of columns."""
 
@@ -112,6 +115,14 @@ def read_operation(name: str, operation: str, collection: str) -> Statement:
         is_read=is_select or bool(_LOOKUP.match(operation)),
         is_blocking=bool(BLOCKING.match(operation)),
     )
+
+
+def long_template(statement: str) -> str | None:
+    """Return the template of an SQL query that a `Call` truncates, or None for other texts."""
+    if len(statement) <= MAX_TEXT_CHARS:
+        return None
+    text = " ".join(_COMMENT.sub(" ", statement[:MAX_FINGERPRINT_CHARS]).split())
+    return _VALUE_LIST.sub("?", _LITERAL.sub("?", text)) if _READ.match(text) else None
 
 
 def _sql(text: str, parameters: str) -> Statement:

@@ -49,7 +49,7 @@ from zerostate.trace_analysis.changes.measure.spans import (
 )
 from zerostate.trace_analysis.statements import (
     COLUMN_LIST,
-    MAX_TEXT_CHARS,
+    MAX_FINGERPRINT_CHARS,
     MAX_UNFOLDED_CHARS,
 )
 from zerostate.units import NS_PER_S
@@ -320,7 +320,7 @@ def _distinct(
             distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_UNFOLDED_CHARS)
             distinct = pc.replace_substring_regex(distinct, COLUMN_LIST, r"\1…")
         if name in _MASKS:
-            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_TEXT_CHARS)
+            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_FINGERPRINT_CHARS)
             distinct = pc.replace_substring_regex(distinct, *_MASKS[name])
         masked = distinct.dictionary_encode()
         codes[name] = recoded(encoded, masked.indices.to_numpy())

@@ -20,7 +20,12 @@ from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.trace_analysis.source_lines import frame_of
 from zerostate.trace_analysis.statement_fingerprint import fingerprint_text
-from zerostate.trace_analysis.statements import BLOCKING, fold_columns, tables_of
+from zerostate.trace_analysis.statements import (
+    BLOCKING,
+    fold_columns,
+    long_template,
+    tables_of,
+)
 from zerostate.units import NS_PER_S
 
 Array: TypeAlias = np.ndarray[Any, Any]
@@ -196,16 +201,17 @@ class Shape(NamedTuple):
         if kind == Kind.CONSUMER or (kind, operation) == (Kind.CLIENT, "process"):
             is_blocking = bool(BLOCKING.fullmatch(operation))
             return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
-        if statement := first_text(attributes, *keys.STATEMENT):
-            attributes = {**attributes, keys.STATEMENT[0]: fold_columns(statement)}
+        if statement := fold_columns(first_text(attributes, *keys.STATEMENT)):
+            attributes = {**attributes, keys.STATEMENT[0]: statement}
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
         if call is None or call.kind is CallKind.TOOL:
             return shape
         if call.kind is CallKind.QUERY:
             frame = frame_of(attributes)
             location = frame.text[-MAX_TEXT_CHARS:] if frame.file else ""
+            template = long_template(statement) or call.template
             shape = shape._replace(
-                statement=fingerprint_text(call.template), location=location
+                statement=fingerprint_text(template), location=location
             )
         peer = Peer.of(attributes)
         fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))
