@@ -1,6 +1,7 @@
 """The text that all executions of a statement share, whatever the size of their batch."""
 
 import re
+from functools import lru_cache
 from typing import Final
 
 # Possessive or bounded repetitions keep the time linear in the length of the text.
@@ -35,6 +36,7 @@ _RULES: Final = (
 _PATTERNS: Final = [(re.compile(rule, re.IGNORECASE), text) for rule, text in _RULES]
 
 
+@lru_cache(maxsize=128)  # at most 17 MB, since templates are truncated
 def fingerprint_text(template: str) -> str:
     """Mask the generated names in a statement's template, and fold its repetitions.
 
