@@ -328,7 +328,8 @@ class Evaluator:
         if self.health.backlog_spans:
             state.upkeep_s = -math.inf
         elif is_upkeep_due and not self.feed.is_deleting():
-            state.upkeep_s = now_s
+            # Digests lose their expired text after a round, so every upkeep scrubs.
+            state.upkeep_s, state.needs_scrub = now_s, True
             has_changed |= await asyncio.to_thread(self._expire, state, now_s)
         await self._assess(state, now_s, has_changed=has_changed)
         if is_upkeep_due and not self.health.backlog_spans:
@@ -446,5 +447,4 @@ class Evaluator:
         expired = state.changes.keys() - {each.key for each in kept}
         has_changed |= self._save(state, kept)
         has_changed |= state.assessment.expire(oldest_s, expired)
-        state.needs_scrub |= has_changed
         return has_changed
