@@ -381,7 +381,7 @@ def _transposed(data: bytes, shape: tuple[int, int]) -> bytes:
 
 def pack(value: object) -> bytes:
     """Encode a record or a digest. The compression includes a checksum."""
-    return zlib.compress(msgspec.msgpack.encode(value, enc_hook=_plain), 1)
+    return zlib.compress(msgspec.msgpack.encode(value, enc_hook=_plain))
 
 
 def unpack(content: bytes, kind: type[_Value]) -> _Value:
