@@ -140,9 +140,9 @@ class FindingRanker:
         findings = await asyncio.to_thread(
             _ranked, window, rows, tally, is_exact=is_exact
         )
-        # In a large range, the investigation of slow operations can take seconds.
+        # The investigation of slow operations can take seconds.
         slowdowns, is_preview = await self._latency.findings(
-            window, service, rows, investigates=stored is None or not allows_preview
+            window, service, rows, investigates=not allows_preview
         )
         findings += slowdowns
         findings.sort(

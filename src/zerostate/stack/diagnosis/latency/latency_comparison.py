@@ -1,10 +1,11 @@
 """The comparison of samples of the slow and the fast requests of an operation."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from zerostate.stack.diagnosis.attributes.attribute_comparison import (
+    MIN_SPANS,
     Counts,
     Value,
     differences,
@@ -56,8 +57,11 @@ class Comparison:
         with CPU_LIMITER:
             self._slow = list(map(AnalysedTrace.of, slow))
             self._fast = list(map(AnalysedTrace.of, fast))
+            slow_spans = _by_operation(each.rows for each in self._slow)
+            fast_spans = _by_operation(each.rows for each in self._fast)
             causes = attribute(
-                _below(self._slow, operation), _below(self._fast, operation)
+                _below(self._slow, slow_spans[operation]),
+                _below(self._fast, fast_spans[operation]),
             )
             self.cause = next((c for c in causes if c.effect is Effect.SLOW), None)
             self._examples = _examples(self._slow, self.cause) if self.cause else []
@@ -68,28 +72,47 @@ class Comparison:
                 if trace.tree.entries[index] == index
             ]
             self.suspects = [
-                each for link in self.chain for each in self._suspects(link)
+                each
+                for link in self.chain
+                for each in _suspects(link, slow_spans[link], fast_spans[link])
             ]
 
     def example(self, suspect: Suspect) -> tuple[AnalysedTrace, int]:
         """Return a slow trace that has the value, and its span at `cause`."""
         for trace, index in self._examples:
-            if any(_has(row, suspect) for row in _spans([trace], suspect.operation)):
+            own = _by_operation([trace.rows])[suspect.operation]
+            if any(_has(row, suspect) for row in own):
                 return trace, index
         return self._examples[0]
 
-    def _suspects(self, operation: Operation) -> Iterator[Suspect]:
-        slow, fast = _spans(self._slow, operation), _spans(self._fast, operation)
-        ranked = sorted(
-            differences(_counts(slow), _counts(fast)),
-            key=lambda each: (each.attribute != f"resource.{VERSION_KEY}", -each.score),
+
+def has_suspects(slow: Sequence[Trace], fast: Sequence[Trace]) -> bool:
+    """Return whether a `Comparison` can find a suspect, in a fraction of its time."""
+    with CPU_LIMITER:
+        slow_spans, fast_spans = (
+            _by_operation(each.spans for each in traces) for traces in (slow, fast)
         )
-        for difference in ranked:
-            top = difference.values[0]
-            share = top.selected / len(slow)
-            if share >= _MIN_SHARE and share > top.others / len(fast):
-                scope, _, key = difference.attribute.partition(".")
-                yield Suspect(operation, scope, key, str(top.value))
+        return any(
+            any(_suspects(operation, spans, fast_spans[operation]))
+            for operation, spans in slow_spans.items()
+        )
+
+
+def _suspects(
+    operation: Operation, slow: Sequence[StoredSpan], fast: Sequence[StoredSpan]
+) -> Iterator[Suspect]:
+    if min(len(slow), len(fast)) < MIN_SPANS:
+        return
+    ranked = sorted(
+        differences(_counts(slow), _counts(fast)),
+        key=lambda each: (each.attribute != f"resource.{VERSION_KEY}", -each.score),
+    )
+    for difference in ranked:
+        top = difference.values[0]
+        share = top.selected / len(slow)
+        if share >= _MIN_SHARE and share > top.others / len(fast):
+            scope, _, key = difference.attribute.partition(".")
+            yield Suspect(operation, scope, key, str(top.value))
 
 
 def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
@@ -97,20 +120,23 @@ def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
     return trace.services[index], span.name, span.kind
 
 
-def _spans(traces: Sequence[AnalysedTrace], operation: Operation) -> list[StoredSpan]:
-    """Return one span of the operation per trace, so that the samples are independent."""
-    firsts = (
-        next(
-            (row for i, row in enumerate(t.rows) if _operation_of(t, i) == operation),
-            None,
-        )
-        for t in traces
-    )
-    return list(filter(None, firsts))
+def _by_operation(
+    traces: Iterable[Sequence[StoredSpan]],
+) -> defaultdict[Operation, list[StoredSpan]]:
+    """Return one span of each operation per trace, so that the samples are independent."""
+    spans = defaultdict(list)
+    for rows in traces:
+        firsts = {
+            (Service.of(row.origin.resource), row.span.name, row.span.kind): row
+            for row in reversed(rows)
+        }
+        for operation, row in firsts.items():
+            spans[operation].append(row)
+    return spans
 
 
-def _below(traces: Sequence[AnalysedTrace], operation: Operation) -> Spans:
-    ids = [(row.span.trace_id, row.span.span_id) for row in _spans(traces, operation)]
+def _below(traces: Sequence[AnalysedTrace], tops: Sequence[StoredSpan]) -> Spans:
+    ids = [(row.span.trace_id, row.span.span_id) for row in tops]
     return columns_of(row for each in traces for row in each.rows).below(keys_of(ids))
 
 

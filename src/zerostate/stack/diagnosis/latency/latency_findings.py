@@ -14,11 +14,11 @@ from typing import Final, NamedTuple, final
 
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
-from zerostate.stack.diagnosis.attributes.attribute_comparison import MIN_SPANS
 from zerostate.stack.diagnosis.latency.latency_comparison import (
     Comparison,
     Operation,
     Suspect,
+    has_suspects,
 )
 from zerostate.stack.diagnosis.schemas import RankedFinding
 from zerostate.stack.diagnosis.trace_sample import (
@@ -194,7 +194,7 @@ class LatencyAnalyser:
         sample = await self._analysis.sampled_traces(slow, _SLOW_TRACES)
         ids = sample.trace_ids, await self._analysis.newest_traces(fast, _FAST_TRACES)
         samples = [await sample_traces(self._analysis, each) for each in ids]
-        if min(map(len, samples)) < MIN_SPANS:
+        if not await asyncio.to_thread(has_suspects, *samples):
             return None
         comparison = await asyncio.to_thread(Comparison, operation, *samples)
         allowed = {(row.identity, row.operation, row.kind) for row in rows}
