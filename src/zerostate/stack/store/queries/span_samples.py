@@ -107,7 +107,7 @@ class Converted(NamedTuple):
 
 
 class SqlSamples(ABC):
-    """`read_period` and `read`, which a backend may override, run in a query thread."""
+    """The ``read`` methods, which a backend may override, run in a query thread."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -143,9 +143,12 @@ class SqlSamples(ABC):
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
         if not trace_ids:
             return Spans.of(())
-        return await self._query(
-            lambda each: _spans(each.of_traces(trace_ids), BUCKETS)
-        )
+        return await self._query(partial(self.read_traces, trace_ids))
+
+    def read_traces(
+        self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
+    ) -> Spans:
+        return _spans(snapshot.of_traces(trace_ids), BUCKETS)
 
     def read(
         self, selection: BackendSelection, _times: tuple[int, int], buckets: int, /

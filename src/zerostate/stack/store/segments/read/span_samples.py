@@ -5,7 +5,7 @@ takes to run.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, cast, final
 from weakref import ref
@@ -52,7 +52,10 @@ from zerostate.stack.store.segments.format.json_text import (
 )
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.minute_counts import MinuteCounts
-from zerostate.stack.store.segments.read.segment_cache import segment_columns
+from zerostate.stack.store.segments.read.segment_cache import (
+    matching_indices,
+    segment_columns,
+)
 from zerostate.stack.store.segments.read.snapshot import SegmentSpans, Snapshot
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.rollups.span_columns import (
@@ -136,17 +139,34 @@ class SegmentSamples(SqlSamples):
     def read(
         self, selection: BackendSelection, times: tuple[int, int], buckets: int
     ) -> Spans:
-        parts: list[pa.Table] = []
-        for table in _tables(selection, buckets):
+        def in_range(table: pa.Table) -> pa.Table:
             starts_ns = table["start_ns"].to_numpy()
-            is_wanted = (starts_ns >= times[0]) & (starts_ns <= times[1])
-            if is_wanted.any():
-                parts.append(table.filter(is_wanted))
-                check_sample_size(sum(map(len, parts)))
-        if not parts:
-            return Spans.of(())
-        table = pa.concat_tables(parts, promote_options="default")
-        return joined([_convert(table, _segments(selection).segments)])
+            return table.filter((starts_ns >= times[0]) & (starts_ns <= times[1]))
+
+        tables = map(in_range, _tables(selection, buckets))
+        return _spans_in(tables, _segments(selection).segments)
+
+    @override
+    def read_traces(
+        self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
+    ) -> Spans:
+        selection = snapshot.of_traces(trace_ids)
+        tables = (
+            table.take(matching_indices(table, trace_ids, None))
+            for table in _tables(selection, BUCKETS)
+        )
+        return _spans_in(tables, _segments(selection).segments)
+
+
+def _spans_in(tables: Iterable[pa.Table], segments: Iterable[Segment]) -> Spans:
+    parts: list[pa.Table] = []
+    for table in filter(len, tables):
+        parts.append(table)
+        check_sample_size(sum(map(len, parts)))
+    if not parts:
+        return Spans.of(())
+    table = pa.concat_tables(parts, promote_options="default")
+    return joined([_convert(table, segments)])
 
 
 def _of_period(
