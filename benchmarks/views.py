@@ -6,7 +6,8 @@ sends 200 spans per second, and requests each view once for each range. `!` mark
 and `~` an incomplete result.
 
 `live` sends the traffic of `soak.py` to a stack with notifications, and keeps its overview open
-in headless Chromium. It prints the stack's CPU time and the duration of the refreshes.
+in headless Chromium. It prints the stack's CPU time and the duration of the refreshes. Then
+five small services start to fail, one after another, and it times their notifications.
 
 With `--against CHECKOUT`, a stack of that code is measured afterwards, in the same way.
 """
@@ -21,6 +22,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -33,7 +35,15 @@ from incident_api import TIMEOUT_S, export
 from page import FLAGS
 from playwright.sync_api import sync_playwright
 from servers import Server, cpu_s, running_stack
-from workloads import SERVICES, TRACE_SPANS, Workload, protobuf_request, protobuf_span
+from workloads import (
+    SERVER,
+    SERVICES,
+    TRACE_SPANS,
+    Span,
+    Workload,
+    protobuf_request,
+    protobuf_span,
+)
 
 WEEK_NS = 7 * 86_400 * 10**9
 WORKLOAD = Workload(is_wide=True, request_spans=2_000, pods=60)
@@ -64,6 +74,12 @@ VIEWS = {
 SETTLING_S = 8
 IDLE_SHARE = 0.03
 WARM_UP_S = 30
+
+FAULT_OFFSETS_S = {f"failing-{number}": 8 * number for number in range(5)}
+"""When each service starts to fail. The times cover the phases of the periodic evaluation."""
+
+REQUESTS_PER_S = 3
+MAX_DELAY_S = 300
 
 
 def send(server: Server, times_ns: range) -> None:
@@ -163,17 +179,24 @@ def week(checkout: Path | None, arguments: argparse.Namespace) -> dict[str, floa
 
 class _Webhook(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        for labels in (each["labels"] for each in body["alerts"]):
+            if labels["alertname"] == "ZeroStateIncident":
+                self.server.notified_s.setdefault(labels["environment"], time.time())
         self.send_response_only(204)
         self.end_headers()
 
 
 @contextmanager
-def notifying_stack(checkout: Path | None) -> Iterator[Server]:
+def notifying_stack(
+    checkout: Path | None, notified_s: dict[str, float]
+) -> Iterator[Server]:
+    """Run a stack, and record the time of the first incident of each environment."""
     with (
         HTTPServer(("127.0.0.1", 0), _Webhook) as webhook,
         tempfile.NamedTemporaryFile("w", suffix=".yaml") as rules,
     ):
+        webhook.notified_s = notified_s
         threading.Thread(target=webhook.serve_forever, daemon=True).start()
         print(
             f"webhook: http://127.0.0.1:{webhook.server_port}/", file=rules, flush=True
@@ -181,6 +204,39 @@ def notifying_stack(checkout: Path | None) -> Iterator[Server]:
         with running_stack(checkout, ZEROSTATE_ALERTS=rules.name) as server:
             yield server
         webhook.shutdown()
+
+
+def send_requests(server: Server, times_s: range, faults_s: dict[str, int]) -> None:
+    """Send the requests of services, each in its own environment, which fail from a time on."""
+    rng, requests = random.Random(times_s.start), []
+    starts_ns = range(
+        times_s.start * 10**9, times_s.stop * 10**9, 10**9 // REQUESTS_PER_S + 1
+    )
+    for name, fault_s in faults_s.items():
+        spans = []
+        for start_ns in starts_ns:
+            ids = rng.randbytes(16), rng.randbytes(8), b""
+            span = Span(*ids, "GET /", SERVER, start_ns, start_ns + 10**7, {})
+            spans.append(
+                protobuf_span(span._replace(is_error=start_ns >= fault_s * 10**9))
+            )
+        resource = {"service.name": name, "deployment.environment.name": name}
+        requests.append(protobuf_request(resource, spans))
+    export(server, "traces", b"".join(requests))
+
+
+def send_faults(
+    server: Server, faults_s: dict[str, int], notified_s: dict[str, float]
+) -> None:
+    """Send requests every second, until all faults have been notified."""
+    sent_s = int(time.time())
+    while missing := faults_s.keys() - notified_s.keys():
+        if sent_s > max(faults_s.values()) + MAX_DELAY_S:
+            raise TimeoutError(f"no notification for {sorted(missing)}")
+        now_s = int(time.time())
+        send_requests(server, range(sent_s, now_s), faults_s)
+        sent_s = now_s
+        time.sleep(1)
 
 
 def refresh_times_s(requests: list[dict]) -> list[float]:
@@ -197,12 +253,17 @@ def refresh_times_s(requests: list[dict]) -> list[float]:
 
 def live(checkout: Path | None, arguments: argparse.Namespace) -> dict[str, float]:
     chromium = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+    notified_s = {}
     with (
-        notifying_stack(checkout) as server,
+        notifying_stack(checkout, notified_s) as server,
         soak.traffic(soak.Run([server]), arguments.backlog_s),
         sync_playwright() as playwright,
+        ThreadPoolExecutor() as pool,
     ):
         view(server, "incidents?since=5m")
+        first_s = int(time.time()) + WARM_UP_S + arguments.length_s
+        faults_s = {name: first_s + each for name, each in FAULT_OFFSETS_S.items()}
+        faults = pool.submit(send_faults, server, faults_s, notified_s)
         page = playwright.chromium.launch(
             executable_path=chromium, args=FLAGS
         ).new_page()
@@ -218,11 +279,15 @@ def live(checkout: Path | None, arguments: argparse.Namespace) -> dict[str, floa
             "performance.getEntriesByType('resource').map((each) => each.toJSON())"
         )
         times_s = refresh_times_s(page.evaluate(entries))[:-1]
+        faults.result()
+        delays_s = [notified_s[name] - at_s for name, at_s in faults_s.items()]
         return {
             "CPU (% of a core)": 100 * used_s / arguments.length_s,
             "refreshes": len(times_s),
             "median refresh (s)": statistics.median(times_s),
             "mean refresh (s)": statistics.mean(times_s),
+            "mean notification delay (s)": statistics.mean(delays_s),
+            "longest notification delay (s)": max(delays_s),
             "peak memory (MB)": soak.memory_mb(server.pid, "VmHWM"),
         }
 
