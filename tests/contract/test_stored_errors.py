@@ -16,9 +16,10 @@ from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
 from zerostate.stack.diagnosis.error_search import FailureSearch
 from zerostate.stack.diagnosis.error_signature import Failure
 from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.incidents.coarsening import Retention
 from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.error_history import ErrorHistory
-from zerostate.stack.incidents.evaluator import Evaluator, Retention
+from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.triage.store import TriageStore
 

@@ -1,9 +1,10 @@
 """The replacement of old summaries with coarser ones, which bounds their disk space."""
 
+import math
 from collections import Counter
 from collections.abc import Collection
 from time import monotonic
-from typing import Final
+from typing import Final, NamedTuple
 
 from zerostate.stack.incidents.archive import COARSE_S, SummaryArchive
 from zerostate.stack.incidents.summariser import SLICE_S, Summariser
@@ -21,6 +22,14 @@ _MAX_DISK_RATIO: Final = 0.25
 
 _OPEN_MARGIN_S: Final = 2 * 3_600
 """The time around the start of an open change from which its holds are decided again."""
+
+
+class Retention(NamedTuple):
+    """How long summaries and incidents are stored. Both last at least as long as their spans."""
+
+    keep_s: float = math.inf
+    keep_incidents_s: float = math.inf
+    disk_bytes: float = math.inf
 
 
 def coarsen(

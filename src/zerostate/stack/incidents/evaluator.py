@@ -8,13 +8,14 @@ from contextlib import contextmanager, suppress
 from contextvars import Context
 from dataclasses import dataclass, replace
 from time import monotonic
-from typing import Final, NamedTuple, final
+from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.incidents.acceptances import accepted_times_s
 from zerostate.stack.incidents.assessment import Assessment, Results
 from zerostate.stack.incidents.coarsening import (
+    Retention,
     coarsen,
     oldest_affordable_s,
 )
@@ -28,6 +29,7 @@ from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import Offer, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.trace_analysis.changes.detector.progress import with_acceptance
 from zerostate.trace_analysis.changes.detector.records import Change
 from zerostate.trace_analysis.changes.detector.replay import Replay
@@ -44,14 +46,6 @@ _MAX_AWAITED_SPANS: Final = 2_000_000
 _UPKEEP_INTERVAL_S: Final = 60
 
 _log: Final = logging.getLogger(__name__)
-
-
-class Retention(NamedTuple):
-    """How long summaries and incidents are stored. Both last at least as long as their spans."""
-
-    keep_s: float = math.inf
-    keep_incidents_s: float = math.inf
-    disk_bytes: float = math.inf
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -321,7 +315,8 @@ class Evaluator:
             await state.explainer.forget_logs()
             await self.digests.drop_removed()
             self._done_erasures = erasures
-        has_changed = await state.summariser.refresh(now_s)
+        with repeatable_reads():
+            has_changed = await state.summariser.refresh(now_s)
         has_changed |= await asyncio.to_thread(self._detect, state, now_s)
         if self._must_erase_text:
             await asyncio.to_thread(self._erase_text, state)
@@ -345,7 +340,8 @@ class Evaluator:
         has_changed |= accepted != state.accepted
         state.accepted = accepted
         changes = [with_acceptance(each, accepted) for each in state.changes.values()]
-        await state.assessment.update(changes, now_s, has_changed=has_changed)
+        with repeatable_reads():
+            await state.assessment.update(changes, now_s, has_changed=has_changed)
         results, counts = state.assessment.results, state.summariser.counts
         if results.records.keys() != self.results.records.keys() or has_changed:
             ids = [each.id for each, _ in results.incidents]

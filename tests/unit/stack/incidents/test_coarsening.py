@@ -15,7 +15,7 @@ from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.incidents import coarsening, span_reader, summariser
 from zerostate.stack.incidents.archive import SummaryArchive
-from zerostate.stack.incidents.evaluator import Retention
+from zerostate.stack.incidents.coarsening import Retention
 from zerostate.stack.otlp import Link, SpanKind
 from zerostate.stack.store import StoreBounds
 

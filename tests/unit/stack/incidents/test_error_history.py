@@ -12,8 +12,8 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from unit.stack.incidents.test_error_triage import exception, with_stack
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.incidents import error_history
+from zerostate.stack.incidents.coarsening import Retention
 from zerostate.stack.incidents.error_table import ErrorTable
-from zerostate.stack.incidents.evaluator import Retention
 from zerostate.stack.incidents.records import DamagedError
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet

@@ -18,6 +18,7 @@ from zerostate.stack.diagnosis.compare import ALL_SPANS, Comparer
 from zerostate.stack.diagnosis.self_time import sample_self_times_ns
 from zerostate.stack.diagnosis.span_set import SpanSet
 from zerostate.stack.store import LogReader, Reader
+from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
@@ -62,9 +63,9 @@ class CompareApi:
                     "its condition to 'q'"
                 )
             before = range_ns(params, now_ns, "baselineStart", "baselineEnd")
-            return json_response(
-                await self._comparer.compare(base_query, before, times)
-            )
+            with repeatable_reads():
+                body = await self._comparer.compare(base_query, before, times)
+            return json_response(body)
         if selection is None:
             raise InvalidQueryError(
                 "parameter 'selection', or 'baselineStart' and 'baselineEnd', is required"
@@ -72,14 +73,16 @@ class CompareApi:
         within = None
         if get_param(params, "selectionStart") or get_param(params, "selectionEnd"):
             within = range_ns(params, now_ns, "selectionStart", "selectionEnd")
-        body = await self._comparer.compare(base_query, selection, times, within)
+        with repeatable_reads():
+            body = await self._comparer.compare(base_query, selection, times, within)
         return json_response(body)
 
     async def _self_time(self, request: Request) -> Response:
         params = request.query_params
         query = _spans(params, "q") or ALL_SPANS
         times = range_ns(params, self._clock.wall_ns())
-        sample = await sample_self_times_ns(self._reader, SpanSet(query, times))
+        with repeatable_reads():
+            sample = await sample_self_times_ns(self._reader, SpanSet(query, times))
         mean_us = statistics.fmean(sample) / NS_PER_US if sample else None
         return json_response(SelfTime(sampledSpans=len(sample), mean=mean_us))
 

@@ -15,6 +15,7 @@ from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.span_reader import Reading, SpanReader, batches
 from zerostate.stack.incidents.summariser import SLICE_S
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.trace_analysis.changes.isolation import Problems
 from zerostate.units import NS_PER_S
 
@@ -116,9 +117,9 @@ class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
                 if not all(self._is_offered(each, state) for each in batch):
                     reading = await self._reader.read(batch, state.counts)
                     await asyncio.to_thread(self.offer, batch, reading, state)
-                results = await self._analyse(
-                    {n: self._offers.pop(n)[1] for n in batch}
-                )
+                offers = {n: self._offers.pop(n)[1] for n in batch}
+                with repeatable_reads():
+                    results = await self._analyse(offers)
                 pending = {n: at for n, at in self._pending.items() if n not in results}
                 await asyncio.to_thread(self._store, results, pending, state.sequence)
             if due:
