@@ -18,6 +18,7 @@ from zerostate.ids import TaskId, parse_task_id
 from zerostate.node.storage.disk import (
     DIRECTORY_MODE,
     DRAFT_SUFFIX,
+    MIN_FREE_BYTES,
     SPARE_NAMES,
     SharedFileStore,
 )
@@ -34,6 +35,10 @@ MAX_SPARE_BYTES: Final = 256 << 20
 A task has up to 64 MiB of them, so at least the last four tasks can be replayed. They
 are evicted oldest first, and before any evidence.
 """
+
+RESERVED_BYTES: Final = MIN_FREE_BYTES + (128 << 20)
+"""Disk space that modules and inputs leave free: enough to start another task, and to
+store the largest input and output."""
 
 RECEIPT_NAME: Final = "receipt"
 """File with the executor's sealed receipt, as received."""
@@ -132,6 +137,13 @@ class TaskArchive:
         return await trio.to_thread.run_sync(
             self._add, task_id, name, data, limiter=self._io_limiter
         )
+
+    async def reclaim_space(self) -> None:
+        """Evict modules and inputs until `RESERVED_BYTES` are free. Evidence is retained."""
+        if self._unreserved_bytes() < 0:
+            await trio.to_thread.run_sync(
+                self._evict_spare, 0, {}, limiter=self._io_limiter
+            )
 
     def directory_of(self, task_id: TaskId) -> Path:
         return self._directory / task_id
@@ -251,10 +263,21 @@ class TaskArchive:
             or sum(self._sizes.values()) + size > self._max_bytes
         ):
             self._evict_one()
-        available_bytes = self._max_bytes - sum(self._sizes.values()) - size
-        return self._spare.evict_to_fit(
-            spare or {}, min(available_bytes, self._max_spare_bytes)
+        return self._evict_spare(size, spare or {})
+
+    def _evict_spare(self, size: int, spare: Mapping[str, bytes]) -> bool:
+        limit_bytes = min(
+            self._max_spare_bytes,
+            self._max_bytes - sum(self._sizes.values()) - size,
+            self._spare.total_bytes + self._unreserved_bytes() - size,
         )
+        return self._spare.evict_to_fit(spare, limit_bytes)
+
+    def _unreserved_bytes(self) -> int:
+        try:
+            return shutil.disk_usage(self._directory).free - RESERVED_BYTES
+        except OSError:
+            return 0  # the next write reports the failure
 
     def _evict_one(self) -> None:
         paid = (

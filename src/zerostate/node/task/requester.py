@@ -146,6 +146,7 @@ class Requester:
         async def load() -> tuple[TaskSubmission, TaskFiles]:
             # Read the files before publishing the id; the client may then modify them.
             files = await read_files(submission)
+            await self._parts.archive.reclaim_space()
             carrier = TraceCarrier.inject()
             pending = PendingTask(
                 self._parts.clock.wall_ns(),
