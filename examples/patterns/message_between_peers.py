@@ -67,6 +67,7 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    config = TelemetryConfig(service_name="shop", otlp_endpoint="127.0.0.1:4318")
+    # OTEL_EXPORTER_OTLP_ENDPOINT selects a stack other than the local one.
+    config = TelemetryConfig(service_name="shop")
     with init_tracer(config):
         main()

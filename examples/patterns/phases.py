@@ -49,6 +49,7 @@ def main() -> list[str]:
 
 
 if __name__ == "__main__":
-    config = TelemetryConfig(service_name="service", otlp_endpoint="127.0.0.1:4318")
+    # OTEL_EXPORTER_OTLP_ENDPOINT selects a stack other than the local one.
+    config = TelemetryConfig(service_name="service")
     with init_tracer(config):
         main()
