@@ -21,6 +21,7 @@ from zerostate.cli.task.options import (
     Fuel,
     InputFile,
     ManifestFile,
+    MaxOutput,
     Memory,
     Module,
     OutputDir,
@@ -45,6 +46,8 @@ WAIT_S: Final = 60.0
 
 QUEUE_S: Final = 1800.0
 
+_LIMITS: Final = ("fuel", "memory_bytes", "wall_s", "output_bytes")
+
 _MODULE_ARGS: Final = "zerostate.module_args"
 
 task_app = typer.Typer(help="Run and submit tasks, and verify receipts.")
@@ -63,6 +66,7 @@ def submit(
     fuel: Fuel = None,
     memory_bytes: Memory = None,
     wall_s: WallTime = None,
+    output_bytes: MaxOutput = None,
     members: Annotated[
         int,
         option(
@@ -111,7 +115,7 @@ def _task_options(context: typer.Context, args: Sequence[str]) -> TaskOptions:
         files=parse_file_options(given["files"] or ()),
         env=variables(given["env"] or ()),
         manifest=given["manifest"],
-        limits={name: given[name] for name in ("fuel", "memory_bytes", "wall_s")},
+        limits={name: given[name] for name in _LIMITS},
         members=given.get("members", 1),
         deadline_s=given.get("deadline_s"),
         queue_s=given["queue_s"] if source and source.name != "DEFAULT" else None,
@@ -154,6 +158,7 @@ def map_(
     fuel: Fuel = None,
     memory_bytes: Memory = None,
     wall_s: WallTime = None,
+    output_bytes: MaxOutput = None,
     retries: Annotated[
         int,
         option(
@@ -217,6 +222,7 @@ def try_(
     fuel: Fuel = None,
     memory_bytes: Memory = None,
     wall_s: WallTime = None,
+    output_bytes: MaxOutput = None,
     output: OutputFile = None,
     output_dir: OutputDir = None,
     as_json: Json = False,

@@ -99,14 +99,29 @@ def _parse_fuel(text: str) -> int:
         raise typer.BadParameter(f"{error}; for example, 50G or 5e10") from error
 
 
+def _parse_size(text: str, *, example: str) -> int:
+    try:
+        return parse_quantity(text, _MEMORY_UNITS)
+    except ValueError as error:
+        raise typer.BadParameter(f"{error}; for example, {example}") from error
+
+
+def _parse_max_output(text: str) -> int:
+    from zerostate.execution.manifest import MAX_OUTPUT_BYTES  # noqa: PLC0415  # keeps --help fast
+
+    size_bytes = _parse_size(text, example="16MiB")
+    if size_bytes > MAX_OUTPUT_BYTES:
+        raise typer.BadParameter(
+            f"{size_bytes:,} bytes exceeds the maximum of {MAX_OUTPUT_BYTES >> 20}MiB"
+        )
+    return size_bytes
+
+
 def _parse_memory(text: str) -> int:
     from zerostate.execution import manifest  # noqa: PLC0415  # keeps --help fast
 
     low, high = manifest.MIN_MEMORY_BYTES, manifest.MAX_MEMORY_BYTES
-    try:
-        size_bytes = parse_quantity(text, _MEMORY_UNITS)
-    except ValueError as error:
-        raise typer.BadParameter(f"{error}; for example, 512MiB") from error
+    size_bytes = _parse_size(text, example="512MiB")
     if not low <= size_bytes <= high:
         raise typer.BadParameter(
             f"{size_bytes:,} bytes is not between {low >> 10}KiB and"
@@ -138,6 +153,14 @@ Memory = Annotated[
         "--memory SIZE",
         "Memory limit, such as 512MiB. Default: 64MiB, or 256MiB for a script.",
         parser=_parse_memory,
+    ),
+]
+MaxOutput = Annotated[
+    int | None,
+    option(
+        "--max-output SIZE",
+        "Limit on the output and written files, such as 16MiB. Default: 1MiB.",
+        parser=_parse_max_output,
     ),
 ]
 WallTime = Annotated[
