@@ -1,4 +1,4 @@
-"""``zerostate node init``, ``invite``, ``join``, ``members`` and ``revoke``."""
+"""``zerostate node init``, ``invite``, ``join``, ``follow``, ``members`` and ``revoke``."""
 
 import sys
 import time
@@ -136,6 +136,32 @@ def join(
     return _print_setup(
         result, node, "then 'zerostate task submit{} MODULE'", as_json=as_json
     )
+
+
+def follow(
+    address: Annotated[
+        str,
+        argument("ADDRESS", "The owner's new HOST or HOST:PORT, or a multiaddr."),
+    ],
+    *,
+    node: NodeOption = None,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Update this member's configuration after the owner's address has changed.
+
+    No invite is needed, and the owner must still prove its identity. Restart the node
+    afterwards.
+    """
+    from zerostate.cli.node import setup
+
+    with json_errors(as_json=as_json):
+        result = setup.follow_owner(node, address)
+    if as_json:
+        print_json(result)
+    else:
+        print_text([f"Restart the node to connect to {result['address']}"])
+    return EXIT_OK
 
 
 def create_invite(

@@ -43,6 +43,7 @@ node_app = typer.Typer(
 node_app.command()(group.init)
 node_app.command("invite")(group.create_invite)
 node_app.command()(group.join)
+node_app.command()(group.follow)
 node_app.command()(group.members)
 node_app.command()(group.revoke)
 

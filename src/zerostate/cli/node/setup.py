@@ -10,11 +10,12 @@ from typing import TextIO
 import trio
 
 from zerostate._base.files import create_private, replace_atomically
+from zerostate.cli.options import DEFAULT_UI_URL, URL_VARIABLE
 from zerostate.clock import SystemClock
 from zerostate.errors import ConfigError, OutputError, ZeroStateError
 from zerostate.evidence.identity import Identity
 from zerostate.execution.config import MAX_WORKERS
-from zerostate.jobs.node_lookup import CONFIG_NAME, default_node
+from zerostate.jobs.node_lookup import CONFIG_NAME, config_file, default_node
 from zerostate.node.config import NodeConfig
 from zerostate.node.group import joining
 from zerostate.node.group.invite import MAX_INVITE_CHARS, Invite
@@ -27,6 +28,7 @@ from zerostate.node.group.template import (
 )
 from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
 from zerostate.node.storage.identity import load_or_create
+from zerostate.p2p.address import parse_peer_address
 from zerostate.p2p.logs import quiet_libp2p_logs
 from zerostate.telemetry.spans import first_failure
 
@@ -60,7 +62,16 @@ def peer_options(  # noqa: PLR0917  # the options of two commands
         mdns=mdns,
         workers=workers,
         otlp_endpoint=otlp_endpoint,
+        ui_url=_ui_url(otlp_endpoint),
     )
+
+
+def _ui_url(otlp_endpoint: str | None) -> str | None:
+    """Return the web UI of the stack that receives the node's spans, if it is known."""
+    if url := os.environ.get(URL_VARIABLE):
+        return url if url.startswith(("http://", "https://")) else None
+    is_elsewhere = otlp_endpoint or os.environ.get("OTEL_EXPORTER_OTLP_ENDPOINT")
+    return None if is_elsewhere else DEFAULT_UI_URL
 
 
 def create_group(options: PeerOptions, *, payment: bool) -> dict[str, str]:
@@ -108,6 +119,37 @@ def join_group(options: PeerOptions, source: str | TextIO) -> dict[str, str]:
         replace_atomically(options.data_dir / ROSTER_NAME, roster.to_wire())
         create_private(path, member_config(options, invite.owner, address).encode())
     return {"peer_id": identity.peer_id, "group": invite.owner, "config": str(path)}
+
+
+def follow_owner(node: Path | None, host: str) -> dict[str, str]:
+    """Replace the owner's address in a member's configuration, and retain all other text.
+
+    Raises:
+        ConfigError: `host` is invalid, or the node has no address of an owner.
+        OutputError: The file cannot be written.
+    """
+    path = config_file(node).resolve()
+    config = NodeConfig.load(path)
+    outdated = [
+        address
+        for address in (*config.bootstrap, *config.relays)
+        if parse_peer_address(address).peer_id == config.group
+    ]
+    if not outdated:
+        raise ConfigError(
+            f"{path} has no address of a group's owner; run this command on a member"
+        )
+    port = parse_peer_address(outdated[0]).port
+    address = f"{endpoint_of(host, port, option='ADDRESS')}/p2p/{config.group}"
+    try:
+        text = path.read_text(encoding="utf-8")
+        for earlier in outdated:
+            text = text.replace(earlier, address)
+        _validate(text, path)
+        replace_atomically(path, text.encode())
+    except OSError as exc:
+        raise OutputError(f"{path}: {exc.strerror}") from exc
+    return {"address": address, "config": str(path)}
 
 
 @contextmanager

@@ -37,9 +37,10 @@ class PeerOptions:
     """0 for a peer that only submits tasks."""
 
     otlp_endpoint: str | None
+    ui_url: str | None
 
 
-def endpoint_of(text: str, default_port: int) -> str:
+def endpoint_of(text: str, default_port: int, *, option: str = "--announce") -> str:
     """Convert ``HOST``, ``HOST:PORT``, ``[IPV6]:PORT`` or a multiaddr to a multiaddr.
 
     Raises:
@@ -60,7 +61,7 @@ def endpoint_of(text: str, default_port: int) -> str:
         check_announce_address(endpoint)
     except ValueError as exc:
         raise ConfigError(
-            f"--announce: expected HOST, HOST:PORT or a multiaddr, got {text!r} ({exc})"
+            f"{option}: expected HOST, HOST:PORT or a multiaddr, got {text!r} ({exc})"
         ) from exc
     return endpoint
 
@@ -133,6 +134,12 @@ def _common(options: PeerOptions) -> Iterator[str]:
         yield '# otlp_endpoint = "http://127.0.0.1:4318"'
     else:
         yield f"otlp_endpoint = {_toml(options.otlp_endpoint)}"
+    yield ""
+    yield "# That stack's web UI, for the links that tasks and jobs print."
+    if options.ui_url is None:
+        yield '# jaeger_ui = "http://127.0.0.1:16686"'
+    else:
+        yield f"jaeger_ui = {_toml(options.ui_url)}"
     yield ""
     yield "# Serve /healthz, /readyz, /health and /metrics, without authentication."
     yield '# ops_listen = "127.0.0.1:8470"'

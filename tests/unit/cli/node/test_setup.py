@@ -5,9 +5,12 @@ import io
 import pytest
 
 from zerostate.cli.main import main
+from zerostate.cli.node.setup import peer_options
 from zerostate.errors import ConfigError
+from zerostate.evidence.identity import Identity
 from zerostate.jobs.node_lookup import config_file, default_node, node_paths
 from zerostate.node.config import NodeConfig
+from zerostate.node.group.template import member_config
 from zerostate.node.storage.identity import load_or_create
 
 
@@ -84,3 +87,48 @@ def test_invite_from_a_terminal_ends_at_the_newline(monkeypatch):
 
     assert main(["node", "join", "-"]) == 2
     assert terminal.read() == "not typed yet"
+
+
+@pytest.mark.parametrize(
+    ("url", "endpoint", "expected"),
+    [
+        ("", "", "http://127.0.0.1:16686"),
+        ("", "http://stack.example:4318", None),
+        ("https://ui.example", "http://stack.example:4318", "https://ui.example"),
+    ],
+)
+def test_init_links_to_the_stack_if_it_is_known(monkeypatch, url, endpoint, expected):
+    monkeypatch.setenv("ZEROSTATE_URL", url)
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
+
+    main(["node", "init"])
+
+    assert NodeConfig.load(config_file(None)).jaeger_ui == expected
+
+
+@pytest.mark.parametrize(
+    ("host", "code", "endpoint"),
+    [
+        ("hub.example", 0, "/dns4/hub.example/tcp/5000"),
+        ("192.0.2.2:6000", 0, "/ip4/192.0.2.2/tcp/6000"),
+        ('a"b', 2, "/ip4/192.0.2.1/tcp/5000"),
+    ],
+)
+def test_follow_changes_only_the_address_of_the_owner(directory, host, code, endpoint):
+    owner, path = Identity.generate().peer_id, directory / "node.toml"
+    options = peer_options(None, "bob", None, (), 1, None, mdns=False)
+    directory.mkdir()
+    path.write_text(
+        member_config(options, owner, f"/ip4/192.0.2.1/tcp/5000/p2p/{owner}")
+    )
+
+    assert main(["node", "follow", host]) == code
+
+    assert path.read_text() == member_config(options, owner, f"{endpoint}/p2p/{owner}")
+
+
+def test_follow_is_rejected_on_the_owner(capsys):
+    main(["node", "init"])
+
+    assert main(["node", "follow", "hub.example"]) == 2
+    assert "on a member" in capsys.readouterr().err
