@@ -169,6 +169,11 @@ class Client:
         """The total price of the finished tasks, in minor units."""
         return self._runner.cost
 
+    @property
+    def suspects(self) -> frozenset[str]:
+        """The executors that failed a spot check. Their unconfirmed results may be wrong."""
+        return frozenset(self._runner.mismatches)
+
     def submit(
         self,
         module: _Path,

@@ -35,6 +35,7 @@ from zerostate.cli.task.text import (
     short_lines,
     state_line,
     status_lines,
+    suspect_lines,
 )
 from zerostate.errors import ZeroStateError
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
@@ -134,10 +135,11 @@ def status(task_id: str, request: Request) -> int:
     return _show("task_status", task_id, request, status_lines)
 
 
-def list_newest(request: Request, *, limit: int) -> int:
-    params = {"limit": limit}
+def list_newest(request: Request, *, limit: int, suspect: bool = False) -> int:
+    params = {"limit": limit, "suspect": True} if suspect else {"limit": limit}
+    lines = suspect_lines if suspect else list_lines
     return show_from_node(
-        request.node, "task_list", params, list_lines, as_json=request.as_json
+        request.node, "task_list", params, lines, as_json=request.as_json
     )
 
 

@@ -171,6 +171,14 @@ def map_(
         bool,
         option("--keep-going", "Continue even if the first inputs all fail alike."),
     ] = False,
+    redo_suspect: Annotated[
+        bool,
+        option(
+            "--redo-suspect",
+            "Run and pay again for the unchecked outputs of executors that failed a"
+            " spot check.",
+        ),
+    ] = False,
     budget: Annotated[
         int | None,
         option(
@@ -205,6 +213,7 @@ def map_(
         retries=retries,
         budget=budget,
         keep_going=keep_going,
+        redo_suspect=redo_suspect,
         as_json=as_json,
     )
 
@@ -251,6 +260,12 @@ def list_(
     limit: Annotated[
         int, option("N", "Maximum number of tasks.", min=1, max=1000)
     ] = 20,
+    suspect: Annotated[
+        bool,
+        option(
+            "--suspect", "Only unchecked results of executors that failed a spot check."
+        ),
+    ] = False,
     node: NodeOption = None,
     as_json: Json = False,
     _verbose: Verbose = False,
@@ -258,7 +273,9 @@ def list_(
     """List a node's most recent tasks."""
     from zerostate.cli.task import client
 
-    return client.list_newest(client.Request(node, as_json), limit=limit)
+    return client.list_newest(
+        client.Request(node, as_json), limit=limit, suspect=suspect
+    )
 
 
 @task_app.command()

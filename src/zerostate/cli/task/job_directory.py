@@ -4,7 +4,7 @@ import fcntl
 import json
 import os
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -18,6 +18,7 @@ JOURNAL_NAME: Final = ".zerostate-job"
 """JSON Lines file with a header, the input root and the trace context.
 
 Each attempt adds its reservation before it is submitted, and its outcome when it ends.
+The outcome is followed by its executor, unless a spot check confirmed the output.
 Another header starts the job of a changed program.
 """
 
@@ -103,6 +104,7 @@ class JobDirectory:
         prices: Price of each paid task of earlier runs, by id.
         unsettled: Label and reservation of the other tasks of earlier runs, by id.
         trace_headers: Context of the first run's span, if there was one.
+        suspects: The executors that have failed a spot check.
     """
 
     def __init__(self, directory: Path, journal: BinaryIO, fingerprint: str) -> None:
@@ -111,6 +113,8 @@ class JobDirectory:
         self._latest: Final[dict[str, Entry]] = {}
         self._input_root: str | None = None
         self._has_files = False
+        self._unchecked: Final[dict[str, str]] = {}
+        self.suspects: Final[set[str]] = set()
         self.job_id = ""
         self.trace_headers: Mapping[str, object] | None = None
         self.prices: Final[dict[str, int]] = {}
@@ -141,9 +145,14 @@ class JobDirectory:
                         # The same id is submitted again if the node never had the task.
                         reservations.pop(task_id, None)
                         self._add_price(task_id, price)
+                    case {"label": str(label), "unchecked": str(executor)}:
+                        self._unchecked[label] = executor
+                    case {"suspect": str(executor)}:
+                        self.suspects.add(executor)
                     case fields:
                         entry = Entry(**fields)
                         self._latest[entry.label] = entry
+                        self._unchecked.pop(entry.label, None)
                         reservations.pop(entry.task_id, None)
                         self._add_price(entry.task_id, entry.price)
         self.unsettled: Final = {
@@ -165,6 +174,7 @@ class JobDirectory:
         """Start a job. Of an earlier program's job, only the unsettled tasks remain."""
         self.job_id, self.trace_headers, self._input_root = job_id, None, None
         self._latest.clear()
+        self._unchecked.clear()
         self.prices.clear()
 
     def _add_price(self, task_id: str, price: int) -> None:
@@ -214,6 +224,19 @@ class JobDirectory:
         path = self._directory / entry.label
         return path.is_file() and path.stat().st_size == entry.output_bytes
 
+    def suspect_outputs(self) -> dict[str, str]:
+        """Return the executor of each unchecked output of `suspects`, by label."""
+        return {
+            label: executor
+            for label, executor in sorted(self._unchecked.items())
+            if executor in self.suspects
+        }
+
+    def record_suspects(self, executors: Iterable[str]) -> None:
+        for executor in set(executors) - self.suspects:
+            self.suspects.add(executor)
+            self._log({"suspect": executor})
+
     def record_trace(self, headers: Mapping[str, object] | None) -> None:
         if self.trace_headers is None and headers:
             self.trace_headers = headers
@@ -244,9 +267,21 @@ class JobDirectory:
                 path.unlink(missing_ok=True)
             ids = (attempt.number, attempt.task_id)
             entry = Entry(label, input_sha256, *ids, attempt.price, size_bytes)
-            self._append(asdict(entry))
+            self._append_outcome(entry, attempt)
         except OSError as exc:
             raise OutputError(f"{exc.filename or path}: {exc.strerror}") from exc
+
+    def _append_outcome(self, entry: Entry, attempt: Attempt) -> None:
+        check = attempt.spot_check
+        if check is not None:
+            self.record_suspects(executor for executor, _ in check.mismatches)
+        if attempt.failure or (check and check.verdict == "confirmed"):
+            self._unchecked.pop(entry.label, None)
+            self._append(asdict(entry))
+        else:
+            executor = self._unchecked[entry.label] = str(attempt.task.get("executor"))
+            # A separate line, because earlier releases skip an entry with unknown fields.
+            self._append(asdict(entry), {"label": entry.label, "unchecked": executor})
 
     def _save(self, path: Path, attempt: Attempt) -> int:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -261,8 +296,9 @@ class JobDirectory:
         except OSError as exc:
             raise OutputError(f"{self._directory}: {exc.strerror}") from exc
 
-    def _append(self, document: Mapping[str, object]) -> None:
-        self._journal.write(json.dumps(document).encode() + b"\n")
+    def _append(self, *documents: Mapping[str, object]) -> None:
+        for document in documents:
+            self._journal.write(json.dumps(document).encode() + b"\n")
         self._journal.flush()
 
 

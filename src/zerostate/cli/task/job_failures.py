@@ -1,6 +1,6 @@
-"""The failed inputs of ``task map``, grouped by cause."""
+"""The failed inputs of ``task map`` by cause, and its suspect outputs by executor."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, final
 
 from zerostate._base.failures import Failure
@@ -82,9 +82,7 @@ class JobFailures:
         groups = self._by_size()
         for group in groups[:MAX_GROUPS]:
             first = group[0]
-            labels = ", ".join(failed.label for failed in group[:MAX_LABELS])
-            if len(group) > MAX_LABELS:
-                labels += f" and {len(group) - MAX_LABELS} more"
+            labels = _abridged([failed.label for failed in group])
             yield one_line(f"failed: {labels}")
             yield one_line(f"  {first.label}: {first.failure.message}")
             for line in first.stderr.splitlines():
@@ -96,3 +94,22 @@ class JobFailures:
 
     def _by_size(self) -> list[list[FailedInput]]:
         return sorted(self._groups.values(), key=len, reverse=True)
+
+
+def suspect_output_lines(
+    outputs: Mapping[str, str], named: Callable[[str], str]
+) -> Iterator[str]:
+    """Describe the result of `JobDirectory.suspect_outputs`."""
+    for executor in sorted(set(outputs.values())):
+        labels = [label for label in outputs if outputs[label] == executor]
+        yield one_line(
+            f"warning: {named(executor)} returned a wrong result, and these of its"
+            f" outputs were not checked: {_abridged(labels)}"
+        )
+    if outputs:
+        yield "  add --redo-suspect to run them again; --json lists them as suspect_outputs"
+
+
+def _abridged(labels: Sequence[str]) -> str:
+    text, more = ", ".join(labels[:MAX_LABELS]), len(labels) - MAX_LABELS
+    return f"{text} and {more} more" if more > 0 else text

@@ -5,7 +5,7 @@ import hashlib
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -27,12 +27,18 @@ from zerostate.cli.output import (
     print_notes,
     print_text,
 )
+from zerostate.cli.responses import parse_optional
 from zerostate.cli.task.job_directory import (
     JobDirectory,
     label_inputs,
     open_job_directory,
 )
-from zerostate.cli.task.job_failures import FIRST_INPUTS, FailedInput, JobFailures
+from zerostate.cli.task.job_failures import (
+    FIRST_INPUTS,
+    FailedInput,
+    JobFailures,
+    suspect_output_lines,
+)
 from zerostate.cli.task.termination import run_until_stopped
 from zerostate.errors import InputFileError, PriceError, ZeroStateError
 from zerostate.jobs.control import ControlClient
@@ -64,6 +70,7 @@ def run_map(
     budget: int | None,
     as_json: bool,
     keep_going: bool = False,
+    redo_suspect: bool = False,
 ) -> int:
     """Run or resume a job, print its summary and return the exit code.
 
@@ -92,6 +99,11 @@ def run_map(
             job = _Job(client, runner, program, directory, span_params)
             if not keep_going and len(inputs) > FIRST_INPUTS:
                 job.first_labels = list(inputs)[:FIRST_INPUTS]
+            directory.record_suspects(
+                parse_optional(list[str], info.get("suspects")) or ()
+            )
+            if redo_suspect:
+                job.redone_labels = directory.suspect_outputs()
             job.error = run_until_stopped(job.run(inputs)) or job.error
     summary = job.summary(len(inputs))
     if as_json:
@@ -110,7 +122,8 @@ def run_map(
 
 def _peer_names(client: ControlClient) -> Response:
     with suppress(ZeroStateError):
-        info = asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
+        params = {"wait_for_names": True}
+        info = asyncio.run(client.call("info", params, timeout_s=RESPONSE_TIMEOUT_S))
         return object_field(info, "peer_names") or {}
     return {}
 
@@ -122,6 +135,7 @@ class _Job:
     Attributes:
         error: The failure that stopped the run early.
         first_labels: The inputs that stop a job without outputs if they all fail alike.
+        redone_labels: The inputs that run again although they have an output.
     """
 
     def __init__(
@@ -141,12 +155,12 @@ class _Job:
         self._active: Final[set[asyncio.Task[None]]] = set()
         self._failures: Final = JobFailures()
         self._executors: Final = Counter[str]()
-        self._unchecked: Final[dict[str, list[str]]] = {}
         self._started_s: Final = time.monotonic()
         self._trace: Response = {}
         self._resumed = 0
         self.completed = 0
         self.first_labels: Sequence[str] = ()
+        self.redone_labels: Container[str] = ()
         self.error: Failure | None = None
 
     async def run(self, inputs: Mapping[str, Path]) -> None:
@@ -220,10 +234,7 @@ class _Job:
         else:
             if attempt.failure is None:
                 self.completed += 1
-                executor = str(attempt.task.get("executor"))
-                self._executors[executor] += 1
-                if not (check := attempt.spot_check) or check.verdict != "confirmed":
-                    self._unchecked.setdefault(executor, []).append(label)
+                self._executors[str(attempt.task.get("executor"))] += 1
             elif part.is_hopeless or self.error is not None:
                 self._stop(attempt.failure)
             else:
@@ -236,7 +247,9 @@ class _Job:
         directory, number = self._directory, 1
         latest = directory.latest(label)
         if latest is not None:
-            is_done = latest.output_bytes is not None
+            is_done = (
+                latest.output_bytes is not None and label not in self.redone_labels
+            )
             is_current = is_done and latest.input_sha256 == input_sha256
             if is_current and directory.has_output(latest):
                 return None
@@ -250,6 +263,7 @@ class _Job:
             span=self._span,
             number=number,
             counted=directory.prices,
+            failed_on=sorted(directory.suspects),
             on_reserve=partial(directory.record_reservation, label),
         )
         _, part.committed = directory.unsettled.get(part.task_id, (label, 0))
@@ -314,7 +328,7 @@ class _Job:
             "spot_checks": dict(self._runner.spot_checks),
             "spot_check_cost": self._runner.check_cost,
             "mismatches": dict(self._runner.mismatches),
-            "suspect_outputs": self._suspect_outputs(),
+            "suspect_outputs": list(self._directory.suspect_outputs()),
             **({} if self.error is None else {"error": self.error.as_json()}),
         }
 
@@ -348,20 +362,11 @@ class _Job:
         for executor, results in self._runner.mismatches.most_common():
             noun = "result" if results == 1 else "results"
             yield f"warning: rejected and did not pay {results} {noun} of {named(executor)}"
-        if suspect := self._suspect_outputs():
-            yield (
-                f"warning: {len(suspect)} outputs of such executors were not checked;"
-                " --json lists them as suspect_outputs"
-            )
+        yield from suspect_output_lines(self._directory.suspect_outputs(), named)
         if url := self._trace.get("job_url"):
             yield one_line(f"View it at {url}")
         elif trace_id := self._trace.get("trace_id"):
             yield one_line(f"Trace {trace_id}")
-
-    def _suspect_outputs(self) -> list[str]:
-        """Return the unchecked outputs of executors that later failed a spot check."""
-        executors = self._runner.mismatches
-        return sorted(label for e in executors for label in self._unchecked.get(e, ()))
 
 
 @contextmanager

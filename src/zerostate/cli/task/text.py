@@ -113,6 +113,11 @@ def _spot_check_lines(response: Response) -> Iterator[Line]:
     if check is not None:
         for executor, reason in check.mismatches:
             yield one_line(f"rejected {executor}, not paid: {reason}"), True
+        if check.mismatches:
+            yield (
+                "list its unchecked results with: zerostate task list --suspect",
+                False,
+            )
         reason = (
             f" ({check.reason})"
             if check.verdict == "undecided" and check.reason
@@ -179,6 +184,13 @@ def list_lines(response: Response) -> Iterator[str]:
         yield from columns([_EXECUTED_TITLES, *map(_executed_row, executed)])
     if not (tasks or executing or executed):
         yield "No tasks. Use 'zerostate task submit' to submit one."
+
+
+def suspect_lines(response: Response) -> Iterator[str]:
+    if tasks := parse_response(_Tasks, response, "a list of tasks").tasks:
+        yield from columns([_TITLES, *map(_row, tasks)])
+    else:
+        yield "No unchecked results of executors that failed a spot check."
 
 
 def required_string(response: Response, name: str) -> str:

@@ -73,18 +73,23 @@ class Commands:
             **ChannelCommands(layers.payments.channels, trace_url).methods(),
         }
 
-    async def info(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
+    async def info(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         """Return the node's peer id, addresses, service name, process id and check mode.
 
         ``peer_names`` has the names in the private group, or else those that executors claim.
+        A short job ends before those arrive, so ``wait_for_names`` waits for them.
+        ``suspects`` are the executors that have recently failed a spot check.
         """
         group = self._layers.group
+        if group is None and params.get("wait_for_names"):
+            await self._spans.wait_for_names(self._peers.connected())
         return {
             "peer_id": self._peers.peer_id,
             "addresses": list(self._peers.addresses),
             "service_name": self._config.service_name,
             "pid": os.getpid(),
             "spot_check_by": self._config.spot_check_by,
+            "suspects": sorted(self._layers.requester.suspects()),
             "peer_names": {
                 **self._spans.names,
                 **(group.roster.members if group else {}),

@@ -72,6 +72,22 @@ class TaskRecord:
             return "done"
         return CANCELLED if self.error[0] == CANCELLED else "failed"
 
+    def summary(self) -> dict[str, object]:
+        """Return the fields of `TaskReport.summary` for a finished task."""
+        result = self.result or {}
+        return {
+            "program": _field(result, "task", "program"),
+            "executor": _field(result, "task", "executor"),
+            "price": _field(result, "receipt", "price"),
+        }
+
+    @property
+    def unchecked_executor(self) -> object:
+        """The executor whose result was accepted without a confirming spot check, if any."""
+        result = self.result or {}
+        is_confirmed = _field(result, "spot_check", "verdict") == "confirmed"
+        return None if is_confirmed else _field(result, "receipt", "executor")
+
     def wake(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
@@ -224,7 +240,7 @@ def _stage(document: object) -> Stage:
     raise StoreCorruptError("corrupt task record: invalid stage")
 
 
-def report_field(result: Mapping[str, object], part: str, name: str) -> object:
+def _field(result: Mapping[str, object], part: str, name: str) -> object:
     section = result.get(part)
     return section.get(name) if isinstance(section, dict) else None
 

@@ -28,7 +28,6 @@ from zerostate.node.control.record import (
     Stage,
     TaskRecord,
     TaskRecords,
-    report_field,
     result_or_raise,
 )
 from zerostate.node.control.server import (
@@ -189,9 +188,17 @@ class TaskCommands:
 
         ``executing`` lists the tasks that this node is running for other peers, and
         ``executed`` the latest that it has finished. ``waiting`` lists why tasks are queued.
+        ``suspect`` selects the unchecked results of executors that failed a spot check.
         """
         limit = integer(params, "limit", DEFAULT_LISTED, MAX_CACHED_RECORDS)
         records = await self._records.all()
+        if params.get("suspect"):
+            suspects = self._requester.suspects()
+            records = {
+                task_id: record
+                for task_id, record in records.items()
+                if record.unchecked_executor in suspects
+            }
         newest = sorted(
             ((task_id, record) for task_id, record in records.items() if record.stages),
             key=lambda item: item[1].stages[0].at_unix_ns,
@@ -218,17 +225,11 @@ class TaskCommands:
 
     def _summary(self, task_id: TaskId, task: TaskRecord) -> Mapping[str, object]:
         running = self._running.get(task_id)
-        result = task.result or {}
-        known = {
-            "program": report_field(result, "task", "program"),
-            "executor": report_field(result, "task", "executor"),
-            "price": report_field(result, "receipt", "price"),
-        }
         is_queued = self._requester.queue.queue_position(task_id) is not None
         return {
             "task_id": task_id,
             "state": "queued" if is_queued else task.state,
-            **(running.report.summary() if running else known),
+            **(running.report if running else task).summary(),
             "begun_unix_ns": task.stages[0].at_unix_ns,
         }
 

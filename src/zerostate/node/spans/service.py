@@ -54,6 +54,11 @@ SHUTDOWN_TIMEOUT_S: Final = 0.5
 
 MAX_NAMES: Final = 256
 
+NAMES_TIMEOUT_S: Final = 4 * SEND_INTERVAL_S
+"""Maximum wait for the first spans of peers, which have their names."""
+
+NAMES_POLL_S: Final = 0.05
+
 _MAX_REPORT_BYTES: Final = limits.MAX_FINISHED_BYTES + limits.MAX_RUNNING_BYTES + 1024
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -158,6 +163,13 @@ class SpanReturns(SpanExchange):
         journal = SpanJournal(path, recorder)
         provider.wrappers.update(dict.fromkeys(JOURNALLED_NAMES, journal.recording))
         return journal.serve(interval_s)
+
+    async def wait_for_names(self, connected: frozenset[PeerId]) -> None:
+        """Wait briefly until the `connected` peers that promised spans are in `names`."""
+        sharers = {peer_id for task in self._tasks for peer_id in task.sharers}
+        with trio.move_on_after(NAMES_TIMEOUT_S):
+            while (sharers & connected) - self.names.keys():  # noqa: ASYNC110  # brief and rare
+                await trio.sleep(NAMES_POLL_S)
 
     def running(self, task_id: str) -> tuple[RunningSpan, ...]:
         """Return the open spans that peers last reported for a task, parents first."""

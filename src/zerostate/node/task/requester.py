@@ -115,6 +115,7 @@ class Requester:
         self._assignments = Assignments(parts, self.late.take)
         self._selector = ExecutorSelector(parts, self._assignments)
         self.queue: Final = self._selector.queue
+        self.suspects: Final = parts.history.suspects
         self.offers_payment: Callable[[], bool] = lambda: True
         self._loading: Final = trio.Semaphore(MAX_LOADING)
 
