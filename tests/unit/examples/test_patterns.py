@@ -78,3 +78,8 @@ def test_phases_example_returns_results_and_records_task_ids(recorder):
         if span.name == "service.complex_operation"
     ]
     assert tasks == ["task-1", "task-2"]
+
+
+@pytest.mark.parametrize("path", PATTERNS, ids=lambda path: path.stem)
+def test_pattern_leaves_the_endpoint_to_the_environment(path):
+    assert "otlp_endpoint" not in path.read_text()

@@ -130,10 +130,6 @@ class JobDirectory:
                             f"--output-dir: {directory / JOURNAL_NAME} has the unsupported"
                             f" version {version!r}; specify a new directory"
                         )
-                    case {"trace_headers": dict(headers)}:
-                        self.trace_headers = headers
-                    case {"input_root": str(root)}:
-                        self._input_root = root
                     case {
                         "task_id": str(task_id),
                         "label": str(label),
@@ -145,16 +141,14 @@ class JobDirectory:
                         # The same id is submitted again if the node never had the task.
                         reservations.pop(task_id, None)
                         self._add_price(task_id, price)
-                    case {"label": str(label), "unchecked": str(executor)}:
-                        self._unchecked[label] = executor
-                    case {"suspect": str(executor)}:
-                        self.suspects.add(executor)
-                    case fields:
+                    case {"task_id": _} as fields:
                         entry = Entry(**fields)
                         self._latest[entry.label] = entry
                         self._unchecked.pop(entry.label, None)
                         reservations.pop(entry.task_id, None)
                         self._add_price(entry.task_id, entry.price)
+                    case document:
+                        self._restore(document)
         self.unsettled: Final = {
             task_id: reservation
             for task_id, reservation in reservations.items()
@@ -169,6 +163,18 @@ class JobDirectory:
                 {"version": _VERSION, "job_id": self.job_id, "program": fingerprint}
             )
             os.fsync(journal.fileno())
+
+    def _restore(self, document: object) -> None:
+        """Apply a line of the journal that does not affect the cost."""
+        match document:
+            case {"trace_headers": dict(headers)}:
+                self.trace_headers = headers
+            case {"input_root": str(root)}:
+                self._input_root = root
+            case {"label": str(label), "unchecked": str(executor)}:
+                self._unchecked[label] = executor
+            case {"suspect": str(executor)}:
+                self.suspects.add(executor)
 
     def _begin(self, job_id: str) -> None:
         """Start a job. Of an earlier program's job, only the unsettled tasks remain."""

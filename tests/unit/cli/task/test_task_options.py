@@ -40,6 +40,7 @@ def test_empty_or_overlapping_directory_is_rejected(package):
     [
         (options._parse_fuel, ["50G", "5e10", "50,000,000,000"], 5 * 10**10),
         (options._parse_memory, ["512MiB", "512m", "512Mi", "0.5 GiB"], 512 << 20),
+        (options._parse_max_output, ["16MiB", "16m"], 16 << 20),
         (options._parse_time, ["90", "90s", "1m30s", "1.5 minutes"], 90),
     ],
 )
