@@ -245,6 +245,9 @@ fields:
   TaskProgress.elapsedNano: time in this phase
   sharesTrace: "`true` if the trace has other tasks"
   isPhase: "`true` for an execution phase on the executor"
+  Stage.executor: set for a remote execution, whose phases follow it
+  TaskProgress.reason: why a queued task has no executor
+  Job.waiting: why tasks are queued, and which executors are compiling
   Stage.state: null once the span is exported
   receivers: only for gossip messages
   Figure.why: empty if confirmed

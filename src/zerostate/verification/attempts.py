@@ -14,6 +14,7 @@ from zerostate.verification.evidence import Evidence
 from zerostate.verification.span_selection import (
     is_finished,
     is_unsuccessful,
+    result_spans,
     without_subtrees,
 )
 from zerostate.verification.traces import Trace, TraceSpan
@@ -28,7 +29,7 @@ def without_bystanders(trace: Trace) -> Trace:
     evidence. The executor is taken from ``task.result``, which only the requester can
     report, and not from a receipt, which any peer can sign.
     """
-    results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
+    results = result_spans(trace)
     executor = _peer_of(results[-1]) if results else None
 
     def is_bystander(span: TraceSpan) -> bool:
@@ -49,7 +50,7 @@ def last_attempt(trace: Trace, evidence: Evidence) -> tuple[Trace, Evidence]:
     creation and execution spans of earlier guilds. A span or receipt that names an
     unknown executor or guild is retained, and so compared.
     """
-    results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
+    results = result_spans(trace)
     superseded = [span for span in results[:-1] if is_unsuccessful(span)]
     executors = {_peer_of(span) for span in superseded}
     executors -= {_peer_of(span) for span in results[-1:]}

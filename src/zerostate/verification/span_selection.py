@@ -26,6 +26,21 @@ def last_run(task: Trace) -> TraceSpan | None:
     )
 
 
+def result_spans(task: Trace) -> list[TraceSpan]:
+    """Return a task's ``task.result`` spans; the last one has the outcome.
+
+    A backup overlaps another execution, and either may win. The loser is cancelled, or
+    has failed earlier.
+    """
+
+    def decided_ns(span: TraceSpan) -> int:
+        has_outcome = is_finished(span) and not span.attributes.get(attr.CANCELLED)
+        return span.start_ns + (span.duration_ns if has_outcome else 0)
+
+    results = (span for span in task.spans if span.name == spans.TASK_RESULT.name)
+    return sorted(results, key=decided_ns)
+
+
 def without_subtrees(trace: Trace, is_root: Callable[[TraceSpan], bool]) -> Trace:
     """Return `trace` without the spans that match `is_root` and their descendants."""
     pending = [span.span_id for span in trace.spans if is_root(span)]

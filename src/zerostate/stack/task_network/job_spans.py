@@ -1,6 +1,6 @@
 """Reconstruction of a job's tasks and their executions from its spans."""
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -8,7 +8,9 @@ from itertools import pairwise
 from typing import Final
 
 from zerostate.errors import (
+    DeadlineError,
     ExecutorBusyError,
+    OutOfFuelError,
     SpotCheckError,
     TaskInterruptedError,
     WorkerLostError,
@@ -98,6 +100,17 @@ _EXECUTOR_FAULTS: Final = frozenset(
 )
 """Failures that have a receipt, but were not caused by the program."""
 
+_RETRIED_LIMITS: Final = frozenset({DeadlineError.code, OutOfFuelError.code})
+"""Failures of the program after which a client may retry with more fuel, or elsewhere."""
+
+PAYMENT_NAMES: Final = (
+    spans.PAYMENT_FLOW.name,
+    spans.PAYMENT_TRANSACTION.name,
+    spans.PAYMENT_VERIFY.name,
+)
+"""The spans whose success shows a task as paid. After a lost response, the payee or the
+next task completes the payment, long before the task has another ``payment.flow``."""
+
 
 @dataclass(slots=True)
 class Execution:
@@ -121,6 +134,12 @@ class Execution:
         return "completed" if span.state == "failed" and is_programs else span.state
 
     @property
+    def decided_ns(self) -> int:
+        """The sort key that puts the winner last if a backup overlaps an execution."""
+        has_outcome = self.span.state in {"completed", "failed"}
+        return self.span.end_ns if has_outcome else self.span.start_ns
+
+    @property
     def run_ns(self) -> int:
         return (
             self.span.duration_ns - self.time_ns("compiling") - self.time_ns("checking")
@@ -141,6 +160,8 @@ class JobTask:
     executions: list[Execution] = field(default_factory=list)
     payments: list[JobSpan] = field(default_factory=list)
     is_superseded: bool = False
+    failure_state: JobTaskState = "failed"
+    """The state of the task if it has failed and has no later attempt."""
 
     @property
     def run(self) -> JobSpan:
@@ -155,19 +176,26 @@ class JobTask:
         if has_result and self.price and is_paid_later:
             is_paid = any(span.state == "completed" for span in self.payments)
             return "completed" if is_paid else "unpaid"
-        if self.is_superseded and run.state == "failed":
-            return "retried"
+        if run.state == "failed":
+            return "retried" if self.is_superseded else self.failure_state
         is_queued = run.state == "running" and (
             not self.executions or self.executions[-1].state == "failed"
         )
+        if any(execution.state == "running" for execution in self.executions):
+            is_queued = False  # only its backup has failed
         return "queued" if is_queued else run.state
+
+    @property
+    def has_final_outcome(self) -> bool:
+        """Whether the program ended in a way that no client retries."""
+        has_receipt = any(e.state == "completed" for e in self.executions[-1:])
+        return has_receipt and self.run.text(attr.ERROR_TYPE) not in _RETRIED_LIMITS
 
     @property
     def wait_ns(self) -> int:
         """The time before the first execution, and between a failed one and the next."""
-        until_ns = (
-            self.executions[0].span.start_ns if self.executions else self.run.end_ns
-        )
+        starts_ns = (execution.span.start_ns for execution in self.executions)
+        until_ns = min(starts_ns, default=self.run.end_ns)
         return max(0, until_ns - self.first.start_ns) + sum(
             max(0, later.span.start_ns - earlier.span.end_ns)
             for earlier, later in pairwise(self.executions)
@@ -201,7 +229,7 @@ def tasks_of(own: Iterable[JobSpan], ordered: Sequence[JobSpan]) -> list[JobTask
             continue
         if span.name == spans.TASK_RUN.name:
             task.runs.append(span)
-        elif span.name == spans.PAYMENT_FLOW.name:
+        elif span.name in PAYMENT_NAMES:
             task.payments.append(span)
         elif span.name == spans.TASK_RESULT.name:
             executor = span.text(attr.PEER_ID)
@@ -211,9 +239,28 @@ def tasks_of(own: Iterable[JobSpan], ordered: Sequence[JobSpan]) -> list[JobTask
             )
             compilations = parts[executor][max(0, last - MAX_COMPILATIONS) : last]
             intervals = _phases(span, [*parts[task_id], *compilations])
-            task.executions.append(Execution(span, intervals, is_resumed))
+            execution = Execution(span, intervals, is_resumed)
+            insort(task.executions, execution, key=lambda each: each.decided_ns)
     _mark_retries(tasks.values())
     return list(tasks.values())
+
+
+def limit_failures(tasks: Iterable[JobTask], failed: int, *, is_running: bool) -> None:
+    """Show only the `failed` inputs that the client has given up on as failed.
+
+    The retry of any other waits behind the remaining inputs, or for the job's next run.
+    """
+    likeliest = sorted(
+        (task for task in tasks if task.state == "failed"),
+        key=lambda task: (
+            task.has_final_outcome,
+            task.first.count(attr.TASK_ATTEMPT) or 1,
+        ),
+        reverse=True,
+    )
+    for task in likeliest[failed:]:
+        if not task.has_final_outcome:
+            task.failure_state = "retried" if is_running else "unfinished"
 
 
 def _phases(result: JobSpan, parts: Iterable[JobSpan]) -> list[Interval]:

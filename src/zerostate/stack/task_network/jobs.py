@@ -8,7 +8,13 @@ from typing import Final
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.task_network.job_failures import group_failures
-from zerostate.stack.task_network.job_spans import Execution, JobSpan, JobTask, tasks_of
+from zerostate.stack.task_network.job_spans import (
+    Execution,
+    JobSpan,
+    JobTask,
+    limit_failures,
+    tasks_of,
+)
 from zerostate.stack.task_network.job_time import (
     Interval,
     attribute_time,
@@ -95,6 +101,9 @@ def job_details(
     own += (task.run for task in tasks)
     start_ns, end_ns = own[0].start_ns, max(span.end_ns for span in own)
     summary = _summary(runs) if runs else _without_runs(own, end_ns, now_ns)
+    if summary["failed"] is not None:
+        is_running = summary["state"] == "running"
+        limit_failures(tasks, summary["failed"], is_running=is_running)
     states = Counter(task.state for task in tasks if not task.is_superseded)
     checks_cost = sum(task.run.count(attr.RERUN_COST) or 0 for task in tasks)
     cost = str(sum(task.price for task in tasks) + checks_cost)
@@ -126,6 +135,7 @@ def job_details(
         "checksCost": str(checks_cost),
         "running": states["running"],
         "queued": states["queued"],
+        "waiting": _wait_reasons(tasks, ordered),
         "retried": sum(task.state == "retried" for task in tasks),
         "startTimeUnixNano": str(start_ns),
         "extentNano": end_ns - start_ns,
@@ -139,6 +149,20 @@ def job_details(
         ],
         "partial": False,
     }
+
+
+def _wait_reasons(tasks: Sequence[JobTask], rows: Iterable[JobSpan]) -> list[str]:
+    """Return the distinct reasons why unfinished tasks are not executing."""
+    queued = {task.run.text(attr.TASK_ID) for task in tasks if task.state == "queued"}
+    executors = {task.executor for task in tasks if task.state == "running"}
+    reasons = set()
+    for span in (row for row in rows if row.state == "running"):
+        is_compiling = span.name == spans.EXECUTION_COMPILE.name
+        if is_compiling and span.requester["peerId"] in executors:
+            reasons.add(f"{span.requester['service']} is compiling the module")
+        elif span.text(attr.TASK_ID) in queued:
+            reasons.add(span.text(attr.QUEUE_MESSAGE))
+    return sorted(reasons - {""})
 
 
 def _without_runs(tasks: Sequence[JobSpan], end_ns: int, now_ns: int) -> JobSummary:

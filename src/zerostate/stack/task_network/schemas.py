@@ -35,6 +35,7 @@ class TaskError(TypedDict):
 
 class TaskProgress(TypedDict):
     phase: str
+    reason: str | None
     spanId: str
     isStopped: bool
     elapsedNano: str
@@ -72,6 +73,8 @@ class Stage(TypedDict):
     name: str
     spanId: str
     isPhase: bool
+    isCancelled: bool
+    executor: Peer | None
     state: Literal["running", "abandoned", "ended"] | None
     service: str
     startTimeUnixNano: str
@@ -270,6 +273,7 @@ class Job(JobSummary):
     checksCost: str
     running: int
     queued: int
+    waiting: list[str]
     retried: int
     extentNano: int
     medianNano: int | None

@@ -1,11 +1,11 @@
 """The phase of a running task, or the phase in which a task stopped."""
 
 from zerostate.semconv import attributes as attr
-from zerostate.semconv import spans
 from zerostate.semconv.task_phases import EXECUTOR_PHASES, PHASES, phase_span
 from zerostate.stack.task_network.schemas import TaskProgress
 from zerostate.trace_analysis.program_errors import message_lines
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.verification.span_selection import result_spans
 from zerostate.verification.traces import Trace, TraceSpan
 
 
@@ -13,9 +13,9 @@ def progress_of(
     trace: Trace, executor: str | None, *, is_running: bool
 ) -> TaskProgress | None:
     """Describe the innermost open span of the requester or of the last `executor`."""
-    results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
+    results = result_spans(trace)
     # A lost executor's spans stay open while the requester looks for another.
-    has_moved_on = is_running and bool(results) and not _is_open(results[-1])
+    has_moved_on = is_running and bool(results) and not any(map(_is_open, results))
     by_name = {
         span.name: span
         for span in trace.spans
@@ -35,6 +35,7 @@ def progress_of(
     is_abandoned = span.attributes[STATE_ATTRIBUTE] == SpanState.ABANDONED
     return {
         "phase": PHASES[name],
+        "reason": str(span.attributes.get(attr.QUEUE_MESSAGE, "")) or None,
         "spanId": span.span_id,
         "isStopped": is_abandoned or not is_running,
         "elapsedNano": str(span.duration_ns),

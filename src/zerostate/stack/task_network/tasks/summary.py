@@ -14,7 +14,7 @@ from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 from zerostate.verification.field_comparison import judgement_of
 from zerostate.verification.reruns import RERUN_TEXT
-from zerostate.verification.span_selection import is_finished, last_run
+from zerostate.verification.span_selection import is_finished, last_run, result_spans
 from zerostate.verification.traces import Trace, TraceSpan
 from zerostate.verification.verdict import TraceVerdict
 
@@ -102,7 +102,7 @@ def peer(peer_id: object, services: Mapping[str, str]) -> Peer | None:
 
 def executor_of(trace: Trace) -> str | None:
     """Return the last executor reported by the requester, or else the execution span's peer."""
-    results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
+    results = result_spans(trace)
     if results:
         return str(results[-1].attributes.get(attr.PEER_ID))
     execution = first(trace, spans.EXECUTION_TASK)
@@ -140,7 +140,7 @@ def _state(
 def _error(trace: Trace, root: TraceSpan | None) -> TaskError | None:
     if root is None or root.status != "ERROR":
         return None
-    results = [span for span in trace.spans if span.name == spans.TASK_RESULT.name]
+    results = result_spans(trace)
     stderr = results[-1].attributes.get(attr.STDERR) if results else None
     code = str(root.attributes.get(attr.ERROR_TYPE, ""))
     error = TaskError(type=code, message=root.status_message)

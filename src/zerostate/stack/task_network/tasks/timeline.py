@@ -1,7 +1,8 @@
 """Task timeline: stages, guild, messages and resource limits."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any, Final
 
 from zerostate.errors import OutOfFuelError
@@ -33,6 +34,7 @@ MAX_ITEMS: Final = 200
 """Maximum messages and members reported; a typical task has a few dozen."""
 
 _MESSAGE: Final = spans.P2P_MESSAGE_CLIENT.name.partition("{")[0]
+_PHASES: Final = EXECUTOR_PHASES.keys() - {spans.EXECUTION_TASK.name}
 _EVENTS: Final = frozenset(
     (
         attr.EVENT_STDERR,
@@ -48,7 +50,7 @@ def timeline_of(trace: Trace) -> TaskTimeline:
     """Return a task's timeline as its spans report it, without verification."""
     services = services_of(trace)
     return {
-        "stages": list(_stages(trace)),
+        "stages": list(_stages(trace, services)),
         "programPhases": _program_phases(trace),
         "guild": _guild(trace, services),
         "messages": list(_messages(trace, services))[:MAX_ITEMS],
@@ -62,32 +64,51 @@ def _reported(source: TraceSpan | SpanEvent | None, key: str) -> Any:  # noqa: A
     return None if source is None else source.attributes.get(key)
 
 
-def _stages(trace: Trace) -> Iterator[Stage]:
-    """Yield the requester's sequential stages and the execution phases."""
-    root = first(trace, spans.TASK_RUN)
-    root_id = root.span_id if root else _missing_root(trace)
-    phases = EXECUTOR_PHASES.keys() - {spans.EXECUTION_TASK.name}
-    stages = [span for span in trace.spans if span.parent_span_id == root_id]
-    # Execution starts before the requester receives the acceptance.
-    names = [span.name for span in stages]
-    result_positions = [
-        position
-        for position, name in enumerate(names, 1)
-        if name == spans.TASK_RESULT.name
+def _stages(trace: Trace, services: Mapping[str, str]) -> Iterator[Stage]:
+    """Yield the requester's stages, each followed by the phases of its execution."""
+    runs = {span.span_id for span in trace.spans if span.name == spans.TASK_RUN.name}
+    roots = runs or {_missing_root(trace)}
+    stages = [
+        span
+        for span in trace.spans
+        if span.parent_span_id in roots and span.span_id not in runs
     ]
-    index = result_positions[-1] if result_positions else len(stages)
-    stages[index:index] = [span for span in trace.spans if span.name in phases]
-    for span in stages:
+    groups = [[stage] for stage in stages] + [[]]
+    for span in trace.spans:
+        if span.name in _PHASES:
+            groups[_stage_index(span, stages)].append(span)
+    for span in chain.from_iterable(groups):
         yield {
             "name": span.name,
             "spanId": span.span_id,
-            "isPhase": span.name in phases,
+            "isPhase": span.name in _PHASES,
+            "executor": peer(_executor_in(span), services),
+            "isCancelled": _reported(span, attr.CANCELLED) is True,
             "state": _reported(span, STATE_ATTRIBUTE),
             "service": span.service,
             "startTimeUnixNano": str(span.start_ns),
             "durationNano": str(span.duration_ns),
             "error": _reported(span, attr.ERROR_TYPE),
         }
+
+
+def _executor_in(stage: TraceSpan) -> object:
+    is_execution = stage.name == spans.TASK_RESULT.name
+    return stage.attributes.get(attr.PEER_ID) if is_execution else None
+
+
+def _stage_index(phase: TraceSpan, stages: Sequence[TraceSpan]) -> int:
+    """Return the index of the execution or local spot check with a phase, or the end."""
+    peer_id, found = phase.resource.get(attr.PEER_ID), len(stages)
+    for index, stage in enumerate(stages):
+        is_rerun = stage.name == spans.TASK_RERUN.name
+        runner = stage.resource.get(attr.PEER_ID) if is_rerun else _executor_in(stage)
+        if runner is not None and runner == peer_id:
+            found = index
+            # Compare with the end, because execution starts before the acceptance arrives.
+            if phase.start_ns <= stage.start_ns + stage.duration_ns:
+                break
+    return found
 
 
 def _program_phases(trace: Trace) -> list[ProgramPhase]:

@@ -123,10 +123,11 @@ def test_task_whose_payment_failed_counts_as_completed(stack):
     assert (job["completed"], job["tasks"][0]["state"]) == (1, "unpaid")
 
 
-def test_unpaid_task_is_completed_by_a_later_payment(stack):
+@pytest.mark.parametrize("name", ["flow", "transaction", "verify"])
+def test_unpaid_task_is_completed_by_a_later_payment(stack, name):
     run, result = task(10, "a", "bob")
     failed = task(10, "a", "bob", error=True)[0].status
-    flow = span(1, 50, "payment.flow", parent=10, attributes=result.attributes)
+    flow = span(1, 50, f"payment.{name}", parent=10, attributes=result.attributes)
     stack.export(of_peer("alice", replace(run, status=failed), result, flow))
 
     job = stack.client.get(JOB).json()
@@ -234,3 +235,33 @@ def test_task_that_lost_its_executor_is_queued_and_waits_again(stack):
     )
     stack.export(of_peer("alice", run, again))
     assert stack.client.get(JOB).json()["tasks"][0]["waitNano"] == 5000 * MS_NS
+
+
+def test_only_inputs_that_the_client_gave_up_on_are_failed(stack):
+    pending = task(10, "a", "bob", error=True)
+    stack.export(
+        of_peer("alice", *pending, *task(11, "b", "bob", attempt=3, error=True))
+    )
+
+    def outcome():
+        job = stack.client.get(JOB).json()
+        return job["failed"], [entry["state"] for entry in job["tasks"]]
+
+    stack.beat(of_peer("alice", job_run(inputs=9, failed=1)))
+    assert outcome() == (1, ["retried", "failed"])
+    stack.export(of_peer("alice", job_run(inputs=9, completed=0, failed=1)))
+    assert outcome() == (1, ["unfinished", "failed"])
+
+
+def test_job_and_task_report_why_they_wait(stack):
+    attributes = ((attr.TASK_ID, "task-10"), (attr.QUEUE_MESSAGE, "all are busy"))
+    queue = span(1, 50, "task.queue", parent=10, attributes=attributes)
+    accepted = task(11, "b", "bob-id")
+    stack.beat(of_peer("alice", job_run(), task(10, "a", "")[0], queue, *accepted))
+    stack.beat(of_peer("bob", span(1, 60, "execution.wasm.compile")))
+
+    job = stack.client.get(JOB).json()
+    queued = stack.client.get(JOB.replace("jobs", "tasks"), params={"task": "task-10"})
+
+    assert job["waiting"] == ["all are busy", "bob is compiling the module"]
+    assert queued.json()["progress"]["reason"] == "all are busy"

@@ -21,7 +21,7 @@ from zerostate.stack.running.readers import decode_rows
 from zerostate.stack.running.table import Entry
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.store.context.result_memory import attempt
-from zerostate.stack.task_network.job_spans import PHASES, JobSpan
+from zerostate.stack.task_network.job_spans import PAYMENT_NAMES, PHASES, JobSpan
 from zerostate.stack.task_network.jobs import job_details, job_summaries
 from zerostate.stack.task_network.schemas import Job, JobList
 from zerostate.stack.traceql.parser import parse
@@ -80,7 +80,7 @@ class JobsApi:
             self._reader,
             _in_trace(trace_id, f"{_named(_NAMES)} || ({phases})"),
             self._running.of_trace(trace_id),
-            (*_NAMES, *PHASES),
+            (*_NAMES, *PHASES, spans.TASK_QUEUE.name),
             self._running.clock.wall_ns(),
         )
         services = await self._services(trace_id, rows)
@@ -108,7 +108,7 @@ class JobsApi:
         self, trace_id: bytes, task_ids: Sequence[str]
     ) -> tuple[list[JobSpan], bool]:
         """Return the payment spans of tasks whose own spans do not show them as paid."""
-        condition = _named([spans.PAYMENT_FLOW.name])
+        condition = f"({_named(PAYMENT_NAMES)})"
         is_plain = all(task_id.replace("-", "").isalnum() for task_id in task_ids)
         if is_plain and len(task_ids) <= MAX_LISTED_IDS:
             condition += f' && span.{attr.TASK_ID} =~ "{"|".join(task_ids)}"'

@@ -116,6 +116,7 @@ function head(job) {
       h("strong", {}, groupDigits(job.cost ?? "0")),
       budget,
     ),
+    job.waiting.length > 0 && h("p", { "data-testid": "waiting" }, h("span", { class: "mark warn" }, "Waiting"), " ", untrustedText(job.waiting.join("; "))),
     job.summary && h("p", { "data-testid": "summary" }, job.summary),
     job.partial && h("p", {}, "The search reached its limit: the earliest tasks are missing from the figures below."),
     job.checksCost !== "0" && h("p", {}, `Spot checks by other executors cost ${groupDigits(job.checksCost)}, which the figures below do not include.`),

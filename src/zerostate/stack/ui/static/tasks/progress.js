@@ -4,7 +4,7 @@
 /** @import { TaskProgress, TaskSummary } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { h, untrustedText } from "../base/dom.js";
-import { duration } from "../base/format.js";
+import { duration, truncate } from "../base/format.js";
 import { peerName } from "../base/peers.js";
 import { poll } from "../base/poll.js";
 
@@ -33,6 +33,7 @@ export function progressSummary(progress) {
     "small",
     { class: "task-phase" },
     ` ${progress.isStopped ? "stopped while " : ""}${progress.phase}`,
+    progress.reason && h("span", {}, ": ", untrustedText(truncate(progress.reason, MAX_LIST_CHARS))),
     line && h("code", {}, untrustedText(line)),
   );
 }
@@ -45,7 +46,8 @@ export function progressCard({ progress, executor, traceId }) {
     "section",
     { class: "card task-progress", "data-testid": "progress" },
     h("h2", {}, progress.isStopped ? "Stopped while " : "Current phase: ", phase, " ", h("small", {}, `${progress.isStopped ? "last reported after" : "for"} ${duration(Number(progress.elapsedNano))}`)),
-    executor && h("p", {}, "Executor: ", peerName(executor)),
+    progress.reason && h("p", {}, "Waiting: ", untrustedText(progress.reason)),
+    !progress.reason && executor && h("p", {}, "Executor: ", peerName(executor)),
     stderrFigure(progress, MAX_LINES),
   );
 }

@@ -37,15 +37,16 @@ export function stagesCard(task) {
  * @param {number} totalNs
  */
 function stage(task, step, startNs, totalNs) {
+  const label = step.executor ? ["Execution on ", peerName(step.executor)] : [untrustedText(stageLabel(step.name))];
   const bar = h("span", { class: "stage-bar", "aria-hidden": "true" });
   bar.style.setProperty("--from", `${(100 * startNs) / totalNs}%`);
   bar.style.setProperty("--length", `${(100 * Number(step.durationNano)) / totalNs}%`);
   return h(
     "li",
     { class: `${step.isPhase ? "phase" : ""} ${step.error ? "failed" : ""}` },
-    h("a", { href: `/trace/${task.traceId}?span=${step.spanId}`, "data-nav": true, title: step.name }, untrustedText(stageLabel(step.name))),
+    h("a", { href: `/trace/${task.traceId}?span=${step.spanId}`, "data-nav": true, title: step.name }, ...label),
     h("span", { class: "stage-track" }, bar),
-    h("span", { class: "stage-time" }, duration(Number(step.durationNano)), step.state && step.state !== "ended" && h("span", { class: "mark warn" }, step.state), step.error && h("span", { class: "mark error" }, untrustedText(step.error))),
+    h("span", { class: "stage-time" }, duration(Number(step.durationNano)), step.state && step.state !== "ended" && h("span", { class: "mark warn" }, step.state), step.isCancelled && h("span", { class: "mark quiet" }, "cancelled"), step.error && h("span", { class: "mark error" }, untrustedText(step.error))),
   );
 }
 
