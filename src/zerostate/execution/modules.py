@@ -16,14 +16,20 @@ import tempfile
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final, final
 
 import trio
 
-from zerostate.errors import ConfigError, DeadlineError, ModuleError
+from zerostate.errors import (
+    ConfigError,
+    DeadlineError,
+    ExecutionError,
+    ModuleError,
+    WorkerLostError,
+)
 from zerostate.evidence.identity import Identity
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution.config import ExecutionConfig
@@ -281,6 +287,15 @@ class CompileCost:
     """Duration measured in the compiler process."""
 
 
+@dataclass(slots=True)
+class _Compilation:
+    key: str
+    result: bytes | ExecutionError
+    cost: CompileCost = field(default_factory=CompileCost)
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    ended: trio.Event = field(default_factory=trio.Event)
+
+
 @final
 class ModuleStore:
     """Compiles modules one at a time and caches the results.
@@ -298,6 +313,7 @@ class ModuleStore:
         self._failed = FailedModules()
         self._compile_lock = trio.Lock()
         self._cache_lock = trio.Lock()
+        self._running: _Compilation | None = None
 
     @property
     def counts(self) -> CacheCounts:
@@ -324,8 +340,8 @@ class ModuleStore:
         """Compile `module`, cache it under `key` and add the time spent to `cost`.
 
         Requests are serialised, and each has its own timeout. A cached failure is
-        raised immediately. On cancellation, the compiler process is killed and
-        replaced.
+        raised immediately. On cancellation, a compilation that has started continues for
+        the module's next task, unless another module needs the compiler first.
 
         Raises:
             ModuleError: The module is invalid.
@@ -338,14 +354,49 @@ class ModuleStore:
             if self._cache.contains(key) and (cached := await self.read_cached(key)):
                 return NativeCode(cached, was_cached=True)
             self._failed.check(key)
-            try:
-                code = await self._compile(module, stack_bytes, traceparent, cost)
-            except (ModuleError, DeadlineError) as exc:
-                self._failed.add(key, exc)
-                raise
-            async with self._cache_lock:
-                await trio.to_thread.run_sync(self._cache.write, key, code)
-        return NativeCode(code, was_cached=False)
+            running = self._running
+            if running is None or running.key != key or running.scope.cancel_called:
+                if running is not None:
+                    running.scope.cancel()
+                    await running.ended.wait()
+                aborted = WorkerLostError("the compilation was aborted")
+                running = self._running = _Compilation(key, aborted)
+                # A nursery would tie the runner to the trio task that opened it.
+                trio.lowlevel.spawn_system_task(
+                    self._compile_and_cache, running, module, stack_bytes, traceparent
+                )
+            await running.ended.wait()
+        cost.cpu_time_ns += running.cost.cpu_time_ns
+        cost.busy_ns += running.cost.busy_ns
+        if isinstance(running.result, ExecutionError):
+            raise running.result
+        return NativeCode(running.result, was_cached=False)
+
+    async def wait_idle(self) -> None:
+        """Wait until the current compilation, if any, has ended."""
+        if self._running is not None:
+            await self._running.ended.wait()
+
+    async def _compile_and_cache(
+        self, running: _Compilation, module: bytes, stack_bytes: int, traceparent: str
+    ) -> None:
+        try:
+            with running.scope:
+                code = await self._compile(
+                    module, stack_bytes, traceparent, running.cost
+                )
+                async with self._cache_lock:
+                    await trio.to_thread.run_sync(self._cache.write, running.key, code)
+                running.result = code
+        except ExecutionError as exc:
+            running.result = exc
+            if isinstance(exc, ModuleError | DeadlineError):
+                self._failed.add(running.key, exc)
+        except Exception:  # noqa: BLE001  # it would otherwise end the event loop
+            _log.exception("compilation of %s failed", running.key)
+        finally:
+            self._running = None
+            running.ended.set()
 
     async def _compile(
         self, module: bytes, stack_bytes: int, traceparent: str, cost: CompileCost

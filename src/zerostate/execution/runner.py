@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import final, overload
 
+import trio
+
 from zerostate.clock import Clock
 from zerostate.errors import ExecutionError, ExecutorBusyError, WorkerLostError
 from zerostate.evidence.identity import Identity
@@ -340,18 +342,20 @@ async def open_runner(
     with _open_cache(config, identity) as cache, closing(ForkServer()) as fork_server:
         pool = WorkerPool(config, fork_server, role="run", size=config.workers)
         compilers = WorkerPool(config, fork_server, role="compile", size=1)
+        modules = ModuleStore(config, cache, compilers)
         try:
             await pool.start()
             await compilers.start()
             # The compiler starts in the background; the first compilation waits for it.
             await pool.wait_ready()
-            modules = ModuleStore(config, cache, compilers)
             yield TaskRunner(
                 config, identity, pool, modules, tracer=tracer, clock=clock
             )
         finally:
             await pool.aclose()
             await compilers.aclose()
+            with trio.CancelScope(shield=True):
+                await modules.wait_idle()
 
 
 @contextmanager

@@ -109,7 +109,7 @@ class TaskInput(_message.Message):
     def __init__(self, module: _Optional[bytes] = ..., input: _Optional[bytes] = ..., piece: _Optional[bytes] = ...) -> None: ...
 
 class TaskResult(_message.Message):
-    __slots__ = ("task_id", "outcome", "message", "output", "receipt", "stderr", "stdout", "is_piece", "offset")
+    __slots__ = ("task_id", "outcome", "message", "output", "receipt", "stderr", "stdout", "is_piece", "offset", "is_compiling")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +119,7 @@ class TaskResult(_message.Message):
     STDOUT_FIELD_NUMBER: _ClassVar[int]
     IS_PIECE_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    IS_COMPILING_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     outcome: str
     message: str
@@ -128,7 +129,8 @@ class TaskResult(_message.Message):
     stdout: bytes
     is_piece: bool
     offset: int
-    def __init__(self, task_id: _Optional[str] = ..., outcome: _Optional[str] = ..., message: _Optional[str] = ..., output: _Optional[bytes] = ..., receipt: _Optional[bytes] = ..., stderr: _Optional[bytes] = ..., stdout: _Optional[bytes] = ..., is_piece: bool = ..., offset: _Optional[int] = ...) -> None: ...
+    is_compiling: bool
+    def __init__(self, task_id: _Optional[str] = ..., outcome: _Optional[str] = ..., message: _Optional[str] = ..., output: _Optional[bytes] = ..., receipt: _Optional[bytes] = ..., stderr: _Optional[bytes] = ..., stdout: _Optional[bytes] = ..., is_piece: bool = ..., offset: _Optional[int] = ..., is_compiling: bool = ...) -> None: ...
 
 class ReceiptShown(_message.Message):
     __slots__ = ("receipt",)

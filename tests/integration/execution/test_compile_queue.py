@@ -1,5 +1,7 @@
 """Compilation does not block tasks whose modules are already compiled."""
 
+import os
+import signal
 import time
 
 import pytest
@@ -61,7 +63,7 @@ async def test_module_loaded_in_worker_is_not_recompiled(bench, compiling):
 
 
 async def test_task_with_corrupt_cache_entry_releases_its_worker(
-    bench, tmp_path, compiling
+    bench, tmp_path, compiling, compiler_pid
 ):
     directory = tmp_path / "modules"
     async with bench.open(cache_dir=directory) as runner:
@@ -75,6 +77,7 @@ async def test_task_with_corrupt_cache_entry_releases_its_worker(
         async with compiling(runner, bench.order("sha256")):
             assert runner.cache_counts.refused == 1
             assert await run_and_get_origin(bench, runner) == "held"
+        os.kill(compiler_pid(runner), signal.SIGCONT)
         assert (await runner.execute(bench.order("sha256"))).output
 
 
@@ -102,6 +105,29 @@ async def test_queued_tasks_share_one_compilation(bench, runner, compiling):
         if span.name == "execution.wasm.compile"
     ]
     assert origins.count("compiled") == 1
+
+
+async def test_compilation_of_cancelled_task_serves_next_task(
+    bench, runner, compiling, compiler_pid
+):
+    pid = compiler_pid(runner)
+    async with compiling(runner, bench.order("sha256")):
+        pass
+    os.kill(pid, signal.SIGCONT)
+
+    assert (await runner.execute(bench.order("sha256"))).output
+    assert compiler_pid(runner) == pid
+
+
+async def test_compilation_of_cancelled_task_yields_to_another_module(
+    bench, runner, compiling
+):
+    async with compiling(runner, bench.order("sha256")):
+        pass
+    bench.recorder.clear()
+
+    assert await run_and_get_origin(bench, runner) == "compiled"
+    assert (await runner.execute(bench.order("sha256"))).output
 
 
 async def test_module_compiles_while_all_workers_are_busy(bench, tmp_path):

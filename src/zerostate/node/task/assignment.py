@@ -191,7 +191,7 @@ class Assignments:
     ) -> pb.TaskResult:
         """Wait for the result, and return it unverified with its output reassembled.
 
-        The deadline restarts with every input or output chunk. An executor that
+        The deadline restarts with every chunk and after compilation. An executor that
         disconnects during a transfer may reconnect and resume. Otherwise it is awaited
         for as long as it had been working, up to `DISCONNECT_GRACE_S`: waiting then
         costs at most as much as starting again.
@@ -230,7 +230,7 @@ class Assignments:
             nursery.start_soon(watch)
             while not assignment.ended.is_set():
                 wake()
-                until_s = assignment.last_progress_s + deadline_s
+                until_s = assignment.deadline_start_s + deadline_s
                 if trio.current_time() >= until_s:
                     break
                 with trio.move_on_at(
@@ -390,7 +390,7 @@ class Assignments:
             return pb.Ack().SerializeToString()
         is_duplicate = assignment.result is not None
         if result.is_piece:
-            assignment.heard.set()
+            assignment.hear(result)
             is_duplicate = is_duplicate or not assignment.output.add(result)
             if not is_duplicate and result.output:
                 assignment.last_progress_s = trio.current_time()

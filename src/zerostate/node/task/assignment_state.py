@@ -10,6 +10,7 @@ from zerostate.errors import (
     NotAMemberError,
     StoreUnavailableError,
 )
+from zerostate.execution.config import MAX_COMPILE_TIMEOUT_S
 from zerostate.ids import PeerId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.pending_tasks import ExpectedTask
@@ -92,6 +93,12 @@ class Assignment:
     last_progress_s: float = 0.0
     """Time at which the last input or output chunk was transferred."""
 
+    is_compiling: bool = False
+    """Whether the executor last reported that it is compiling the module."""
+
+    compiled_s: float | None = None
+    """Time at which compilation ended, or by which it must end."""
+
     def __post_init__(self) -> None:
         self.uncached = self.files
         self.output = OutputAssembler(self.files.manifest.limits.output_bytes)
@@ -101,6 +108,19 @@ class Assignment:
         """Whether a chunked transfer of the input or output is in progress."""
         is_sending = 0 < self.sent_bytes < self.uncached.size_bytes
         return is_sending or self.output.size_bytes > 0
+
+    @property
+    def deadline_start_s(self) -> float:
+        return max(self.last_progress_s, self.compiled_s or 0.0)
+
+    def hear(self, piece: pb.TaskResult) -> None:
+        """Record a probe or chunk. Compilation suspends the deadline once, for a limited time."""
+        self.heard.set()
+        self.is_compiling = piece.is_compiling
+        if self.is_compiling and self.compiled_s is None:
+            self.compiled_s = trio.current_time() + MAX_COMPILE_TIMEOUT_S
+        elif not self.is_compiling and self.compiled_s is not None:
+            self.compiled_s = min(self.compiled_s, trio.current_time())
 
     async def wait_persisted(self) -> None:
         """Wait until the result may be acknowledged, which makes the executor delete it.
@@ -116,6 +136,8 @@ class Assignment:
             raise StoreUnavailableError("failed to store the result; resend it")
 
     def transfer(self) -> str | None:
+        if self.is_compiling and self.result is None:
+            return "compiling the module"
         total_bytes = self.uncached.size_bytes
         if self.output.size_bytes:
             return f"{self.output.size_bytes / (1 << 20):.0f} MiB of output received"

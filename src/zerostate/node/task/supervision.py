@@ -24,7 +24,10 @@ from zerostate.node.task.transfer import (
     keep_dialling,
 )
 from zerostate.node.tracing import untraced
-from zerostate.p2p import PeerNode
+from zerostate.semconv import spans
+
+COMPILE_POLL_S: Final = 0.25
+"""Interval at which a task is checked for compilation; a shorter one is not reported."""
 
 _OUTAGE_REASONS: Final = frozenset({"creator_lost", "evicted"})
 """Ends of a guild that a disconnect causes, and that do not cancel its tasks."""
@@ -49,12 +52,13 @@ async def execute_supervised(
             nonlocal failure
             reason = await _wait_for_interruption(parts, order)
             if reason in _OUTAGE_REASONS:
-                await _wait_until_unwanted(parts.peers, order)
+                await _wait_until_unwanted(parts, order)
             else:
                 failure = GuildEndedError(reason)
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(supervise)
+        nursery.start_soon(_report_compilation, parts, order)
         try:
             with parts.guilds.at_work_for(order.guild_id):
                 execution = await parts.runner.execute(order)
@@ -64,6 +68,40 @@ async def execute_supervised(
     if execution is None and failure is not None:
         raise failure
     return execution
+
+
+async def _report_compilation(parts: ExecutorContext, order: TaskOrder) -> None:
+    """Probe the requester when compilation starts and ends, which suspends its deadline."""
+    reported = False
+    while True:
+        await trio.sleep(COMPILE_POLL_S)
+        is_compiling = _is_compiling(parts, order)
+        if not (is_compiling or reported):
+            return
+        if is_compiling != reported:
+            try:
+                with untraced():
+                    await _probe(parts, order)
+                reported = is_compiling
+            except P2PError as exc:
+                _logger.info("probe for %s failed: %s", order.task_id, exc)
+                await trio.sleep(PROBE_INTERVAL_S)
+
+
+def _is_compiling(parts: ExecutorContext, order: TaskOrder) -> bool:
+    return parts.runner.current_span(order.task_id) == spans.EXECUTION_COMPILE.name
+
+
+async def _probe(parts: ExecutorContext, order: TaskOrder) -> None:
+    probe = pb.TaskResult(
+        task_id=order.task_id, is_piece=True, is_compiling=_is_compiling(parts, order)
+    )
+    await parts.peers.request(
+        order.requester,
+        "task_result",
+        probe.SerializeToString(),
+        timeout_s=PROBE_INTERVAL_S,
+    )
 
 
 async def _wait_for_interruption(parts: ExecutorContext, order: TaskOrder) -> str:
@@ -91,21 +129,18 @@ async def _end_reason(guilds: GuildService, guild_id: GuildId) -> str:
     return view.end_reason or "unknown"
 
 
-async def _wait_until_unwanted(peers: PeerNode, order: TaskOrder) -> None:
+async def _wait_until_unwanted(parts: ExecutorContext, order: TaskOrder) -> None:
     """Probe the requester until it rejects the task or is silent for the grace period.
 
     The guild may not survive a disconnect, so it no longer signals cancellation. The
     probe is an empty output chunk, on which every version resumes waiting for the result.
     """
-    requester = order.requester
-    probe = pb.TaskResult(task_id=order.task_id, is_piece=True).SerializeToString()
+    peers, requester = parts.peers, order.requester
     with trio.move_on_after(DISCONNECT_GRACE_S) as grace, untraced():
         while True:
             await keep_dialling(peers, requester)
             try:
-                await peers.request(
-                    requester, "task_result", probe, timeout_s=PROBE_INTERVAL_S
-                )
+                await _probe(parts, order)
                 grace.deadline = trio.current_time() + DISCONNECT_GRACE_S
             except P2PError as exc:
                 _logger.info("probe for %s failed: %s", order.task_id, exc)
