@@ -30,13 +30,11 @@ from zerostate.node.submission import TaskFiles
 from zerostate.node.task.assignment_state import Assignment
 from zerostate.node.task.bids import Bid, BidRanking, agreed
 from zerostate.node.task.cancellation import cancel_task
-from zerostate.node.task.content_cache import shared_ranges, without_ranges
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.report import TaskReport, failure_of, is_no_response
 from zerostate.node.task.transfer import (
     DISCONNECT_GRACE_S,
     PROBE_INTERVAL_S,
-    input_for,
     keep_dialling,
     parse,
     wait_for_reconnect,
@@ -103,13 +101,15 @@ class Assignments:
         notes: TaskSpanRecorder,
         progress: Progress,
         is_direct: bool = False,
+        is_backup: bool = False,
     ) -> Assignment:
         """Try bidders in rank order until one accepts. The caller must call `release`.
 
         Stops after `MAX_UNRESPONSIVE` timeouts or `ASSIGNMENT_BUDGET_S`. Each failed attempt is
         reported to `progress` and `notes`; timeouts and declined bids also count in the
         executor history. Once the next bidder is tried, the previous one can no longer
-        accept. `is_direct` sends the request without gossip.
+        accept. `is_direct` sends the request without gossip. With `is_backup`, the
+        current executor keeps the task too.
 
         Raises:
             ExecutorBusyError: `MAX_ASSIGNED` tasks are already assigned.
@@ -137,9 +137,10 @@ class Assignments:
             report.executor = bid.executor
             notes.attempts(attempts)
             try:
-                return await self._send_request(
-                    guild_id, files, bid, report, is_direct=is_direct
+                assignment = self._add(
+                    guild_id, files, bid, report, is_backup=is_backup
                 )
+                return await self._send_request(assignment, is_direct=is_direct)
             except (
                 P2PError,
                 NotAMemberError,
@@ -158,12 +159,16 @@ class Assignments:
         assignment = self._assigned.get(task_id)
         return assignment is not None and assignment.returned.is_set()
 
-    def release(self, task_id: TaskId, guild_id: GuildId) -> PeerId | None:
+    def release(
+        self, task_id: TaskId, guild_id: GuildId, executor: PeerId | None = None
+    ) -> PeerId | None:
         """End the task's assignment in a guild; return its executor if it may still be working."""
-        assignment = self._assigned.get(task_id)
+        assignment = self._find(task_id, executor)
         if assignment is None or assignment.expected.guild_id != guild_id:
             return None
         del self._assigned[task_id]
+        if rival := assignment.rival:
+            self._assigned[task_id], rival.rival = rival, None
         assignment.taken.set()
         return None if assignment.result is not None else assignment.executor
 
@@ -276,17 +281,17 @@ class Assignments:
                 await assignment.heard.wait()
         return assignment.heard.is_set()
 
-    async def _send_request(
+    def _add(
         self,
         guild_id: GuildId,
         files: TaskFiles,
         bid: Bid,
         report: TaskReport,
         *,
-        is_direct: bool,
+        is_backup: bool,
     ) -> Assignment:
         previous = self._assigned.get(report.task_id)
-        if previous is not None and previous.returned.is_set():
+        if previous is not None and previous.returned.is_set() and not is_backup:
             raise NoExecutorError(f"{previous.executor} reconnected with the result")
         priced_files = replace(files, manifest=agreed(bid, files.manifest))
         expected = ExpectedTask(
@@ -300,14 +305,21 @@ class Assignments:
             input_bytes=len(files.input),
         )
         assignment = Assignment(priced_files, expected)
-        self._assigned[report.task_id] = assignment
-        request = _request(guild_id, assignment, report)
+        if is_backup:
+            assignment.back_up(previous)
+        else:
+            self._assigned[report.task_id] = assignment
+        return assignment
+
+    async def _send_request(
+        self, assignment: Assignment, *, is_direct: bool
+    ) -> Assignment:
         try:
             await self._parts.guilds.send_message(
-                guild_id,
-                bid.executor,
+                assignment.expected.guild_id,
+                assignment.executor,
                 "task_request",
-                request.SerializeToString(),
+                assignment.request().SerializeToString(),
                 confirmed=assignment.responded,
                 is_direct=is_direct,
             )
@@ -319,7 +331,7 @@ class Assignments:
         if assignment.accept_error is not None:
             raise assignment.accept_error
         if not assignment.is_accepted and assignment.result is not None:
-            raise failure_of(assignment.result, bid.executor)
+            raise failure_of(assignment.result, assignment.executor)
         return assignment
 
     def _is_offline(self, executor: PeerId, earlier: frozenset[PeerId]) -> bool:
@@ -351,7 +363,11 @@ class Assignments:
         self._lost_assignments.pop(assignment.expected.task_id, None)
         assignment.is_being_accepted = True
         pending = self._parts.pending.get(assignment.expected.task_id)
-        if pending is not None and not assignment.is_accepted:
+        if assignment.is_backup:
+            if not assignment.is_accepted and not assignment.scope.cancel_called:
+                # Only the winner may deliver late; it is persisted with its result.
+                self._parts.pending.cancel(assignment.expected.task_id)
+        elif pending is not None and not assignment.is_accepted:
             try:
                 # Persist before sending the input, so that the debt survives a restart.
                 await self._parts.pending.save(
@@ -364,15 +380,7 @@ class Assignments:
                 raise
         assignment.is_accepted, assignment.workers = True, accept.workers
         assignment.responded.set()
-        if (cached := list(accept.cached)) != assignment.cached:
-            assignment.uncached = without_ranges(assignment.files, cached)
-            assignment.cached = cached
-        piece = input_for(accept, assignment.uncached)
-        if accept.offset >= assignment.sent_bytes and piece.piece:
-            # Repeated requests for the same chunk must not extend the deadline.
-            assignment.sent_bytes = accept.offset + len(piece.piece)
-            assignment.last_progress_s = trio.current_time()
-        return piece.SerializeToString()
+        return assignment.next_input(accept).SerializeToString()
 
     async def _on_result(self, message: Message) -> bytes:
         result = parse(pb.TaskResult, message.body)
@@ -388,17 +396,8 @@ class Assignments:
         if assignment.returned.is_set() and result.outcome in _DUPLICATE_CODES:
             # This declines a repeated request, which raced with the executor's return.
             return pb.Ack().SerializeToString()
-        is_duplicate = assignment.result is not None
-        if result.is_piece:
-            assignment.hear(result)
-            is_duplicate = is_duplicate or not assignment.output.add(result)
-            if not is_duplicate and result.output:
-                assignment.last_progress_s = trio.current_time()
-        elif not is_duplicate:
-            assignment.output.complete(result)
-            assignment.result = result
-            assignment.responded.set()
-            assignment.ended.set()
+        assignment.claim(result)
+        is_duplicate = not assignment.receive(result)
         if self._lost_assignments.get(assignment.expected.task_id) is assignment:
             # No other executor can accept the task now; this one will be paid.
             self._assigned[assignment.expected.task_id] = assignment
@@ -422,26 +421,13 @@ class Assignments:
             return None
         return self._assignment_for(result.task_id, author)
 
+    def _find(self, task_id: TaskId, executor: PeerId | None) -> Assignment | None:
+        first = self._assigned.get(task_id)
+        both = filter(None, (first, first and first.rival))
+        return next((each for each in both if executor in (None, each.executor)), None)
+
     def _assignment_for(self, task_id: str, author: PeerId) -> Assignment:
-        assignment = self._assigned.get(TaskId(task_id))
-        if assignment is None or assignment.executor != author:
+        assignment = self._find(TaskId(task_id), author)
+        if assignment is None:
             raise NotAMemberError(f"{author} is not the executor of {task_id[:80]!r}")
         return assignment
-
-
-def _request(
-    guild_id: GuildId, assignment: Assignment, report: TaskReport
-) -> pb.TaskRequest:
-    files = assignment.files
-    return pb.TaskRequest(
-        task_id=report.task_id,
-        guild_id=guild_id,
-        manifest=assignment.manifest,
-        module_sha256=bytes.fromhex(files.manifest.module_sha256),
-        input_sha256=files.input_sha256,
-        module_bytes=len(files.module),
-        input_bytes=len(files.input),
-        trace_id=report.trace_id,
-        asks_again=True,
-        shared=shared_ranges(files),
-    )

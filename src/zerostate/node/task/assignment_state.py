@@ -9,14 +9,19 @@ from zerostate.errors import (
     ManifestError,
     NotAMemberError,
     StoreUnavailableError,
+    TaskEndedError,
 )
 from zerostate.execution.config import MAX_COMPILE_TIMEOUT_S
+from zerostate.execution.rerun import DETERMINISTIC
+from zerostate.guild import Membership
 from zerostate.ids import PeerId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.submission import TaskFiles
+from zerostate.node.task.content_cache import shared_ranges, without_ranges
 from zerostate.node.task.transfer import (
     OutputAssembler,
+    input_for,
 )
 
 
@@ -99,6 +104,17 @@ class Assignment:
     compiled_s: float | None = None
     """Time at which compilation ended, or by which it must end."""
 
+    is_backup: bool = False
+
+    rival: "Assignment | None" = field(default=None, repr=False, compare=False)
+    """The task's other assignment while it has a backup."""
+
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    """Cancelled when the task is left to the rival."""
+
+    claimed_s: float | None = None
+    """Time from which the task accepts only this executor's result."""
+
     def __post_init__(self) -> None:
         self.uncached = self.files
         self.output = OutputAssembler(self.files.manifest.limits.output_bytes)
@@ -122,6 +138,83 @@ class Assignment:
         elif not self.is_compiling and self.compiled_s is not None:
             self.compiled_s = min(self.compiled_s, trio.current_time())
 
+    def request(self) -> pb.TaskRequest:
+        files, expected = self.files, self.expected
+        return pb.TaskRequest(
+            task_id=expected.task_id,
+            guild_id=expected.guild_id,
+            manifest=expected.manifest,
+            module_sha256=bytes.fromhex(files.manifest.module_sha256),
+            input_sha256=files.input_sha256,
+            module_bytes=len(files.module),
+            input_bytes=len(files.input),
+            trace_id=expected.trace_id,
+            asks_again=True,
+            shared=shared_ranges(files),
+            is_backup=self.is_backup,
+        )
+
+    def next_input(self, accept: pb.TaskAccept) -> pb.TaskInput:
+        if (cached := list(accept.cached)) != self.cached:
+            self.uncached = without_ranges(self.files, cached)
+            self.cached = cached
+        piece = input_for(accept, self.uncached)
+        if accept.offset >= self.sent_bytes and piece.piece:
+            # Repeated requests for the same chunk must not extend the deadline.
+            self.sent_bytes = accept.offset + len(piece.piece)
+            self.last_progress_s = trio.current_time()
+        return piece
+
+    def receive(self, result: pb.TaskResult) -> bool:
+        """Record a result, chunk or probe; return False if it is a duplicate."""
+        is_duplicate = self.result is not None
+        if result.is_piece:
+            self.hear(result)
+            is_duplicate = is_duplicate or not self.output.add(result)
+            if not is_duplicate and result.output:
+                self.last_progress_s = trio.current_time()
+        elif not is_duplicate:
+            self.output.complete(result)
+            self.result = result
+            self.responded.set()
+            self.ended.set()
+        return not is_duplicate
+
+    def back_up(self, original: "Assignment | None") -> None:
+        """Become the rival of `original`, or raise `TaskEndedError` if it is too late."""
+        if original is None or original.claimed_s is not None:
+            raise TaskEndedError("the task no longer needs a backup")
+        self.is_backup, self.may_retry = True, original.may_retry
+        self.rival, original.rival = original, self
+
+    def claim(self, result: pb.TaskResult) -> None:
+        """Decide between the rivals when one announces or starts to send its result.
+
+        The first wins, unless it reports a failure that the other may not have.
+
+        Raises:
+            NotAMemberError: The rival has won.
+        """
+        is_probe = result.is_piece and not (result.outcome or result.output)
+        has_finished = self.is_accepted and not is_probe
+        if has_finished and self.claimed_s is None and not self.scope.cancel_called:
+            rival = self.rival
+            is_signed = result.is_piece or result.receipt
+            is_final = is_signed and result.outcome in ("", *DETERMINISTIC)
+            if rival and rival.is_contending and not is_final:
+                self.has_failed = True
+                self.scope.cancel()
+            else:
+                self.claimed_s = trio.current_time()
+                if rival is not None:
+                    rival.scope.cancel()
+        if self.is_accepted and self.scope.cancel_called:
+            raise NotAMemberError("another executor has taken over the task")
+
+    @property
+    def is_contending(self) -> bool:
+        return self.is_accepted and not self.scope.cancel_called
+
     async def wait_persisted(self) -> None:
         """Wait until the result may be acknowledged, which makes the executor delete it.
 
@@ -144,3 +237,11 @@ class Assignment:
         if not 0 < self.sent_bytes < total_bytes:
             return None
         return f"{self.sent_bytes >> 20} of {total_bytes >> 20} MiB sent"
+
+
+@final
+@dataclass(frozen=True, slots=True)
+class AcceptedTask:
+    guild: Membership | None
+    """None if the task was accepted before the node restarted."""
+    assignment: Assignment

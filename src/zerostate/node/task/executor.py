@@ -5,6 +5,7 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, TypeVar, final
 
+import trio
 from google.protobuf.message import DecodeError
 
 from zerostate.errors import (
@@ -34,7 +35,7 @@ from zerostate.node.task.cancellation import Cancellations
 from zerostate.node.task.context import ExecutorContext
 from zerostate.node.task.executing import ExecutingTasks
 from zerostate.node.task.executor_health import ExecutorHealth
-from zerostate.node.task.results import deliver_result
+from zerostate.node.task.results import ANNOUNCE_AFTER_S, deliver_result
 from zerostate.node.task.supervision import execute_supervised
 from zerostate.node.task.transfer import fetch_input, parse
 from zerostate.node.tracing import TaskTraces, record_cached
@@ -139,7 +140,7 @@ class Executor:
 
     async def _on_request(self, guild_id: GuildId, message: Message) -> None:
         request = _parse_request(message, guild_id)
-        requester = message.author
+        requester, started_s = message.author, trio.current_time()
         task_id = parse_task_id(request.task_id)
         # Await this first: there must be no checkpoint between the checks and the
         # start.
@@ -177,11 +178,13 @@ class Executor:
             # this rejection must not mark that result as delivered.
             await deliver_result(self._parts.peers, requester, result)
             return
+        is_long = trio.current_time() - started_s >= ANNOUNCE_AFTER_S
+        announces = is_long or request.is_backup
         with self._parts.results.sending(task_id):
             try:
                 with self._parts.tracer.trace_output(result):
                     is_wanted = await deliver_result(
-                        self._parts.peers, requester, result
+                        self._parts.peers, requester, result, announces=announces
                     )
             except RemoteError as exc:
                 if exc.remote_code == NotAMemberError.code:

@@ -172,6 +172,20 @@ class ExecutorPool:
             self._used_s = trio.current_time()
             self._wake()  # the next task may have left a free worker to this one
 
+    def acquire_idle(
+        self, task_id: TaskId, manifest: Manifest, among: Collection[PeerId]
+    ) -> tuple[Membership, PeerId] | None:
+        """Lease a free worker of a healthy executor without waiting; see `acquire`."""
+        if (guild := self._open_guild()) is None:
+            return None
+        for peer_id in self._candidates(guild, manifest, ()):
+            executor = self._executors.get(peer_id, _Executor())
+            is_idle = executor.is_free(trio.current_time()) and not executor.faults
+            if peer_id in among and is_idle:
+                self._executors.setdefault(peer_id, executor).tasks.add(task_id)
+                return guild, peer_id
+        return None
+
     def _has_turn(self, waiter: _Waiter, peer_id: PeerId) -> bool:
         """Return whether no task ahead of `waiter` is waiting for the executor."""
         position = waiter.position()
@@ -298,12 +312,17 @@ class ExecutorPool:
     def _is_capable(self, member: Member) -> bool:
         return set(self._needs) <= set(member.capabilities)
 
+    def _open_guild(self) -> Membership | None:
+        if self._guild_id is not None:
+            with suppress(GuildNotFoundError):
+                return self._parts.guilds.membership(self._guild_id)
+        return None
+
     async def _guild(self, until_s: float) -> Membership:
         guilds = self._parts.guilds
         async with self._forming:
-            if self._guild_id is not None:
-                with suppress(GuildNotFoundError):
-                    return guilds.membership(self._guild_id)
+            if (guild := self._open_guild()) is not None:
+                return guild
             guild = await guilds.create(
                 wanted=self._wanted,
                 members=1,

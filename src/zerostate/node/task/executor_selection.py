@@ -21,7 +21,7 @@ from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node.progress import BufferedProgress, Progress
 from zerostate.node.submission import StoredFiles, TaskFiles, TaskSubmission
 from zerostate.node.task.assignment import Assignments
-from zerostate.node.task.assignment_state import Assignment
+from zerostate.node.task.assignment_state import AcceptedTask, Assignment
 from zerostate.node.task.bidding import Auction
 from zerostate.node.task.bids import BidRanking
 from zerostate.node.task.check_records import Ballot
@@ -79,14 +79,6 @@ class Task:
 
 
 @final
-@dataclass(frozen=True, slots=True)
-class AcceptedTask:
-    guild: Membership | None
-    """None if the task was accepted before the node restarted."""
-    assignment: Assignment
-
-
-@final
 @dataclass(slots=True)
 class _Search:
     """The rejections that one task has received so far."""
@@ -107,6 +99,8 @@ class _Search:
 
     leased: PeerId | None = None
     """For the task of a job: the only candidate of the current attempt."""
+
+    is_backup: bool = False
 
     def record(self, refusal: ZeroStateError, guild: Membership, task: Task) -> None:
         self.last_refusal = refusal
@@ -186,6 +180,18 @@ class ExecutorSelector:
             trace_wait=partial(self._tracer.trace_queue, task.report.task_id),
         ) as entry:
             return await self._find_from(entry, task)
+
+    async def find_backup(self, task: Task, among: set[PeerId]) -> AcceptedTask | None:
+        """Offer a running task to an idle executor, if any; see `find` for the errors."""
+        pool, manifest = self._pool(task), task.files.manifest
+        lease = (
+            pool.acquire_idle(task.report.task_id, manifest, among) if pool else None
+        )
+        if lease is None:
+            return None
+        guild, task.report.executor = lease
+        search = _Search(leased=task.report.executor, is_backup=True)
+        return AcceptedTask(guild, await self._assign_or_leave(guild, task, search))
 
     @contextmanager
     def at_work(self, hired: AcceptedTask, task: Task) -> Iterator[None]:
@@ -352,7 +358,8 @@ class ExecutorSelector:
         except BaseException as exc:
             if pool and search.leased and is_disk_refusal(exc):
                 pool.set_disk_refusal(search.leased, str(exc))
-            if pool and search.leased and self._assignments.has_returned(task_id):
+            has_returned = self._assignments.has_returned(task_id)
+            if pool and search.leased and has_returned and not search.is_backup:
                 # The lost executor's assignment is in the same guild, and must remain.
                 pool.release(task_id, search.leased, has_failed=False)
             else:
@@ -375,7 +382,7 @@ class ExecutorSelector:
     ) -> None:
         """Stop any executor that is still running the task, and end its guild or lease."""
         task_id, pool = task.report.task_id, self._pool(task)
-        at_work = self._assignments.release(task_id, guild_id)
+        at_work = self._assignments.release(task_id, guild_id, executor)
         if pool is None or executor is None:
             self._guilds.dissolve_soon(guild_id, at_work=at_work)
             return
@@ -400,6 +407,7 @@ class ExecutorSelector:
             notes=task.notes,
             progress=task.progress,
             is_direct=pool is not None and pool.is_established(best),
+            is_backup=search.is_backup,
         )
         text = f"{assignment.executor} took {report.task_id}"
         await task.progress("task.accepted", text)

@@ -13,8 +13,9 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.node.task.assignment import Assignments
+from zerostate.node.task.assignment_state import AcceptedTask
 from zerostate.node.task.cross_checks import repetition
-from zerostate.node.task.executor_selection import AcceptedTask, ExecutorSelector, Task
+from zerostate.node.task.executor_selection import ExecutorSelector, Task
 
 
 async def find_another(

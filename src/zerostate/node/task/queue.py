@@ -249,6 +249,10 @@ class TaskQueue:
                 del self._lines[needs]
             line.call()
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._entries
+
     def queue_position(self, task_id: TaskId) -> int | None:
         """Return the number of tasks ahead of a task, or None if it is not waiting."""
         entry = self._entries.get(task_id)

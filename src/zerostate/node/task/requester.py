@@ -34,12 +34,13 @@ from zerostate.node.submission import (
     read_files,
 )
 from zerostate.node.task.assignment import Assignments
-from zerostate.node.task.assignment_state import Assignment
+from zerostate.node.task.assignment_state import AcceptedTask, Assignment
+from zerostate.node.task.backups import Backups
 from zerostate.node.task.check_records import Ballot, load_checks
 from zerostate.node.task.completion import TaskCompletion
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.cross_checks import after_restart
-from zerostate.node.task.executor_selection import AcceptedTask, ExecutorSelector, Task
+from zerostate.node.task.executor_selection import ExecutorSelector, Task
 from zerostate.node.task.failover import find_another
 from zerostate.node.task.late_results import LateResults
 from zerostate.node.task.proof import TaskProofs
@@ -114,6 +115,7 @@ class Requester:
         )
         self._assignments = Assignments(parts, self.late.take)
         self._selector = ExecutorSelector(parts, self._assignments)
+        self._backups = Backups(parts, self._selector, self._run_by)
         self.queue: Final = self._selector.queue
         self.suspects: Final = parts.history.suspects
         self.offers_payment: Callable[[], bool] = lambda: True
@@ -330,30 +332,22 @@ class Requester:
             executors_left = 1  # the ballot starts another check if necessary
         for attempts_left in reversed(range(MAX_ATTEMPTS)):
             executors_left -= not accepted.assignment.returned.is_set()
-            assignment = accepted.assignment
-            assignment.may_retry = executors_left > 0 and attempts_left > 0
-            checks = self._parts.checks
-            try:
-                with (
-                    self._selector.at_work(accepted, task),
-                    checks.using(assignment.executor) if checks else nullcontext(),
-                ):
-                    await self._run_by(accepted, task)
-            except ZeroStateError as exc:
-                if not (assignment.needs_replacement and assignment.may_retry):
-                    raise
-                try:
-                    accepted = await reassign(accepted, exc)
-                except ZeroStateError:
-                    if assignment.result and assignment.executor in task.crashed:
-                        # It is the outcome after all, so archive and raise it.
-                        within = TraceCarrier.inject()
-                        await self._take(
-                            assignment.result, assignment, task.report, within
-                        )
-                    raise
-            else:
+            accepted.assignment.may_retry = executors_left > 0 and attempts_left > 0
+            accepted, failure = await self._backups.run(accepted, task)
+            if failure is None:
                 return
+            assignment = accepted.assignment
+            task.report.executor = assignment.executor
+            if not (assignment.needs_replacement and assignment.may_retry):
+                raise failure
+            try:
+                accepted = await reassign(accepted, failure)
+            except ZeroStateError:
+                if assignment.result and assignment.executor in task.crashed:
+                    # It is the outcome after all, so archive and raise it.
+                    within = TraceCarrier.inject()
+                    await self._take(assignment.result, assignment, task.report, within)
+                raise
 
     async def _run_by(self, accepted: AcceptedTask, task: Task) -> None:
         try:
@@ -384,6 +378,7 @@ class Requester:
                     assignment, task.submission.deadline_s
                 )
                 report.is_outstanding = False
+                await self._persist_winner(assignment)
                 # The client of a job retries this itself, under a new task id.
                 faults = (WorkerLostError.code, StoreUnavailableError.code)
                 is_crash = result.outcome in faults and not task.submission.job
@@ -411,6 +406,14 @@ class Requester:
             self._parts.history.record(executor, ending)
             raise
         self._parts.history.record(executor, classify_outcome(None, is_proved=True))
+
+    async def _persist_winner(self, assignment: Assignment) -> None:
+        """Record whose receipt a restart must expect, if the task has had a backup."""
+        store, expected = self._parts.pending, assignment.expected
+        pending = store.get(expected.task_id)
+        if pending is not None and pending.expected != expected:
+            assignment.is_persisted = False
+            await store.save(expected.task_id, replace(pending, expected=expected))
 
     async def _take(
         self,

@@ -62,6 +62,9 @@ RESULT_ATTEMPTS: Final = 3
 RESULT_TIMEOUT_S: Final = 36.0
 """Total timeout for all delivery attempts, and for a disconnected requester to reconnect."""
 
+ANNOUNCE_AFTER_S: Final = 2.0
+"""Run time from which a result is announced first, because the task may have a backup."""
+
 
 Send = Callable[[PeerId, pb.TaskResult], Awaitable[bool]]
 """Delivers a result. Returns False, having sent no output, if the requester declines it."""
@@ -265,10 +268,15 @@ def _scan(directory: Path) -> OrderedDict[TaskId, int]:
 
 
 async def deliver_result(
-    peers: PeerNode, requester: PeerId, result: pb.TaskResult
+    peers: PeerNode,
+    requester: PeerId,
+    result: pb.TaskResult,
+    *,
+    announces: bool = False,
 ) -> bool:
     """Deliver a new result; return whether the requester accepted it.
 
+    With `announces`, the requester can decline it unseen, and then owes nothing.
     Falls back to `deliver_late_result` if the requester disconnects.
 
     Raises:
@@ -279,10 +287,12 @@ async def deliver_result(
         # There is no receipt, so no payment is at stake.
         await _send(peers, requester, result)
         return True
-    if requester in peers.connected() and await _send_while_connected(
-        peers, requester, result
-    ):
-        return True
+    if requester in peers.connected():
+        is_wanted = await _send_while_connected(
+            peers, requester, result, announces=announces
+        )
+        if is_wanted is not None:
+            return is_wanted
     with trio.move_on_after(RESULT_TIMEOUT_S):
         await peers.wait_here(requester)
     return await deliver_late_result(peers, requester, result)
@@ -299,22 +309,29 @@ async def deliver_late_result(
     Raises:
         P2PError: See `deliver_result`.
     """
-    probe = pb.TaskResult(task_id=result.task_id, is_piece=True)
+    if is_wanted := await _announce(peers, requester, result):
+        await _send(peers, requester, result)
+    return is_wanted
+
+
+async def _announce(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> bool:
+    """Send a probe with the outcome; return whether the requester wants the result."""
+    probe = pb.TaskResult(task_id=result.task_id, outcome=result.outcome, is_piece=True)
     try:
-        await _send(peers, requester, probe)
+        with untraced():  # being overtaken is not an error
+            await _send(peers, requester, probe)
     except RemoteError as exc:
         if exc.remote_code != NotAMemberError.code:
             raise
         return False
-    await _send(peers, requester, result)
     return True
 
 
 async def _send_while_connected(
-    peers: PeerNode, requester: PeerId, result: pb.TaskResult
-) -> bool:
-    """Send a result; return whether it was acknowledged before the requester disconnected."""
-    is_delivered = False
+    peers: PeerNode, requester: PeerId, result: pb.TaskResult, *, announces: bool
+) -> bool | None:
+    """Send a result; return whether it was wanted, or None if the requester disconnected."""
+    is_delivered = None
     failure: ZeroStateError | None = None
     async with trio.open_nursery() as nursery:
 
@@ -324,8 +341,10 @@ async def _send_while_connected(
 
         nursery.start_soon(stop_when_lost)
         try:
-            await _send(peers, requester, result)
-            is_delivered = True
+            is_wanted = not announces or await _announce(peers, requester, result)
+            if is_wanted:
+                await _send(peers, requester, result)
+            is_delivered = is_wanted
         except ZeroStateError as exc:
             failure = exc
         nursery.cancel_scope.cancel()
