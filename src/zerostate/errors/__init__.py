@@ -15,6 +15,8 @@
       + RelayRefusedError*      the relay is full or cannot reach the peer
     . PeerDeniedError           blocked by the local allow, deny or ban list
     . PeerLostError             the peer disconnected during an operation
+    . OfflineError              all other peers stopped responding at once
+    . PacketLossError           a connection loses many packets
     . RequestTimeoutError*      the request timed out
     . RemoteError               the peer responded with an error
     . OverloadedError*          the local or the remote peer is at capacity
@@ -141,8 +143,10 @@ from zerostate.errors.node import TaskInterruptedError as TaskInterruptedError
 from zerostate.errors.node import TaskNotFoundError as TaskNotFoundError
 from zerostate.errors.p2p import MessageRefusedError as MessageRefusedError
 from zerostate.errors.p2p import MessageTooLargeError as MessageTooLargeError
+from zerostate.errors.p2p import OfflineError as OfflineError
 from zerostate.errors.p2p import OverloadedError as OverloadedError
 from zerostate.errors.p2p import P2PError as P2PError
+from zerostate.errors.p2p import PacketLossError as PacketLossError
 from zerostate.errors.p2p import PeerDeniedError as PeerDeniedError
 from zerostate.errors.p2p import PeerLostError as PeerLostError
 from zerostate.errors.p2p import PeerUnreachableError as PeerUnreachableError

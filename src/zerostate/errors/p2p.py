@@ -69,6 +69,18 @@ class PeerLostError(P2PError):
     code = "peer_lost"
 
 
+class OfflineError(P2PError):
+    """All other peers stopped responding at once. Only spans record this error."""
+
+    code = "offline"
+
+
+class PacketLossError(P2PError):
+    """A connection loses many of its packets. Only spans record this error."""
+
+    code = "packet_loss"
+
+
 class RequestTimeoutError(P2PError):
     """The request timed out; the peer may or may not have processed it."""
 

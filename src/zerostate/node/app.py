@@ -318,8 +318,7 @@ async def open_layers(
         debts = Debts(task_payments, archive, peers, clock)
         counts.append(debts.stats)
         background = await stack.enter_async_context(open_background())
-        checks = ExecutorChecks(peers, history, NodeTracer(provider))
-        start_clean(background, upkeep.run, "checking executors", checks.run)
+        checks = ExecutorChecks(peers, history, NodeTracer(provider), clock, group)
         parts = RequesterContext(
             peers=peers,
             guilds=guilds,
@@ -335,6 +334,12 @@ async def open_layers(
             checks=checks,
         )
         requester = Requester(parts, _spot_checker(config, parts, provider, background))
+        start_clean(
+            background,
+            upkeep.run,
+            "checking executors",
+            partial(checks.run, requester.queue.wait_reasons),
+        )
         requester.offers_payment = lambda: (
             config.payment and (group is None or group.roster.payment)
         )

@@ -151,10 +151,16 @@ class NodeTracer(LayerTracer):
         with self.span(spans.TASK_QUEUE, attributes), _attached(outer):
             yield
 
-    def trace_check(self, peer_id: PeerId) -> AbstractContextManager[Span]:
-        """Trace a check of whether an executor, or its relay, is usable."""
+    def trace_check(self, peer_id: PeerId, name: str) -> AbstractContextManager[Span]:
+        """Trace a check of an executor, its relay or the requester's own link."""
+        named = {attr.PEER_NAME: name} if name else {}
         return self.span(
-            spans.EXECUTOR_CHECK, {attr.PEER_ID: peer_id}, context=Context()
+            spans.EXECUTOR_CHECK, {attr.PEER_ID: peer_id, **named}, context=Context()
+        )
+
+    def trace_queue_check(self, requester: PeerId) -> AbstractContextManager[Span]:
+        return self.span(
+            spans.QUEUE_CHECK, {attr.PEER_ID: requester}, context=Context()
         )
 
     def record_leave(self, peer_id: PeerId) -> None:

@@ -76,6 +76,14 @@ class CircuitUsage:
 
 
 @dataclass(frozen=True, slots=True)
+class PacketCounts:
+    """The data packets that TCP has sent, and the retransmissions among them."""
+
+    sent: int = 0
+    resent: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class ConnectionPath:
     """Route of a connection to a peer."""
 
@@ -91,6 +99,9 @@ class ConnectionPath:
 
     circuit: CircuitUsage | None = field(default=None, compare=False)
     """Live usage of a relayed connection, if the transport measures it."""
+
+    packets: PacketCounts = field(default_factory=PacketCounts, compare=False)
+    """The totals of a direct connection; zero if the system does not report them."""
 
 
 class Stream(Protocol):
@@ -330,7 +341,7 @@ class Host(Protocol):
     def last_received_s(self, peer_id: PeerId) -> float:
         """Return the trio time at which data last arrived from a peer.
 
-        The result is negative infinity if the peer is disconnected or only relayed.
+        The result is negative infinity if the peer is disconnected.
         """
 
     async def subscribe(self, topic: str) -> None:

@@ -78,6 +78,7 @@ SENSITIVITY: Final[Mapping[str, Sensitivity]] = {
     "payment.tx_hash": "guild",
     "payment.verified": "public",
     "peer.id": "guild",
+    "peer.name": "guild",
     "peer.shares_spans": "public",
     "process.cpu.time_ns": "guild",
     "process.exit.code": "public",

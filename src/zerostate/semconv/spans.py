@@ -53,6 +53,7 @@ __all__ = [
     "PAYMENT_TRANSACTION",
     "PAYMENT_VERIFY",
     "PROGRAM_PHASE",
+    "QUEUE_CHECK",
     "REGISTERED",
     "TASK_QUEUE",
     "TASK_RERUN",
@@ -91,6 +92,11 @@ EXECUTOR_CHECK: Final = SpanSpec(
     "task.executor.check",
     "INTERNAL",
     "Check that an executor which the requester has used can still run tasks",
+)
+QUEUE_CHECK: Final = SpanSpec(
+    "task.queue.check",
+    "INTERNAL",
+    "Check that some task runs while others wait for an executor",
 )
 EXECUTOR_LEAVE: Final = SpanSpec(
     "task.executor.leave",
@@ -253,6 +259,7 @@ REGISTERED: Final[tuple[SpanSpec, ...]] = (
     TASK_TRANSFER_INPUT,
     TASK_TRANSFER_OUTPUT,
     EXECUTOR_CHECK,
+    QUEUE_CHECK,
     EXECUTOR_LEAVE,
     P2P_CONNECTION_ESTABLISH,
     P2P_HEALTH_CHECK,

@@ -1,22 +1,27 @@
 """Whether executors are usable: the requester's checks, and the executor's responses.
 
 A requester avoids an executor after its first failure, so its tasks show almost nothing of
-a fault. The spans of these checks show its reason and how long it lasts.
+a fault. The spans of these checks show its reason and how long it lasts. The requester also
+checks its own link, its relays and its queue, so that a fault of those blames no executor.
 
 Both messages reuse a registered type, because earlier releases end the stream on any other.
 """
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, final
 
 import trio
 
+from zerostate.clock import Clock
 from zerostate.errors import (
     MessageRefusedError,
+    NoExecutorError,
+    OfflineError,
     P2PError,
+    PacketLossError,
     PeerLostError,
     PeerUnreachableError,
     RemoteError,
@@ -27,15 +32,20 @@ from zerostate.errors import (
 )
 from zerostate.ids import PeerId
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.storage.history import ExecutorHistory
+from zerostate.node.group.service import Group
+from zerostate.node.storage.history import ExecutorHistory, Record
 from zerostate.node.tracing import NodeTracer, untraced
 from zerostate.p2p import Message, PeerNode
+from zerostate.p2p.links import Links
 from zerostate.units import format_duration
 
 POLL_INTERVAL_S: Final = 1.0
 
 CHECK_INTERVAL_S: Final = 10.0
 """An executor is checked after this time without a task, while others receive some."""
+
+MAX_CHECK_INTERVAL_S: Final = 60.0
+"""Relays and busy executors are checked this often, because only checks record their names."""
 
 RECHECK_INTERVAL_S: Final = 2.0
 RECHECK_S: Final = 60.0
@@ -49,149 +59,234 @@ SHUTDOWN_S: Final = 10.0
 
 LEAVE_TIMEOUT_S: Final = 1.0
 
-OFFLINE_S: Final = 5.0
-"""Connections that end within this time of each other have the same cause."""
+STALL_S: Final = 10.0
+BUSY_STALL_S: Final = 300.0
+"""Tasks are stalled if they wait this long while none runs. The second limit applies if an
+executor is usable, because it may be running the tasks of another requester."""
 
 _CRASHED: Final = (
     "it closed its connection without announcing a shutdown, as in a crash"
 )
 _SILENT: Final = "it stopped responding; it may be suspended, or have lost its network"
+_OFFLINE: Final = (
+    "all its peers stopped responding at once, so its own link is probably down"
+)
+
+
+@dataclass(slots=True)
+class _Schedule:
+    """The times of the checks of one subject."""
+
+    checked_s: float = -math.inf
+    failed_s: float = -math.inf
+
+    @property
+    def has_failed(self) -> bool:
+        return trio.current_time() - self.failed_s < RECHECK_S
+
+    def is_due(self, *, is_suspect: bool, interval_s: float | None = None) -> bool:
+        """Return whether to check now. Without `interval_s`, a healthy subject is skipped."""
+        if is_suspect or self.has_failed:
+            interval_s = RECHECK_INTERVAL_S
+        # A poll may be slightly early.
+        elapsed_s = trio.current_time() - self.checked_s + POLL_INTERVAL_S / 2
+        return interval_s is not None and elapsed_s >= interval_s
+
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Record a check, and suppress the error with which it fails."""
+        self.checked_s = trio.current_time()
+        try:
+            yield
+        except ZeroStateError:
+            self.failed_s = trio.current_time()
 
 
 @final
 @dataclass(slots=True)
-class _Executor:
+class _Executor(_Schedule):
     used_s: float = 0.0
-    due_s: float = 0.0
-    failed_s: float = -math.inf
     left_s: float = -math.inf
     tasks: int = 0
     is_checking: bool = False
 
-    relay: PeerId | None = None
-    is_silent: bool = False
-    """The route and the state of its connection, when that last existed."""
+    @property
+    def is_leaving(self) -> bool:
+        return trio.current_time() - self.left_s < SHUTDOWN_S
 
 
 @final
 class ExecutorChecks:
-    """Checks the executors that this peer has used, while it runs tasks."""
+    """Checks the executors that this peer has used, while it has tasks."""
 
     def __init__(
-        self, peers: PeerNode, history: ExecutorHistory, tracer: NodeTracer
+        self,
+        peers: PeerNode,
+        history: ExecutorHistory,
+        tracer: NodeTracer,
+        clock: Clock,
+        group: Group | None,
     ) -> None:
         self._peers: Final = peers
         self._history: Final = history
         self._tracer: Final = tracer
+        self._group: Final = group
+        self._links: Final = Links(peers, clock)
         self._executors: Final[dict[PeerId, _Executor]] = {}
-        self._used = trio.Event()
-        self._routes_s: dict[PeerId, float] = {}
-        """When each of the latest direct connections last existed."""
+        self._relays: dict[PeerId, _Schedule] = {}
+        self._own_link: Final = _Schedule()
+        self._queue: Final = _Schedule()
+        self._progress_s = trio.current_time()
+        """When a task last ran, or none was waiting."""
 
     @contextmanager
     def using(self, peer_id: PeerId) -> Iterator[None]:
         """Note that an executor works on a task for the duration of the block."""
-        executor = self._executors.setdefault(peer_id, _Executor())
+        now_s = trio.current_time()
+        executor = self._executors.setdefault(peer_id, _Executor(checked_s=now_s))
         executor.tasks += 1
-        executor.used_s = trio.current_time()
-        if not _has_failed(executor):
-            executor.due_s = executor.used_s + CHECK_INTERVAL_S
-        self._observe(peer_id, executor)
-        self._used.set()
+        executor.used_s = now_s
         try:
             yield
         finally:
             executor.tasks -= 1
-            executor.used_s = trio.current_time()
+            executor.used_s = self._progress_s = trio.current_time()
 
     def on_leave(self, peer_id: PeerId) -> None:
         """Record that an executor has announced its shutdown or is banned: no fault."""
         executor = self._executors.get(peer_id)
-        if executor is not None and not _is_leaving(executor):
+        if executor is not None and not executor.is_leaving:
             executor.left_s = trio.current_time()
             self._tracer.record_leave(peer_id)
 
-    async def run(self) -> None:
+    async def run(self, wait_reasons: Callable[[], Sequence[str]]) -> None:
+        """Check until cancelled. `wait_reasons` returns why tasks wait, if any do."""
         async with trio.open_nursery() as nursery:
             while True:
-                await self._used.wait()
-                self._observe_routes()
                 await trio.sleep(POLL_INTERVAL_S)
-                now_s, executors = trio.current_time(), self._executors
-                is_active = any(
-                    each.tasks or now_s - each.used_s < CHECK_INTERVAL_S
-                    for each in executors.values()
-                )
                 # Even without tasks, only polling tells a suspension from a crash.
-                if not executors:
-                    self._used = trio.Event()
-                for peer_id, executor in list(executors.items()):
-                    self._observe(peer_id, executor)
-                    if self._peers.access.refusal(peer_id):
-                        self.on_leave(peer_id)
-                    if _is_leaving(executor):
-                        if peer_id not in self._peers.connected():
-                            del executors[peer_id]
-                    elif not executor.tasks and now_s - executor.used_s > WATCH_S:
-                        del executors[peer_id]
-                    elif self._is_due(peer_id, executor, is_active=is_active):
+                self._links.observe()
+                self._forget_executors()
+                reasons = "; ".join(wait_reasons())
+                self._check_queue(reasons)
+                is_active = bool(reasons) or any(
+                    each.tasks or trio.current_time() - each.used_s < CHECK_INTERVAL_S
+                    for each in self._executors.values()
+                )
+                self._check_own_link(is_active=is_active)
+                self._check_relays(is_active=is_active)
+                for peer_id, executor in self._executors.items():
+                    if self._is_due(peer_id, executor, is_active=is_active):
                         executor.is_checking = True
                         nursery.start_soon(self._check, peer_id, executor)
 
-    def _observe(self, peer_id: PeerId, executor: _Executor) -> None:
-        if (path := self._peers.path(peer_id)) is not None:
-            executor.relay = path.relay
-            executor.is_silent = peer_id not in self._peers.responsive()
+    def _forget_executors(self) -> None:
+        for peer_id, executor in list(self._executors.items()):
+            if self._peers.access.refusal(peer_id):
+                self.on_leave(peer_id)
+            has_left = executor.is_leaving and peer_id not in self._peers.connected()
+            unused_s = 0 if executor.tasks else trio.current_time() - executor.used_s
+            if has_left or unused_s > WATCH_S:
+                del self._executors[peer_id]
 
-    def _observe_routes(self) -> None:
-        if connected := self._peers.connected():
-            now_s, known = trio.current_time(), self._routes_s.items()
-            self._routes_s = {p: at_s for p, at_s in known if now_s - at_s < OFFLINE_S}
-            for peer_id in connected:
-                if (path := self._peers.path(peer_id)) is not None:
-                    self._routes_s[path.relay or peer_id] = now_s
+    def _check_queue(self, reasons: str) -> None:
+        now_s = trio.current_time()
+        if not reasons or any(each.tasks for each in self._executors.values()):
+            self._progress_s = now_s
+        waited_s = now_s - self._progress_s
+        is_stalled = waited_s >= BUSY_STALL_S or (
+            waited_s >= STALL_S and not self._may_have_usable_executor()
+        )
+        if self._queue.is_due(is_suspect=is_stalled):
+            span = self._tracer.trace_queue_check(self._peers.peer_id)
+            with self._queue.checking(), span:
+                if is_stalled:
+                    raise NoExecutorError(f"tasks waited while none ran ({reasons})")
+
+    def _may_have_usable_executor(self) -> bool:
+        failed = {key for key, each in self._executors.items() if each.has_failed}
+        # Before its first task, a requester does not know which peers are executors.
+        return any(
+            len(self._history) == 0 or self._history.of(peer_id) != Record()
+            for peer_id in self._peers.connected() - failed
+        )
+
+    def _check_own_link(self, *, is_active: bool) -> None:
+        links = self._links
+        is_suspect = is_active and (links.is_offline or links.loss_ratio > 0)
+        if self._executors and self._own_link.is_due(is_suspect=is_suspect):
+            with self._checking(self._peers.peer_id, self._own_link):
+                if links.is_offline:
+                    raise OfflineError(_OFFLINE)
+                if links.loss_ratio:
+                    raise PacketLossError(
+                        f"it resent {_percent(links.loss_ratio)} of the packets to most of"
+                        " its peers, so its own link is probably at fault"
+                    )
+
+    def _check_relays(self, *, is_active: bool) -> None:
+        relays = {self._links.to(peer_id).relay for peer_id in self._executors}
+        self._relays = {e: self._relays.get(e, _Schedule()) for e in relays if e}
+        interval_s = MAX_CHECK_INTERVAL_S if is_active else None
+        for relay, schedule in self._relays.items():
+            error = self._link_error(relay)
+            if isinstance(error, PeerLostError):
+                # Only executors announce their shutdown.
+                error = PeerUnreachableError("it closed its connection")
+            is_suspect = is_active and error is not None
+            is_due = schedule.is_due(is_suspect=is_suspect, interval_s=interval_s)
+            if is_due and not self._links.to(relay).is_cut_off:
+                with self._checking(relay, schedule):
+                    if error:
+                        raise error
 
     def _is_due(self, peer_id: PeerId, executor: _Executor, *, is_active: bool) -> bool:
-        # If several connections end at once and none remains, this peer is offline.
-        is_offline = len(self._routes_s) > 1 and not self._peers.responsive()
-        if executor.is_checking or is_offline:
+        is_cut_off = self._links.to(peer_id).is_cut_off
+        if executor.is_checking or executor.is_leaving or is_cut_off:
             return False
-        is_time = trio.current_time() >= executor.due_s
-        if _has_failed(executor):
-            return is_time
-        return is_active and (is_time or peer_id not in self._peers.connected())
+        # A wrong result may be the last of its job.
+        is_suspect = peer_id in self._history.quarantined()
+        if not is_active:
+            return executor.is_due(is_suspect=is_suspect)
+        is_busy = trio.current_time() - executor.used_s < CHECK_INTERVAL_S
+        return executor.is_due(
+            is_suspect=is_suspect or self._link_error(peer_id) is not None,
+            interval_s=MAX_CHECK_INTERVAL_S if is_busy else CHECK_INTERVAL_S,
+        )
+
+    @contextmanager
+    def _checking(self, peer_id: PeerId, schedule: _Schedule) -> Iterator[None]:
+        name = self._group.roster.members.get(peer_id, "") if self._group else ""
+        with schedule.checking(), self._tracer.trace_check(peer_id, name):
+            yield
 
     async def _check(self, peer_id: PeerId, executor: _Executor) -> None:
-        started_s = trio.current_time()
         try:
-            with self._tracer.trace_check(peer_id), untraced():
-                await self._require_usable(peer_id, executor)
-        except ZeroStateError:
-            executor.failed_s = trio.current_time()
-            if executor.relay is not None:
-                with suppress(PeerUnreachableError):
-                    self._check_relay(executor.relay)
+            with self._checking(peer_id, executor), untraced():
+                await self._require_usable(peer_id)
         finally:
-            interval_s = (
-                RECHECK_INTERVAL_S if _has_failed(executor) else CHECK_INTERVAL_S
-            )
-            # The next poll may be slightly early.
-            executor.due_s = started_s + interval_s - POLL_INTERVAL_S / 2
             executor.is_checking = False
 
-    def _check_relay(self, relay: PeerId) -> None:
-        with self._tracer.trace_check(relay):
-            if relay not in self._peers.connected():
-                raise PeerUnreachableError("the relay is not connected")
+    def _link_error(self, peer_id: PeerId) -> P2PError | None:
+        link = self._links.to(peer_id)
+        if peer_id not in self._peers.connected():
+            if not link.is_silent:
+                return PeerLostError(_CRASHED)
+            if self._peers.connected():
+                return RequestTimeoutError(_SILENT)
+            return RequestTimeoutError(f"{_SILENT}, unless the requester is offline")
+        if link.loss_ratio and not self._links.loss_ratio:
+            return PacketLossError(
+                f"{_percent(link.loss_ratio)} of the packets to it had to be resent"
+            )
+        return None
 
-    async def _require_usable(self, peer_id: PeerId, executor: _Executor) -> None:
+    async def _require_usable(self, peer_id: PeerId) -> None:
         """Raise an error whose message says why an executor cannot run tasks."""
         if peer_id in self._history.quarantined():
             raise SpotCheckError("its result differed from that of a spot check")
-        if peer_id not in self._peers.connected():
-            if executor.is_silent:
-                raise RequestTimeoutError(_SILENT)
-            raise PeerLostError(_CRASHED)
+        if error := self._link_error(peer_id):
+            raise error
         try:
             report = await self._peers.health.check(peer_id)
             if self._peers.health.is_skewed(report):
@@ -211,12 +306,9 @@ class ExecutorChecks:
             raise RequestTimeoutError(_SILENT) from exc
 
 
-def _is_leaving(executor: _Executor) -> bool:
-    return trio.current_time() - executor.left_s < SHUTDOWN_S
-
-
-def _has_failed(executor: _Executor) -> bool:
-    return trio.current_time() - executor.failed_s < RECHECK_S
+def _percent(ratio: float) -> str:
+    """Round to steps of 5 %, so that the checks of one fault have few distinct messages."""
+    return f"about {5 * round(20 * ratio)} %"
 
 
 def respond_to_checks(peers: PeerNode, require_usable: Callable[[], None]) -> None:

@@ -98,11 +98,12 @@ class RelayedConnection(RawConnection):
             addresses=[Multiaddr(f"/p2p/{usage.relay}/p2p-circuit")],
         )
         self._usage = usage
-        self._opened_s = trio.current_time()
+        self._opened_s = self.last_received_s = trio.current_time()
 
     @override
     async def read(self, n: int | None = None) -> bytes:
         data = await super().read(n)
+        self.last_received_s = trio.current_time()
         self._record(len(data))
         return data
 

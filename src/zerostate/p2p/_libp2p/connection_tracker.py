@@ -11,7 +11,7 @@ from multiaddr import Multiaddr  # type: ignore[import-untyped]  # has no types
 from typing_extensions import override
 
 from zerostate.ids import PeerId
-from zerostate.p2p._libp2p.packets import remote_ipv6_address
+from zerostate.p2p._libp2p.packets import packet_counts, remote_ipv6_address
 from zerostate.p2p.host import ConnectionPath, HostListener
 
 if TYPE_CHECKING:
@@ -123,6 +123,7 @@ def path_of(conns: Collection[INetConn]) -> ConnectionPath | None:
         relay=PeerId(address.split("/")[2]) if _is_relayed(best) else None,
         address=address,
         dialled=best.direction is Direction.OUTBOUND,
+        packets=packet_counts(best.muxed_conn),
     )
 
 

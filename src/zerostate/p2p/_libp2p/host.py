@@ -37,7 +37,7 @@ from zerostate.p2p._libp2p.failures import (
 )
 from zerostate.p2p._libp2p.gate import ConnectionGate
 from zerostate.p2p._libp2p.gossip import ReportingRouter
-from zerostate.p2p._libp2p.packets import packets_of
+from zerostate.p2p._libp2p.packets import last_received_s
 from zerostate.p2p._libp2p.relay import Libp2pRelays
 from zerostate.p2p._libp2p.stream import Libp2pStream, open_stream
 from zerostate.p2p._libp2p.yamux import UnreadLimit
@@ -230,7 +230,8 @@ class Libp2pHost:
         return round_trip_s
 
     def last_received_s(self, peer_id: PeerId) -> float:
-        return max(map(_last_received_s, self._tracker.conns(peer_id)), default=-inf)
+        conns = self._tracker.conns(peer_id)
+        return max((last_received_s(each.muxed_conn) for each in conns), default=-inf)
 
     async def subscribe(self, topic: str) -> None:
         if topic in self._pubsub.topic_ids:
@@ -302,11 +303,6 @@ class Libp2pHost:
             async with trio.open_nursery() as nursery:
                 for peer_id in self._tracker.peers():
                     nursery.start_soon(self.disconnect, peer_id)
-
-
-def _last_received_s(conn: "INetConn") -> float:
-    packets = packets_of(cast("Yamux", conn.muxed_conn))
-    return -inf if packets is None else packets.last_received_s
 
 
 async def _drain(subscription: "ISubscriptionAPI") -> None:

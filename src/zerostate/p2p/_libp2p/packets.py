@@ -7,6 +7,10 @@ Without contention, none of them is needed.
 
 import logging
 import os
+import struct
+import sys
+from contextlib import suppress
+from math import inf
 from typing import Final, final
 
 import trio
@@ -22,14 +26,19 @@ from libp2p.security.noise.io import (
 from libp2p.security.secure_session import SecureSession
 from libp2p.stream_muxer.yamux.yamux import Yamux
 
+from zerostate.p2p._libp2p.circuit import RelayedConnection
 from zerostate.p2p._libp2p.failures import NETWORK_ERRORS, close_quietly
 from zerostate.p2p._libp2p.yamux import send_shielded, yamux_of
+from zerostate.p2p.host import PacketCounts
 
 RECEIVE_BYTES: Final = 64 << 10
 """Socket read size. At most this much ciphertext is buffered, plus one partial packet."""
 
 MAX_READS_PER_TURN: Final = 64
 """Maximum buffered reads (two per frame) between checkpoints."""
+
+_TCP_INFO: Final = struct.Struct("100xI52xI")
+"""``tcpi_total_retrans`` and ``tcpi_data_segs_out`` in Linux's ``struct tcp_info``."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -289,11 +298,34 @@ def remote_ipv6_address(muxed_conn: IMuxedConn) -> str:
     return f"/ip6/{ip}/tcp/{port}"
 
 
-def _socket_of(conn: Yamux) -> trio.socket.SocketType | None:
+def packet_counts(muxed_conn: IMuxedConn) -> PacketCounts:
+    socket = _socket_of(yamux_of(muxed_conn))
+    if sys.platform == "linux" and socket is not None:
+        with suppress(OSError, struct.error):
+            option = trio.socket.IPPROTO_TCP, trio.socket.TCP_INFO
+            resent, sent = _TCP_INFO.unpack(socket.getsockopt(*option, _TCP_INFO.size))
+            return PacketCounts(sent, resent)
+    return PacketCounts()
+
+
+def last_received_s(muxed_conn: IMuxedConn) -> float:
+    """Return the trio time at which bytes last arrived, directly or through a relay."""
+    conn = yamux_of(muxed_conn)
+    reader = packets_of(conn) or _raw_of(conn)
+    if isinstance(reader, NoisePacketIO | RelayedConnection):
+        return reader.last_received_s
+    return -inf
+
+
+def _raw_of(conn: Yamux) -> object:
     noise = getattr(conn.secured_conn, "conn", None)
     if not isinstance(noise, NoiseTransportReadWriter):
         return None
-    raw = noise.read_writer.read_write_closer
+    return noise.read_writer.read_write_closer
+
+
+def _socket_of(conn: Yamux) -> trio.socket.SocketType | None:
+    raw = _raw_of(conn)
     if not isinstance(raw, RawConnection) or not isinstance(raw.stream, TrioTCPStream):
         return None
     return raw.stream.stream.socket

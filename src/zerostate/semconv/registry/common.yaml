@@ -8,6 +8,12 @@ attributes:
     stability: development
     examples: ["12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"]
     annotations: {sensitivity: guild, constant: PEER_ID}
+  - key: peer.name
+    type: string
+    brief: The name of the remote peer in the roster of a private group.
+    stability: development
+    examples: [laptop]
+    annotations: {sensitivity: guild, constant: PEER_NAME}
   - key: peer.shares_spans
     type: boolean
     brief: >-

@@ -253,13 +253,25 @@ spans:
     kind: internal
     brief: Check that an executor which the requester has used can still run tasks
     note: >-
-      A trace of its own. The status message of a failed check is the reason. The relay of an
-      executor that fails its check is checked too.
+      A trace of its own. The status message of a failed check is the reason. The rest of the
+      route is checked too: the executor's relay, and the requester's own link.
     stability: development
     annotations: {constant: EXECUTOR_CHECK}
     entity_associations: [zerostate.peer]
     attributes:
-      - {ref: peer.id, brief: The executor or its relay., requirement_level: required}
+      - {ref: peer.id, brief: "The executor, its relay or the requester.", requirement_level: required}
+      - {ref: peer.name, requirement_level: recommended}
+      - ref_group: zerostate.outcome
+  - type: task.queue.check
+    name: {note: task.queue.check}
+    kind: internal
+    brief: Check that some task runs while others wait for an executor
+    note: A trace of its own, recorded only while the check fails and for a minute afterwards.
+    stability: development
+    annotations: {constant: QUEUE_CHECK}
+    entity_associations: [zerostate.peer]
+    attributes:
+      - {ref: peer.id, brief: The requester., requirement_level: required}
       - ref_group: zerostate.outcome
   - type: task.executor.leave
     name: {note: task.executor.leave}

@@ -1,0 +1,132 @@
+"""The recent state of a peer's connections, which shows where on a route a fault lies."""
+
+import math
+from collections import deque
+from dataclasses import dataclass, field
+from statistics import median
+from typing import Final, final
+
+import trio
+
+from zerostate.clock import Clock
+from zerostate.ids import PeerId
+from zerostate.p2p.host import PacketCounts
+from zerostate.p2p.limits import BoundedDict
+from zerostate.p2p.node import PeerNode
+from zerostate.units import NS_PER_S
+
+MAX_LINKS: Final = 4096
+
+SAME_CAUSE_S: Final = 5.0
+"""Connections that end within this time of each other have the same cause."""
+
+RECONNECT_S: Final = 60.0
+"""After an outage, each of the two hops of a route may wait 30 s for its next redial."""
+
+LOSS_OBSERVATIONS: Final = 15
+"""The number of observations over which packet loss is measured."""
+
+MIN_LOSS_RATIO: Final = 0.05
+MIN_RESENT_PACKETS: Final = 4
+"""TCP resends fewer packets than both of these when it probes for bandwidth."""
+
+
+@final
+@dataclass(slots=True)
+class Link:
+    """The connection to one peer, as it was when it last existed."""
+
+    seen_s: float = -math.inf
+    relay: PeerId | None = None
+    is_silent: bool = False
+
+    cut_off_s: float = -math.inf
+    """When its relay or the local network was last down, unless it has responded since."""
+
+    packets: PacketCounts = field(default_factory=PacketCounts)
+    increments: deque[PacketCounts] = field(
+        default_factory=lambda: deque(maxlen=LOSS_OBSERVATIONS)
+    )
+
+    @property
+    def is_cut_off(self) -> bool:
+        return trio.current_time() - self.cut_off_s < RECONNECT_S
+
+    @property
+    def loss_ratio(self) -> float | None:
+        """The share of recent packets that were resent: 0 if ordinary, None if unknown."""
+        sent = sum(each.sent for each in self.increments)
+        resent = sum(each.resent for each in self.increments)
+        if sent and resent >= max(MIN_RESENT_PACKETS, MIN_LOSS_RATIO * sent):
+            return resent / sent
+        return 0 if MIN_LOSS_RATIO * sent >= MIN_RESENT_PACKETS else None
+
+    def count(self, packets: PacketCounts) -> None:
+        # A new connection counts from zero.
+        before = self.packets if packets.sent >= self.packets.sent else PacketCounts()
+        self.increments.append(
+            PacketCounts(packets.sent - before.sent, packets.resent - before.resent)
+        )
+        self.packets = packets
+
+
+@final
+class Links:
+    """The links of one peer. The caller must `observe` them about once a second.
+
+    Attributes:
+        is_offline: Whether several direct connections fell silent together, and none
+            responds. A connection that was closed shows that the network works.
+        loss_ratio: The packet loss that most of several direct connections have, or 0.
+    """
+
+    def __init__(self, peers: PeerNode, clock: Clock) -> None:
+        self._peers: Final = peers
+        self._clock: Final = clock
+        self._links: Final[BoundedDict[PeerId, Link]] = BoundedDict(MAX_LINKS)
+        self._observed_ns = clock.wall_ns()
+        self._observed_s = -math.inf
+        self._resumed_s = -math.inf
+        self.is_offline = False
+        self.loss_ratio = 0.0
+
+    def to(self, peer_id: PeerId) -> Link:
+        return self._links.get(peer_id) or Link()
+
+    def observe(self) -> None:
+        now_s, responsive = trio.current_time(), self._peers.responsive()
+        # The wall clock, because the monotonic one stops while a machine sleeps.
+        now_ns = self._clock.wall_ns()
+        if now_ns - self._observed_ns > SAME_CAUSE_S * NS_PER_S:
+            self._resumed_s = now_s
+        for peer_id in self._peers.connected():
+            if (path := self._peers.path(peer_id)) is not None:
+                link = self._links[peer_id] = self.to(peer_id)
+                link.seen_s, link.relay = now_s, path.relay
+                link.is_silent = peer_id not in responsive
+                link.count(path.packets)
+        routes = self._latest_routes()
+        self.is_offline = len(routes) > 1 and all(each.is_silent for each in routes)
+        measured = [each.loss_ratio for each in routes if each.loss_ratio is not None]
+        lossy = [each for each in measured if each]
+        self.loss_ratio = median(lossy) if len(lossy) > max(1, len(measured) / 2) else 0
+        self._mark_cut_off(responsive)
+        self._observed_s, self._observed_ns = now_s, now_ns
+
+    def _latest_routes(self) -> list[Link]:
+        """Return the direct connections or, if there are none, those that ended last."""
+        direct = [each for each in self._links.values() if each.relay is None]
+        last_s = max((each.seen_s for each in direct), default=0)
+        return [each for each in direct if last_s - each.seen_s < SAME_CAUSE_S]
+
+    def _mark_cut_off(self, responsive: frozenset[PeerId]) -> None:
+        now_s = trio.current_time()
+        # Peers close their connections to a process that is suspended.
+        is_absent = self.is_offline or now_s - self._resumed_s < SAME_CAUSE_S
+        for peer_id, link in self._links.items():
+            lacks_relay = link.relay is not None and link.relay not in responsive
+            was_connected = self._observed_s - link.seen_s < SAME_CAUSE_S
+            if peer_id in responsive:
+                link.cut_off_s = -math.inf
+            elif (is_absent or lacks_relay) and (was_connected or link.is_cut_off):
+                link.cut_off_s = now_s
