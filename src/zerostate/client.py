@@ -5,6 +5,7 @@ Requires the ``cli`` and ``node`` extras, and a running node on this machine.
 
 import asyncio
 import concurrent.futures
+import logging
 import os
 import threading
 import time
@@ -37,6 +38,11 @@ from zerostate.jobs.span import JobSpan
 from zerostate.telemetry import TraceCarrier
 
 __all__ = ["Client", "Options", "TaskFuture", "TaskResult"]
+
+_WARN_INTERVAL_S: Final = 10.0
+"""Interval for checking whether tasks wait while none is running."""
+
+_logger: Final = logging.getLogger("zerostate.client")
 
 _Path = str | os.PathLike[str]
 _Result = TypeVar("_Result")
@@ -91,10 +97,20 @@ class TaskFuture(concurrent.futures.Future[TaskResult]):
     If the task fails, its exception is a `zerostate.errors.TaskFailedError`.
     """
 
-    def __init__(self, stop: Callable[["TaskFuture"], bool]) -> None:
+    def __init__(
+        self,
+        stop: Callable[["TaskFuture"], bool],
+        wait_reason: Callable[["TaskFuture"], str | None] = lambda _future: None,
+    ) -> None:
         super().__init__()
         self._stop = stop
+        self._wait_reason = wait_reason
         self._cancelling = threading.RLock()
+
+    @property
+    def waiting(self) -> str | None:
+        """Why the task is not executing yet, or None."""
+        return self._wait_reason(self)
 
     @override
     def cancel(self) -> bool:
@@ -140,6 +156,7 @@ class Client:
         self._job_id: Final = new_job_id()
         self._lock: Final = threading.Lock()
         self._is_shut_down = False
+        self._parts: Final[dict[TaskFuture, Part]] = {}
         # Both are used only on the event loop.
         self._tasks: Final[dict[TaskFuture, asyncio.Task[Attempt]]] = {}
         self._spans: Final[set[asyncio.Task[None]]] = set()
@@ -254,6 +271,7 @@ class Client:
             while others := asyncio.all_tasks() - {asyncio.current_task()}:
                 await asyncio.wait(others)
 
+        self._warn_if_stuck(None)
         self._loop.run_until_complete(drain())
         # `_stop` may have scheduled a call while the last task was finishing.
         with self._lock:
@@ -261,16 +279,26 @@ class Client:
         self._resolver.shutdown()
         self._loop.close()
 
+    def _wait_reason(self, future: TaskFuture) -> str | None:
+        part = self._parts.get(future)
+        return None if part is None else self._runner.wait_reason(part)
+
+    def _warn_if_stuck(self, earlier: str | None) -> None:
+        reasons = () if self._runner.running else self._runner.waiting.values()
+        if (reason := next(iter(reasons), None)) and earlier is None:
+            _logger.warning("tasks are waiting, and none is running: %s", reason)
+        self._loop.call_later(_WARN_INTERVAL_S, self._warn_if_stuck, reason)
+
     def _call(self, work: Coroutine[object, object, _Result]) -> _Result:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     def _schedule(self, parts: list[Part], span: JobSpan | None) -> list[TaskFuture]:
-        futures = [TaskFuture(self._stop) for _ in parts]
+        futures = [TaskFuture(self._stop, self._wait_reason) for _ in parts]
 
         async def start() -> None:
             for part, future in zip(parts, futures, strict=True):
-                part.span = span
-                task = self._tasks[future] = asyncio.create_task(self._runner.run(part))
+                part.span, self._parts[future] = span, part
+                task = self._tasks[future] = asyncio.create_task(self._run(part))
                 task.add_done_callback(partial(self._on_done, future))
             if span is not None:
                 self._trace_job(span, [self._tasks[future] for future in futures])
@@ -280,6 +308,12 @@ class Client:
                 raise RuntimeError("cannot schedule new tasks after shutdown")
             self._call(start())
         return futures
+
+    async def _run(self, part: Part) -> Attempt:
+        attempt = await self._runner.run(part)
+        if attempt.failure is not None and part.span is not None:
+            part.span.count_failure()
+        return attempt
 
     def _trace_job(self, span: JobSpan, tasks: list[asyncio.Task[Attempt]]) -> None:
         async def end() -> None:
@@ -297,7 +331,7 @@ class Client:
         ending.add_done_callback(self._spans.discard)
 
     def _on_done(self, future: TaskFuture, task: asyncio.Task[Attempt]) -> None:
-        del self._tasks[future]
+        del self._tasks[future], self._parts[future]
         if not task.cancelled():
             self._resolver.submit(_resolve, future, task.result)
 

@@ -193,10 +193,12 @@ def test_client_cancels_running_and_queued_tasks_free_of_charge(network):
         poll_until(lambda: executing(network) == 3)
         # Waiting behind the endless tasks keeps the guild alive.
         survivor = client.submit(WORD_COUNT, b"a\n")
+        poll_until(lambda: "executors are busy" in (survivor.waiting or ""))
         assert client.cancel(*futures)
         assert not concurrent.futures.wait(futures, timeout=0).not_done
         assert survivor.result(WAIT_S).output == b"1 1 2\n"
         assert not survivor.cancel()
+        assert survivor.waiting is None
     assert network.paid() - paid == survivor.result().price
 
 
@@ -256,3 +258,19 @@ def test_map_pays_each_input_once_despite_killed_processes(tmp_path_factory, vic
             poll_until(lambda: not list(network.node.glob("tasks/*/debt")))
             payees = (network.channels(name) for name in network.executors)
             assert sum(c["paid"] for listed in payees for c in listed) == 600
+
+
+def test_redo_suspect_runs_only_the_outputs_of_a_suspect_again(network, tmp_path):
+    expected = write_inputs(tmp_path, 4)
+    _, first = network.map(tmp_path)
+    suspect, count = first["executors"].popitem()
+    with (tmp_path / "out" / ".zerostate-job").open("a") as journal:
+        print(json.dumps({"suspect": suspect}), file=journal)
+
+    _, resumed = network.map(tmp_path)
+    code, redone = network.map(tmp_path, "--redo-suspect")
+
+    assert (len(resumed["suspect_outputs"]), resumed["cost"]) == (count, first["cost"])
+    assert (code, redone["completed_earlier"]) == (0, 4 - count)
+    assert redone["cost"] > first["cost"]
+    assert outputs(tmp_path) == expected

@@ -138,6 +138,8 @@ class Part:
     on_retry: Callable[[Attempt], None] = field(default=lambda _attempt: None)
     failed_on: list[str] = field(default_factory=list)
     """Executors of the failed attempts, which the node then avoids."""
+    is_running: bool = False
+    """Whether an executor has the current attempt."""
     is_stopping: bool = False
     """Whether a cancellation arrived too late to stop the current attempt."""
     is_hopeless: bool = False
@@ -198,6 +200,16 @@ class JobRunner:
     def cost(self) -> int:
         """Total price of the finished tasks, starting from the given amount."""
         return self._budget.cost
+
+    def wait_reason(self, part: Part) -> str | None:
+        """Return why an unfinished part is not executing, if known. Thread-safe."""
+        if part.task_id in self.compiling:
+            return "the executor is compiling the module"
+        if part.is_running:
+            return None
+        # A part that has not been submitted yet waits behind the others.
+        waiting = self.waiting.copy()
+        return waiting.get(part.task_id) or next(iter(waiting.values()), None)
 
     async def run(self, part: Part) -> Attempt:
         """Run a part until it succeeds or may not be retried; return its last attempt.
@@ -288,22 +300,21 @@ class JobRunner:
 
     async def _attempt(self, part: Part) -> Attempt:
         await self._queue_slots.acquire()
-        is_queued, is_running = True, False
-
+        is_queued = True
         submitted = asyncio.Event()
 
         def on_stage(stage: str) -> None:
-            nonlocal is_queued, is_running
+            nonlocal is_queued
             submitted.set()
             if is_queued and stage != "task.submitted":
                 is_queued = False
                 self._queue_slots.release()
-            if stage == "task.accepted" and not is_running:
-                is_running = True
+            if stage == "task.accepted" and not part.is_running:
+                part.is_running = True
                 self._accepted += 1
                 self.running += 1
-            elif stage == "task.queued" and is_running:
-                is_running = False
+            elif stage == "task.queued" and part.is_running:
+                part.is_running = False
                 self.running -= 1
 
         work = asyncio.create_task(
@@ -327,7 +338,8 @@ class JobRunner:
             return await work
         finally:
             work.cancel()
-            self.running -= is_running
+            self.running -= part.is_running
+            part.is_running = False
             self.compiling.discard(part.task_id)
             self.waiting.pop(part.task_id, None)
             on_stage("ended")

@@ -37,6 +37,8 @@ class JobSpan:
         self._lock: Final = asyncio.Lock()
         self._request: asyncio.Task[Response] | None = None
         self._headers: Response | None = None
+        self._failed = 0
+        self._update: asyncio.Task[None] | None = None
 
     async def headers(self) -> Response:
         """Return the trace context for the job's tasks."""
@@ -69,8 +71,25 @@ class JobSpan:
         self._request, self._headers = request, headers
         self._on_start(started.result())
 
+    def count_failure(self) -> None:
+        """Report an input that will not be retried, in the background."""
+        self._failed += 1
+        self._params["failed"] = self._failed
+        if self._update is None or self._update.done():
+            self._update = asyncio.create_task(self._send_failures())
+
+    async def _send_failures(self) -> None:
+        sent = 0
+        with suppress(ZeroStateError):
+            while sent < self._failed:
+                sent = self._failed
+                params = {"job_id": self._params["job_id"], "failed": sent}
+                await self._node.call("job_update", params, timeout_s=REQUEST_TIMEOUT_S)
+
     async def end(self, totals: Mapping[str, int], error_code: str = "") -> None:
         """End the span, if it is open, as failed if `error_code` is set. Errors are ignored."""
+        if self._update is not None:
+            await self._update
         if self._request is None:
             return
         with suppress(ZeroStateError):

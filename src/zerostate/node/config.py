@@ -202,7 +202,8 @@ class NodeConfig(BaseModel):
     tasks. It is redundant if all peers export to the same stack."""
 
     sampling_rate: Annotated[float, Field(ge=0, le=1)] | None = None
-    """Fraction of the traces started by this peer to sample."""
+    """Fraction of the traces started by this peer to sample. Jobs and checks of executors
+    are sampled at any rate above 0."""
 
     background_sampling_rate: Annotated[float, Field(ge=0, le=1)] = 0.05
     """Fraction of background traces to sample: heartbeats, periodic health checks and DHT

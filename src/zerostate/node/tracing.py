@@ -55,6 +55,14 @@ Periodic health checks and DHT maintenance share their span names with user-init
 calls, so they set ``zerostate.background`` instead.
 """
 
+ALWAYS_SAMPLED_NAMES: Final = (
+    spans.JOB_RUN.name,
+    spans.EXECUTOR_CHECK.name,
+    spans.EXECUTOR_LEAVE.name,
+    spans.QUEUE_CHECK.name,
+)
+"""Names of root spans that are sampled at any rate above 0, because each one matters."""
+
 JOB_COUNTS: Final = {
     "inputs": attr.JOB_INPUTS,
     "budget": attr.JOB_BUDGET,
@@ -64,8 +72,9 @@ JOB_COUNTS: Final = {
 }
 """Integer attributes of ``job.run``, by their names in the control API."""
 
-RecordJobEnd = Callable[[Mapping[str, int], str], None]
-"""Takes the totals of a job's run, and the code of the error that stopped it, if any."""
+RecordJobTotals = Callable[[Mapping[str, int], str | None], None]
+"""Takes the totals of a job's run, and the code of the error that stopped it. The code is
+empty if there was no error, and None while the run continues."""
 
 RerunSpan = Span
 """A ``task.rerun`` span, for modules that only pass it through."""
@@ -95,23 +104,26 @@ class NodeTracer(LayerTracer):
     @contextmanager
     def trace_job(
         self, job_id: str, name: str, within: TraceCarrier, limits: Mapping[str, int]
-    ) -> Iterator[RecordJobEnd]:
-        """Trace one run of a job; yield a function that records how it ended.
+    ) -> Iterator[RecordJobTotals]:
+        """Trace one run of a job; yield a function that records its totals.
 
         The keys of `limits` and of the totals are those of `JOB_COUNTS`.
         """
         attributes: dict[str, str | int] = {attr.JOB_ID: job_id, attr.JOB_NAME: name}
         attributes |= {JOB_COUNTS[key]: value for key, value in limits.items()}
 
-        def record_end(totals: Mapping[str, int], error_code: str) -> None:
+        def record(totals: Mapping[str, int], error_code: str | None) -> None:
             span.set_attributes({JOB_COUNTS[key]: n for key, n in totals.items()})
-            if error_code or totals.get("failed"):
+            if error_code is not None and (error_code or totals.get("failed")):
                 span.set_attribute(attr.ERROR_TYPE, error_code or TaskFailedError.code)
                 reason = f"stopped by {error_code}" if error_code else "inputs failed"
                 span.set_status(StatusCode.ERROR, reason)
 
-        with self.span(spans.JOB_RUN, attributes, context=within.extract()) as span:
-            yield record_end
+        # In an unsampled trace, the job would have no record.
+        is_sampled = within.span_context().trace_flags.sampled
+        context = within.extract() if is_sampled else Context()
+        with self.span(spans.JOB_RUN, attributes, context=context) as span:
+            yield record
 
     def trace_result(
         self, task_id: TaskId, *, executor: PeerId
@@ -137,10 +149,13 @@ class NodeTracer(LayerTracer):
         return self.span(spans.TASK_RERUN, {attr.TASK_ID: task_id})
 
     @contextmanager
-    def trace_queue(self, task_id: TaskId, ahead: int, reason: str) -> Iterator[None]:
+    def trace_queue(
+        self, task_id: TaskId, ahead: int, reason: str
+    ) -> Iterator[Callable[[str], None]]:
         """Trace a task's time in the queue, without making the span current.
 
         The attempt that ends the wait leads to the execution, which is not queue time.
+        Yields a function that records the current reason.
         """
         outer = get_current()
         attributes: dict[str, str | int] = {
@@ -148,8 +163,8 @@ class NodeTracer(LayerTracer):
             attr.QUEUE_AHEAD: ahead,
             attr.QUEUE_REASON: reason,
         }
-        with self.span(spans.TASK_QUEUE, attributes), _attached(outer):
-            yield
+        with self.span(spans.TASK_QUEUE, attributes) as span, _attached(outer):
+            yield lambda message: span.set_attribute(attr.QUEUE_MESSAGE, message)
 
     def trace_check(self, peer_id: PeerId, name: str) -> AbstractContextManager[Span]:
         """Trace a check of an executor, its relay or the requester's own link."""
@@ -376,7 +391,28 @@ def _roots(others: Sampler, background_rate: float) -> Rules:
     named = [
         Rule(sampler=background, name=name, is_root=True) for name in BACKGROUND_NAMES
     ]
-    return Rules([*named, marked], otherwise=default)
+    always = [
+        Rule(sampler=_UnlessOff(default), name=name, is_root=True)
+        for name in ALWAYS_SAMPLED_NAMES
+    ]
+    return Rules([*always, *named, marked], otherwise=default)
+
+
+@final
+class _UnlessOff(ComposableSampler):
+    """Sampler that samples every trace, unless its delegate samples none."""
+
+    def __init__(self, delegate: ComposableSampler) -> None:
+        self._delegate = delegate
+
+    @override
+    def intent(self, query: Query) -> Intent:
+        intent = self._delegate.intent(query)
+        return intent if intent.threshold is None else Intent(0)
+
+    @override
+    def __repr__(self) -> str:
+        return f"all, unless {self._delegate!r} is off"
 
 
 @final

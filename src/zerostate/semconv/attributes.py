@@ -78,6 +78,9 @@ QUEUE_REASON: Final = "task.queue.reason"
 """Why the task was queued: ``earlier_tasks``, or the error code of the first
 rejection."""
 
+QUEUE_MESSAGE: Final = "task.queue.message"
+"""The latest reason why the task has no executor, in human-readable form."""
+
 TRANSFER_SIZE: Final = "task.transfer.size"
 """The size of the transferred payload, in bytes."""
 

@@ -118,6 +118,7 @@ SENSITIVITY: Final[Mapping[str, Sensitivity]] = {
     "task.output.written_size": "guild",
     "task.price": "guild",
     "task.queue.ahead": "guild",
+    "task.queue.message": "guild",
     "task.queue.reason": "guild",
     "task.rerun.cost": "guild",
     "task.rerun.of": "guild",

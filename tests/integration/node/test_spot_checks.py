@@ -18,6 +18,7 @@ from kit.stack.recorded_task import recording_of
 from zerostate.cli.task.receipt import ProofFiles, verify
 from zerostate.execution.examples import sha256_module
 from zerostate.execution.runner import TaskRunner
+from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.submission import JobPart
 
 # The first executor is cheaper, and so receives the task.
@@ -154,3 +155,21 @@ async def test_verdict_survives_a_crash_before_the_report_is_saved(tmp_path):
             result = await tasks.result(ids, ignore_progress)
 
     assert result["spot_check"]["verdict"] == "confirmed"
+
+
+async def test_task_list_selects_the_unchecked_results_of_a_suspect(tmp_path):
+    (tmp_path / "module").write_bytes(sha256_module())
+    params = {"module_path": str(tmp_path / "module"), "members": 2}
+    async with (
+        open_world(tmp_path, **EXECUTORS) as world,
+        trio.open_nursery() as nursery,
+    ):
+        tasks = TaskCommands(world.layers["requester"], nursery)
+        await tasks.run({**params, "spot_check_ratio": 1}, ignore_progress)
+        corrupt(world)
+        unchecked = await tasks.run(params, ignore_progress)
+        await tasks.run({**params, "spot_check_ratio": 1}, ignore_progress)
+
+        listed = await tasks.list_newest({"suspect": True}, ignore_progress)
+
+    assert [task["task_id"] for task in listed["tasks"]] == [unchecked["task"]["id"]]

@@ -6,8 +6,9 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import Link, SpanContext, set_span_in_context
 
 from kit.sdk_sampler import ToSdk
-from zerostate.node.tracing import node_sampler
+from zerostate.node.tracing import NodeTracer, node_sampler
 from zerostate.semconv import attributes as attr
+from zerostate.telemetry import TraceCarrier
 
 ROOTS = 400
 MARKED = {attr.BACKGROUND: True}
@@ -95,3 +96,17 @@ def test_unknown_environment_sampler_logs_warning(monkeypatch, caplog):
 
     assert sampled_fraction(node_sampler(None, 0.0), "task.run") == 1
     assert "OTEL_TRACES_SAMPLER: 'sometimes'" in caplog.text
+
+
+@pytest.mark.parametrize("name", ["job.run", "task.executor.check", "task.queue.check"])
+def test_jobs_and_checks_are_sampled_at_any_rate_above_zero(name):
+    assert sampled_fraction(node_sampler(0.1, 0.0), name) == 1
+    assert sampled_fraction(node_sampler(0.0, 0.0), name) == 0
+
+
+def test_job_of_an_unsampled_caller_starts_a_sampled_trace():
+    tracer = NodeTracer(TracerProvider(sampler=ToSdk(node_sampler(0.1, 0.0))))
+    caller = TraceCarrier(f"00-{'ab' * 16}-{'cd' * 8}-00")
+
+    with tracer.trace_job("job", "name", caller, {}):
+        assert TraceCarrier.inject().span_context().trace_flags.sampled

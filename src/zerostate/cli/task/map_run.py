@@ -158,6 +158,7 @@ class _Job:
         self._started_s: Final = time.monotonic()
         self._trace: Response = {}
         self._resumed = 0
+        self._is_recorded = True
         self.completed = 0
         self.first_labels: Sequence[str] = ()
         self.redone_labels: Container[str] = ()
@@ -271,6 +272,7 @@ class _Job:
 
     def _fail(self, failed: FailedInput) -> None:
         print_notes(self._failures.add(failed))
+        self._span.count_failure()
         if self.completed or not self.first_labels:
             return
         if common := self._failures.common_failure(self.first_labels):
@@ -286,6 +288,7 @@ class _Job:
 
     def _on_start(self, started: Response) -> None:
         self._directory.record_trace(object_field(started, "trace_headers"))
+        self._is_recorded = started.get("is_recorded") is not False
         if started.get("trace_url") and not self._trace:
             print_notes([f"Follow it at {started['trace_url']}"])
         self._trace = {name: started.get(name) for name in ("trace_id", "trace_url")}
@@ -365,6 +368,8 @@ class _Job:
         yield from suspect_output_lines(self._directory.suspect_outputs(), named)
         if url := self._trace.get("job_url"):
             yield one_line(f"View it at {url}")
+        elif not self._is_recorded:
+            yield "The job has no trace, because the node does not sample any."
         elif trace_id := self._trace.get("trace_id"):
             yield one_line(f"Trace {trace_id}")
 

@@ -20,7 +20,10 @@ from zerostate.node.control.tasks import STATUS_INTERVAL_S, TaskCommands
 from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
 from zerostate.node.submission import JobPart, TaskSubmission
-from zerostate.node.tracing import JOB_COUNTS, NodeTracer, RecordJobEnd
+from zerostate.node.task.assignment_state import COMPILING
+from zerostate.node.tracing import JOB_COUNTS, NodeTracer, RecordJobTotals
+from zerostate.semconv import spans
+from zerostate.semconv.task_phases import PHASES
 from zerostate.telemetry import TraceCarrier
 
 MAX_NAME_CHARS: Final = 255
@@ -40,12 +43,13 @@ class JobCommands:
         self._tasks: Final = tasks
         self._tracer: Final = tracer
         self._trace_url: Final = trace_url
-        self._running: Final[dict[str, tuple[RecordJobEnd, trio.Event]]] = {}
+        self._running: Final[dict[str, tuple[RecordJobTotals, trio.Event]]] = {}
         self._starting: Final[set[TaskId]] = set()
 
     def methods(self) -> dict[str, Method]:
         return {
             "job_run": self.run,
+            "job_update": self.update,
             "job_end": self.end,
             "job_submit": self.submit,
             "task_abandon": self.abandon,
@@ -58,16 +62,17 @@ class JobCommands:
         """
         job_id, ended = _name(params, "job_id"), trio.Event()
         within = TraceCarrier.from_headers(trace_headers(params))
-        name, limits = _name(params, "name"), _counts(params)
-        with self._tracer.trace_job(job_id, name, within, limits) as record_end:
+        name, limits = _name(params, "name"), {"failed": 0, **_counts(params)}
+        with self._tracer.trace_job(job_id, name, within, limits) as record:
             carrier = TraceCarrier.inject()
             is_recorded = carrier.span_context().trace_flags.sampled
             started = {
                 "trace_headers": carrier.headers(),
                 "trace_id": carrier.trace_id,
+                "is_recorded": is_recorded,
                 "trace_url": self._trace_url(carrier.trace_id) if is_recorded else None,
             }
-            run = self._running[job_id] = record_end, ended
+            run = self._running[job_id] = record, ended
             try:
                 await progress("job.started", f"{job_id} started", started)
                 await ended.wait()
@@ -76,19 +81,29 @@ class JobCommands:
                     del self._running[job_id]
         return {"job_id": job_id}
 
+    async def update(self, params: Params, _progress: Progress) -> Mapping[str, object]:
+        """Record how many inputs have ``failed`` so far. Only the client knows what it retries."""
+        job_id = _name(params, "job_id")
+        record, _ = self._run_of(job_id)
+        record(_counts(params), None)
+        return {"job_id": job_id}
+
     async def end(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         """End a job's span, with the totals ``completed``, ``failed`` and ``cost``.
 
         The span fails if any input failed, or if ``error`` has the code that stopped the run.
         """
         job_id = _name(params, "job_id")
-        if job_id not in self._running:
-            raise InvalidQueryError(f"job_id: {job_id} is not running")
-        record_end, ended = self._running[job_id]
+        record, ended = self._run_of(job_id)
         error_code = _name(params, "error") if params.get("error") else ""
-        record_end(_counts(params), error_code)
+        record(_counts(params), error_code)
         ended.set()
         return {"job_id": job_id}
+
+    def _run_of(self, job_id: str) -> tuple[RecordJobTotals, trio.Event]:
+        if job_id not in self._running:
+            raise InvalidQueryError(f"job_id: {job_id} is not running")
+        return self._running[job_id]
 
     async def submit(self, params: Params, progress: Progress) -> Mapping[str, object]:
         """Start a job's task under the client's ``task_id`` unless it exists, and wait for it.
@@ -138,7 +153,7 @@ class JobCommands:
             await progress("task.accepted", task_id)
         reported: tuple[object, str | None] = None, None
         while not await self._tasks.has_ended(task_id, STATUS_INTERVAL_S):
-            phase = (self._tasks.remote_progress(task_id) or {}).get("phase")
+            phase = self._phase(task_id)
             why = queue.wait_reason(task_id) if _is_requeued(task) else None
             if why is None and reported[1] is not None:
                 await progress("task.accepted", task_id)
@@ -148,6 +163,12 @@ class JobCommands:
                 reported = phase, why
         await task.wait_ended()
         return result_or_raise(task)
+
+    def _phase(self, task_id: TaskId) -> object:
+        # An executor reports its compilation even if it returns no spans.
+        if self._layers.requester.transfer(task_id) == COMPILING:
+            return PHASES[spans.EXECUTION_COMPILE.name]
+        return (self._tasks.remote_progress(task_id) or {}).get("phase")
 
     async def _start(self, submission: TaskSubmission, task_id: TaskId) -> TaskRecord:
         if await self._layers.payments.channels.begun_on(task_id) is not None:

@@ -1,7 +1,7 @@
 """The state of one task on one executor."""
 
 from dataclasses import dataclass, field
-from typing import final
+from typing import Final, final
 
 import trio
 
@@ -23,6 +23,8 @@ from zerostate.node.task.transfer import (
     OutputAssembler,
     input_for,
 )
+
+COMPILING: Final = "compiling the module"
 
 
 @final
@@ -230,7 +232,7 @@ class Assignment:
 
     def transfer(self) -> str | None:
         if self.is_compiling and self.result is None:
-            return "compiling the module"
+            return COMPILING
         total_bytes = self.uncached.size_bytes
         if self.output.size_bytes:
             return f"{self.output.size_bytes / (1 << 20):.0f} MiB of output received"

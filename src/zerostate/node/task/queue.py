@@ -46,7 +46,9 @@ MAX_HELD_BYTES: Final = 1 << 30
 
 _STALE_GUILD: Final = (GuildEndedError, GuildNotFoundError, NotAMemberError)
 
-TraceWait = Callable[[int, str], AbstractContextManager[object]]
+RecordReason = Callable[[str], None]
+
+TraceWait = Callable[[int, str], AbstractContextManager[RecordReason | None]]
 """Opens the span of a wait, given the number of tasks ahead and the reason's code."""
 
 
@@ -74,6 +76,13 @@ class _Line:
             is_behind_single |= not entry.is_pooled
             yield entry
 
+    def explain(self, reason: str) -> None:
+        if reason != self.reason:
+            self.reason = reason
+            for entry in self.entries:
+                if entry.record_reason is not None:
+                    entry.record_reason(reason)
+
     def call(self) -> None:
         for entry in self.active():
             entry.woken.set()
@@ -87,9 +96,10 @@ class QueueEntry:
         deadline_s: float,
         progress: Progress,
         expects_executor: Callable[[], bool],
-        on_wait: Callable[[int, str], object],
+        on_wait: Callable[[int, str], RecordReason | None],
     ) -> None:
         self._on_wait = on_wait
+        self.record_reason: RecordReason | None = None
         self.line: Final = line
         self.deadline_s: Final = deadline_s
         self.is_pooled = False
@@ -149,13 +159,15 @@ class QueueEntry:
         await self._wait_woken(trio.current_time() + self._backoff.next_s())
 
     async def report_queued(self, code: str, reason: str) -> None:
-        self.line.reason = reason
+        self.line.explain(reason)
         await self._report_first_wait(code, reason)
 
     async def _report_first_wait(self, code: str, reason: str) -> None:
         if not self.has_waited:
             self.has_waited = True
-            self._on_wait(self.ahead, code)
+            self.record_reason = self._on_wait(self.ahead, code)
+            if self.record_reason is not None:
+                self.record_reason(reason)
             await self._progress("task.queued", format_position(self.ahead, reason))
 
     async def _wait_woken(self, until_s: float) -> None:
@@ -229,8 +241,8 @@ class TaskQueue:
         deadline_s = trio.current_time() + timeout_s
         waiting = ExitStack()
 
-        def on_wait(ahead: int, reason: str) -> None:
-            waiting.enter_context(trace_wait(ahead, reason))
+        def on_wait(ahead: int, reason: str) -> RecordReason | None:
+            return waiting.enter_context(trace_wait(ahead, reason))
 
         entry = QueueEntry(line, deadline_s, progress, expects_executor, on_wait)
         entry.is_pooled, entry.waits_for_absent = is_pooled, waits_for_absent

@@ -35,6 +35,12 @@ attributes:
     stability: development
     examples: [earlier_tasks, executor_busy]
     annotations: {sensitivity: guild, constant: QUEUE_REASON}
+  - key: task.queue.message
+    type: string
+    brief: The latest reason why the task has no executor, in human-readable form.
+    stability: development
+    examples: ["all executors are busy (2 in the guild)"]
+    annotations: {sensitivity: guild, constant: QUEUE_MESSAGE}
   - key: task.transfer.size
     type: int
     brief: The size of the transferred payload, in bytes.
@@ -221,6 +227,7 @@ spans:
       - {ref: task.id, requirement_level: required}
       - {ref: task.queue.ahead, requirement_level: required}
       - {ref: task.queue.reason, requirement_level: required}
+      - {ref: task.queue.message, requirement_level: recommended}
       - ref_group: zerostate.outcome
   - type: task.transfer.input
     name: {note: task.transfer.input}

@@ -9,6 +9,7 @@ from kit.node.task_commands import TASK, open_commands
 from zerostate.ids import new_task_id
 from zerostate.node.control.jobs import JobCommands
 from zerostate.node.control.record import Stage, TaskRecord
+from zerostate.node.task.assignment_state import COMPILING
 
 
 async def test_submit_reports_each_new_reason_for_waiting(autojump_clock, tmp_path):
@@ -51,11 +52,13 @@ async def test_submit_reports_a_requeued_task_until_it_is_accepted(tmp_path, los
             task.end({}, None)
         return task.result is not None
 
-    async def progress(stage, _text, data=None):
+    async def progress(stage, text, data=None):
+        assert stage != "task.now" or text == "compiling"
         reported.append((stage, (data or {}).get("waiting")))
 
     queue = SimpleNamespace(wait_reason=lambda _task_id: "busy")
-    layers = SimpleNamespace(requester=SimpleNamespace(queue=queue))
+    requester = SimpleNamespace(queue=queue, transfer=lambda _task_id: COMPILING)
+    layers = SimpleNamespace(requester=requester)
     tasks = SimpleNamespace(find=find, has_ended=has_ended, remote_progress={}.get)
     params = {"task_id": new_task_id(), "job_id": "j", "module_path": str(tmp_path)}
     await JobCommands(layers, tasks, None, None).submit(params, progress)

@@ -1,4 +1,4 @@
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 
 import pytest
 import trio
@@ -13,6 +13,7 @@ from zerostate.errors import (
     UnpaidTasksError,
 )
 from zerostate.ids import new_task_id
+from zerostate.node.progress import BufferedProgress
 from zerostate.node.task.queue import (
     INITIAL_BACKOFF_S,
     MAX_HELD_BYTES,
@@ -205,3 +206,20 @@ async def test_task_of_a_job_does_not_overtake_a_single_task(autojump_clock):
         await single.turn()
         with pytest.raises(ExecutorBusyError, match="behind earlier tasks"):
             await last.turn()
+
+
+async def test_span_of_a_wait_follows_the_reason_of_its_line():
+    queue, recorded = TaskQueue(lambda: False), []
+    options = {"timeout_s": 60, "progress": BufferedProgress()}
+
+    def trace_wait(_ahead, _code):
+        return nullcontext(recorded.append)
+
+    with (
+        queue.enqueue("first", (), **options) as first,
+        queue.enqueue("second", (), **options, trace_wait=trace_wait) as second,
+    ):
+        await second.report_queued("executor_busy", "busy")
+        await first.report_queued("guild_not_formed", "absent")
+
+    assert recorded == ["busy", "absent"]
