@@ -77,6 +77,9 @@ class FakeRunner:
         self.failure = None
         self.takes_s = 0
 
+    def current_span(self, _task_id):
+        return None
+
     async def execute(self, order):
         self.orders.append(order)
         await trio.sleep(self.takes_s)

@@ -49,7 +49,9 @@ async def test_executor_continues_after_an_outage_if_the_task_is_wanted(
         await harness.requester.node.connect(harness.peers.addresses[0])
         await trio.sleep(40)
 
-        outcomes = [result.outcome for _, result in harness.results if result.outcome]
+        outcomes = [
+            result.outcome for _, result in harness.results if not result.is_piece
+        ]
         assert outcomes == (["ok"] if is_wanted else [])
         assert not is_running(harness)
 

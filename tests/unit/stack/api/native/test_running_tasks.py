@@ -87,6 +87,7 @@ def test_task_with_only_heartbeats_shows_its_progress(stack):
     assert listed["executor"] == {"peerId": "bob-id", "service": "bob"}
     assert listed["progress"] == stack.task().json()["progress"]
     assert listed["progress"] == {
+        "reason": None,
         "phase": "executing",
         "spanId": f"{4:016x}",
         "isStopped": False,
