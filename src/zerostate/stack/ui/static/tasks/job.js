@@ -203,7 +203,11 @@ function stragglersCard(job) {
   const tasks = job.tasks.filter((task) => task.isStraggler).sort((a, b) => (b.runNano ?? 0) - (a.runNano ?? 0));
   if (!tasks.length) return h("div", { hidden: true });
   const count = tasks.length > MAX_HIGHLIGHTS ? `${MAX_HIGHLIGHTS} of ${plural(tasks.length, "task")}` : plural(tasks.length, "task");
-  const entry = (/** @type {JobTaskRow} */ task) => h("li", {}, h("p", {}, taskLink(job, task), h("span", {}, time(task.runNano), task.state === "running" && " so far"), executorName(job, task)));
+  const entry = (/** @type {JobTaskRow} */ task) => {
+    const [slowest] = task.executions.filter(({ isStraggler }) => isStraggler).sort((a, b) => b.durationNano - a.durationNano);
+    const isOvertaken = task.state === "completed" && slowest.executor !== task.executor;
+    return h("li", {}, h("p", {}, taskLink(job, task), h("span", {}, time(task.runNano), task.state === "running" && " so far"), executorName(job, slowest), isOvertaken && h("span", {}, "completed by ", executorName(job, task))));
+  };
   return h(
     "section",
     { class: "card", "data-testid": "stragglers" },
@@ -245,10 +249,10 @@ function taskLink(job, task) {
 
 /**
  * @param {Job} job
- * @param {JobTaskRow} task
+ * @param {{executor: string | null}} work A task, or one of its executions.
  */
-function executorName(job, task) {
-  return task.executor ? peerName(job.executors.find(({ peerId }) => peerId === task.executor)) : "–";
+function executorName(job, { executor }) {
+  return executor ? peerName(job.executors.find(({ peerId }) => peerId === executor)) : "–";
 }
 
 /**

@@ -106,6 +106,7 @@ const STAGES = {
   "guild.create": "Guild formation",
   "guild.send_message": "Executor request",
   "task.result": "Remote execution",
+  "p2p.message.task_cancel": "Cancellation",
   "payment.flow": "Payment",
   "p2p.message.receipt_witness": "Receipt witnessing",
   "execution.manifest.validate": "Validate manifest",

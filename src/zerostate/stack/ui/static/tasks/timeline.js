@@ -99,7 +99,7 @@ export function guildCard({ guild, executor }) {
       guild.candidates !== null && plural(guild.candidates, "candidate"),
       guild.bids !== null && `, ${plural(guild.bids, "bid")}`,
       guild.asked !== null && `, ${plural(guild.asked, "request")} sent`,
-      ". ",
+      guild.candidates !== null && ". ",
       executor && h("span", {}, "Executed by ", peerName(executor), "."),
     ),
     ...guild.declined.map(({ peer, error }) => h("p", {}, h("span", { class: "mark warn" }, "Declined"), " ", peerName(peer), ": ", untrustedText(error ?? ""))),
