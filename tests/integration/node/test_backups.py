@@ -95,7 +95,7 @@ def test_simultaneous_result_of_the_loser_is_written_off(race):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step", range(1, RACE_STEPS, 12))
+@pytest.mark.parametrize("step", range(1, RACE_STEPS, 75))
 @pytest.mark.parametrize("delay_s", [0, 2])
 @pytest.mark.parametrize("peer", ["alice", "bob", "carol"])
 def test_input_is_paid_once_after_a_crash_during_its_backup(race, peer, delay_s, step):

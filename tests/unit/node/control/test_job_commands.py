@@ -10,6 +10,8 @@ from zerostate.ids import new_task_id
 from zerostate.node.control.jobs import JobCommands
 from zerostate.node.control.record import Stage, TaskRecord
 from zerostate.node.task.assignment_state import COMPILING
+from zerostate.node.tracing import NodeTracer
+from zerostate.testing import SpanRecorder
 
 
 async def test_submit_reports_each_new_reason_for_waiting(autojump_clock, tmp_path):
@@ -89,6 +91,21 @@ async def test_shutdown_does_not_record_a_queued_task_as_cancelled(autojump_cloc
             await submit_and_disconnect(harness, await harness.submit(), node)
 
     assert not harness.archive.records
+
+
+async def test_update_records_failed_inputs_without_failing_the_job():
+    recorder = SpanRecorder()
+    commands = JobCommands(None, None, NodeTracer(recorder.provider), str)
+
+    async def progress(*_stage):
+        await commands.update({"job_id": "j", "failed": 2}, None)
+        request.cancel()
+
+    with trio.CancelScope() as request:
+        await commands.run({"job_id": "j", "name": "sum"}, progress)
+
+    span = recorder.named("job.run")
+    assert (span.attributes["job.failed"], span.status.is_ok) == (2, True)
 
 
 async def submit_and_disconnect(harness, task_id, node=None):
