@@ -27,6 +27,9 @@ class CrashingArchive:
         self.archive = archive
         self.crash = trio.CancelScope()
 
+    async def reclaim_space(self):
+        pass
+
     async def save(self, *args):
         try:
             return await self.archive.save(*args)

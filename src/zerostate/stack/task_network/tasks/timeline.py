@@ -67,7 +67,7 @@ def _reported(source: TraceSpan | SpanEvent | None, key: str) -> Any:  # noqa: A
 def _stages(trace: Trace, services: Mapping[str, str]) -> Iterator[Stage]:
     """Yield the requester's stages, each followed by the phases of its execution."""
     runs = {span.span_id for span in trace.spans if span.name == spans.TASK_RUN.name}
-    roots = runs or {_missing_root(trace)}
+    roots = runs or [_missing_root(trace)]
     stages = [
         span
         for span in trace.spans
