@@ -56,7 +56,7 @@ def race(run_job, monkeypatch):
 
 def debts(world):
     ledgers = (world.peers[name].process.layers.earnings for name in ("bob", "carol"))
-    return [task for each in ledgers for task in each._unpaid.values() if task]
+    return [debtor for ledger in ledgers for debtor in ledger.all_unpaid().worst]
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_simultaneous_result_of_the_loser_is_written_off(race):
     world, _, _ = race(0, 0)
 
     ledgers = [world.peers[name].process.layers.earnings for name in ("bob", "carol")]
-    assert sum(len(ledger._unwanted) for ledger in ledgers) == 1
+    assert sum(ledger.all_unpaid().unwanted for ledger in ledgers) == 1
     assert debts(world) == []
 
 

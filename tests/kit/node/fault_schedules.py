@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -108,7 +109,8 @@ class FaultWorld(trio.abc.Instrument):
         return self
 
     async def _run(self):
-        self.clock = TrioClock()
+        # Receipts have the real time, like spans, and must not appear to have expired.
+        self.clock = TrioClock(time.time_ns())
         self._loop = VirtualLoop(self.clock)
         alice = Peer("alice", self, exported=self.exported)
         executor = {"capabilities": ("wasm",), "bootstrap": (alice.address,)}
