@@ -37,6 +37,8 @@ class TaskOptions:
     """Environment variables, merged with those in the manifest."""
     manifest: Path | None
     """JSON or TOML file with manifest fields."""
+    requirements: Path | None = None
+    """A script's requirements file, in addition to its inline metadata."""
     limits: Mapping[str, float | None] = field(default_factory=dict)
     """Limits that override those in the manifest, unless they are None."""
     members: int = 1
