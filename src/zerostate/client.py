@@ -59,6 +59,8 @@ class Options(TypedDict, total=False):
     """Paths of input files or directories, by the names under which the module sees them."""
     manifest: Mapping[str, object]
     """Manifest fields, such as ``limits`` or ``price``."""
+    requirements: _Path
+    """Requirements file with a script's pure-Python dependencies."""
     deadline_s: float
     """Timeout of one attempt, from its acceptance; the default is that of ``task submit``."""
     queue_s: float
@@ -367,6 +369,7 @@ def _load(module: _Path, options: Options) -> Program:
         ),
         env={name: str(value) for name, value in options.get("env", {}).items()},
         manifest=None,
+        requirements=Path(file) if (file := options.get("requirements")) else None,
         deadline_s=options.get("deadline_s"),
         queue_s=options.get("queue_s"),
         spot_check_ratio=ratio,
