@@ -45,7 +45,7 @@ class TaskBid(_message.Message):
     def __init__(self, task_id: _Optional[str] = ..., refusal: _Optional[str] = ..., price_base: _Optional[int] = ..., price_per_gigafuel: _Optional[int] = ..., price_max_total: _Optional[int] = ..., tasks_ahead: _Optional[int] = ..., valid_ms: _Optional[int] = ..., has_room: bool = ...) -> None: ...
 
 class TaskRequest(_message.Message):
-    __slots__ = ("task_id", "guild_id", "manifest", "module_sha256", "input_sha256", "module_bytes", "input_bytes", "trace_id", "asks_again", "shared")
+    __slots__ = ("task_id", "guild_id", "manifest", "module_sha256", "input_sha256", "module_bytes", "input_bytes", "trace_id", "asks_again", "shared", "is_backup")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     GUILD_ID_FIELD_NUMBER: _ClassVar[int]
     MANIFEST_FIELD_NUMBER: _ClassVar[int]
@@ -56,6 +56,7 @@ class TaskRequest(_message.Message):
     TRACE_ID_FIELD_NUMBER: _ClassVar[int]
     ASKS_AGAIN_FIELD_NUMBER: _ClassVar[int]
     SHARED_FIELD_NUMBER: _ClassVar[int]
+    IS_BACKUP_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     guild_id: str
     manifest: bytes
@@ -66,7 +67,8 @@ class TaskRequest(_message.Message):
     trace_id: str
     asks_again: bool
     shared: _containers.RepeatedCompositeFieldContainer[Range]
-    def __init__(self, task_id: _Optional[str] = ..., guild_id: _Optional[str] = ..., manifest: _Optional[bytes] = ..., module_sha256: _Optional[bytes] = ..., input_sha256: _Optional[bytes] = ..., module_bytes: _Optional[int] = ..., input_bytes: _Optional[int] = ..., trace_id: _Optional[str] = ..., asks_again: bool = ..., shared: _Optional[_Iterable[_Union[Range, _Mapping]]] = ...) -> None: ...
+    is_backup: bool
+    def __init__(self, task_id: _Optional[str] = ..., guild_id: _Optional[str] = ..., manifest: _Optional[bytes] = ..., module_sha256: _Optional[bytes] = ..., input_sha256: _Optional[bytes] = ..., module_bytes: _Optional[int] = ..., input_bytes: _Optional[int] = ..., trace_id: _Optional[str] = ..., asks_again: bool = ..., shared: _Optional[_Iterable[_Union[Range, _Mapping]]] = ..., is_backup: bool = ...) -> None: ...
 
 class Range(_message.Message):
     __slots__ = ("offset", "size_bytes", "sha256")
@@ -109,7 +111,7 @@ class TaskInput(_message.Message):
     def __init__(self, module: _Optional[bytes] = ..., input: _Optional[bytes] = ..., piece: _Optional[bytes] = ...) -> None: ...
 
 class TaskResult(_message.Message):
-    __slots__ = ("task_id", "outcome", "message", "output", "receipt", "stderr", "stdout", "is_piece", "offset")
+    __slots__ = ("task_id", "outcome", "message", "output", "receipt", "stderr", "stdout", "is_piece", "offset", "is_compiling")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -119,6 +121,7 @@ class TaskResult(_message.Message):
     STDOUT_FIELD_NUMBER: _ClassVar[int]
     IS_PIECE_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    IS_COMPILING_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     outcome: str
     message: str
@@ -128,7 +131,8 @@ class TaskResult(_message.Message):
     stdout: bytes
     is_piece: bool
     offset: int
-    def __init__(self, task_id: _Optional[str] = ..., outcome: _Optional[str] = ..., message: _Optional[str] = ..., output: _Optional[bytes] = ..., receipt: _Optional[bytes] = ..., stderr: _Optional[bytes] = ..., stdout: _Optional[bytes] = ..., is_piece: bool = ..., offset: _Optional[int] = ...) -> None: ...
+    is_compiling: bool
+    def __init__(self, task_id: _Optional[str] = ..., outcome: _Optional[str] = ..., message: _Optional[str] = ..., output: _Optional[bytes] = ..., receipt: _Optional[bytes] = ..., stderr: _Optional[bytes] = ..., stdout: _Optional[bytes] = ..., is_piece: bool = ..., offset: _Optional[int] = ..., is_compiling: bool = ...) -> None: ...
 
 class ReceiptShown(_message.Message):
     __slots__ = ("receipt",)

@@ -21,6 +21,7 @@ from zerostate.cli.task.options import (
     Fuel,
     InputFile,
     ManifestFile,
+    MaxOutput,
     Memory,
     Module,
     OutputDir,
@@ -45,6 +46,8 @@ WAIT_S: Final = 60.0
 
 QUEUE_S: Final = 1800.0
 
+_LIMITS: Final = ("fuel", "memory_bytes", "wall_s", "output_bytes")
+
 _MODULE_ARGS: Final = "zerostate.module_args"
 
 task_app = typer.Typer(help="Run and submit tasks, and verify receipts.")
@@ -63,6 +66,7 @@ def submit(
     fuel: Fuel = None,
     memory_bytes: Memory = None,
     wall_s: WallTime = None,
+    output_bytes: MaxOutput = None,
     members: Annotated[
         int,
         option(
@@ -111,7 +115,7 @@ def _task_options(context: typer.Context, args: Sequence[str]) -> TaskOptions:
         files=parse_file_options(given["files"] or ()),
         env=variables(given["env"] or ()),
         manifest=given["manifest"],
-        limits={name: given[name] for name in ("fuel", "memory_bytes", "wall_s")},
+        limits={name: given[name] for name in _LIMITS},
         members=given.get("members", 1),
         deadline_s=given.get("deadline_s"),
         queue_s=given["queue_s"] if source and source.name != "DEFAULT" else None,
@@ -154,6 +158,7 @@ def map_(
     fuel: Fuel = None,
     memory_bytes: Memory = None,
     wall_s: WallTime = None,
+    output_bytes: MaxOutput = None,
     retries: Annotated[
         int,
         option(
@@ -165,6 +170,14 @@ def map_(
     keep_going: Annotated[
         bool,
         option("--keep-going", "Continue even if the first inputs all fail alike."),
+    ] = False,
+    redo_suspect: Annotated[
+        bool,
+        option(
+            "--redo-suspect",
+            "Run and pay again for the unchecked outputs of executors that failed a"
+            " spot check.",
+        ),
     ] = False,
     budget: Annotated[
         int | None,
@@ -200,6 +213,7 @@ def map_(
         retries=retries,
         budget=budget,
         keep_going=keep_going,
+        redo_suspect=redo_suspect,
         as_json=as_json,
     )
 
@@ -217,6 +231,7 @@ def try_(
     fuel: Fuel = None,
     memory_bytes: Memory = None,
     wall_s: WallTime = None,
+    output_bytes: MaxOutput = None,
     output: OutputFile = None,
     output_dir: OutputDir = None,
     as_json: Json = False,
@@ -245,6 +260,12 @@ def list_(
     limit: Annotated[
         int, option("N", "Maximum number of tasks.", min=1, max=1000)
     ] = 20,
+    suspect: Annotated[
+        bool,
+        option(
+            "--suspect", "Only unchecked results of executors that failed a spot check."
+        ),
+    ] = False,
     node: NodeOption = None,
     as_json: Json = False,
     _verbose: Verbose = False,
@@ -252,7 +273,9 @@ def list_(
     """List a node's most recent tasks."""
     from zerostate.cli.task import client
 
-    return client.list_newest(client.Request(node, as_json), limit=limit)
+    return client.list_newest(
+        client.Request(node, as_json), limit=limit, suspect=suspect
+    )
 
 
 @task_app.command()

@@ -37,15 +37,16 @@ export function stagesCard(task) {
  * @param {number} totalNs
  */
 function stage(task, step, startNs, totalNs) {
+  const label = step.executor ? ["Execution on ", peerName(step.executor)] : [untrustedText(stageLabel(step.name))];
   const bar = h("span", { class: "stage-bar", "aria-hidden": "true" });
   bar.style.setProperty("--from", `${(100 * startNs) / totalNs}%`);
   bar.style.setProperty("--length", `${(100 * Number(step.durationNano)) / totalNs}%`);
   return h(
     "li",
     { class: `${step.isPhase ? "phase" : ""} ${step.error ? "failed" : ""}` },
-    h("a", { href: `/trace/${task.traceId}?span=${step.spanId}`, "data-nav": true, title: step.name }, untrustedText(stageLabel(step.name))),
+    h("a", { href: `/trace/${task.traceId}?span=${step.spanId}`, "data-nav": true, title: step.name }, ...label),
     h("span", { class: "stage-track" }, bar),
-    h("span", { class: "stage-time" }, duration(Number(step.durationNano)), step.state && step.state !== "ended" && h("span", { class: "mark warn" }, step.state), step.error && h("span", { class: "mark error" }, untrustedText(step.error))),
+    h("span", { class: "stage-time" }, duration(Number(step.durationNano)), step.state && step.state !== "ended" && h("span", { class: "mark warn" }, step.state), step.isCancelled && h("span", { class: "mark quiet" }, "cancelled"), step.error && h("span", { class: "mark error" }, untrustedText(step.error))),
   );
 }
 
@@ -98,7 +99,7 @@ export function guildCard({ guild, executor }) {
       guild.candidates !== null && plural(guild.candidates, "candidate"),
       guild.bids !== null && `, ${plural(guild.bids, "bid")}`,
       guild.asked !== null && `, ${plural(guild.asked, "request")} sent`,
-      ". ",
+      guild.candidates !== null && ". ",
       executor && h("span", {}, "Executed by ", peerName(executor), "."),
     ),
     ...guild.declined.map(({ peer, error }) => h("p", {}, h("span", { class: "mark warn" }, "Declined"), " ", peerName(peer), ": ", untrustedText(error ?? ""))),
