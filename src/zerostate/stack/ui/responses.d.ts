@@ -559,6 +559,8 @@ export interface Job extends JobSummary {
   checksCost: string;
   running: number;
   queued: number;
+  /** why tasks are queued, and which executors are compiling */
+  waiting: string[];
   retried: number;
   /** from the start of the first run to the end of the last */
   extentNano: number;
@@ -1350,6 +1352,9 @@ export interface Stage {
   spanId: string;
   /** `true` for an execution phase on the executor */
   isPhase: boolean;
+  isCancelled: boolean;
+  /** set for a remote execution, whose phases follow it */
+  executor: Peer | null;
   /** null once the span is exported */
   state: "running" | "abandoned" | "ended" | null;
   service: string;
@@ -1384,6 +1389,8 @@ export interface TaskMessage extends Transmission {
 
 export interface TaskProgress {
   phase: string;
+  /** why a queued task has no executor */
+  reason: string | null;
   spanId: string;
   isStopped: boolean;
   /** time in this phase */
