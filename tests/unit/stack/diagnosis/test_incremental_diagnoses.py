@@ -248,8 +248,8 @@ def test_range_without_slow_requests_does_not_hide_those_of_the_next():
 
 
 def test_operation_is_sampled_again_only_if_its_distribution_changes(monkeypatch):
-    compared = Mock(wraps=latency_findings.Comparison)
-    monkeypatch.setattr(latency_findings, "Comparison", compared)
+    compared = Mock(wraps=latency_findings.has_suspects)
+    monkeypatch.setattr(latency_findings, "has_suspects", compared)
 
     def requests(first, **slow):
         fast = _requests(range(first, first + 40), 10)
@@ -263,7 +263,7 @@ def test_operation_is_sampled_again_only_if_its_distribution_changes(monkeypatch
 
 
 def test_long_tail_is_not_sampled_as_a_slow_mode(monkeypatch):
-    monkeypatch.delattr(latency_findings, "Comparison")
+    monkeypatch.delattr(latency_findings, "has_suspects")
     tail = _requests(range(71, 97), 50), _requests(range(97, 101), 120)
 
     [body] = _responses("findings", _requests(range(1, 71), 10), *tail, (0, 60))
@@ -425,3 +425,18 @@ def test_warm_store_agrees_with_a_newly_opened_copy(tmp_path):
             await compare("erased")
 
     asyncio.run(run())
+
+
+def test_preview_of_a_small_range_defers_the_investigation(tmp_path):
+    async def run():
+        async with _stack(tmp_path, FakeClock()) as (store, app):
+            await store.write(_requests(range(1, 21), 10, tenant="a"))
+            await store.write(_requests(range(21, 41), 200, tenant="b"))
+            return [
+                await _get(app, "findings", preview="true", wait=wait)
+                for wait in ("false", "true", "false")
+            ]
+
+    results = [(body["preview"], len(body["findings"])) for body in asyncio.run(run())]
+
+    assert results == [(True, 0), (False, 1), (False, 1)]
