@@ -70,7 +70,8 @@ def _ui_url(otlp_endpoint: str | None) -> str | None:
     """Return the web UI of the stack that receives the node's spans, if it is known."""
     if url := os.environ.get(URL_VARIABLE):
         return url if url.startswith(("http://", "https://")) else None
-    is_elsewhere = otlp_endpoint or os.environ.get("OTEL_EXPORTER_OTLP_ENDPOINT")
+    variables = "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
+    is_elsewhere = otlp_endpoint or any(map(os.environ.get, variables))
     return None if is_elsewhere else DEFAULT_UI_URL
 
 
@@ -140,13 +141,23 @@ def follow_owner(node: Path | None, host: str) -> dict[str, str]:
             f"{path} has no address of a group's owner; run this command on a member"
         )
     port = parse_peer_address(outdated[0]).port
+    host, _, peer_id = host.strip().partition("/p2p/")
+    if peer_id not in ("", config.group):
+        raise ConfigError(
+            f"ADDRESS: expected a direct address of the owner {config.group}, got one"
+            f" of {peer_id!r}"
+        )
     address = f"{endpoint_of(host, port, option='ADDRESS')}/p2p/{config.group}"
     try:
         text = path.read_text(encoding="utf-8")
         for earlier in outdated:
             text = text.replace(earlier, address)
         _validate(text, path)
+        status = path.stat()
         replace_atomically(path, text.encode())
+        path.chmod(status.st_mode)
+        if os.geteuid() == 0:  # the node may run as another user
+            os.chown(path, status.st_uid, status.st_gid)
     except OSError as exc:
         raise OutputError(f"{path}: {exc.strerror}") from exc
     return {"address": address, "config": str(path)}

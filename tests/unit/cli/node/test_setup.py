@@ -1,6 +1,7 @@
 """The configuration that ``node init`` writes, and the default node; no node is started."""
 
 import io
+import os
 
 import pytest
 
@@ -97,9 +98,12 @@ def test_invite_from_a_terminal_ends_at_the_newline(monkeypatch):
         ("https://ui.example", "http://stack.example:4318", "https://ui.example"),
     ],
 )
-def test_init_links_to_the_stack_if_it_is_known(monkeypatch, url, endpoint, expected):
+@pytest.mark.parametrize("variable", ["ENDPOINT", "TRACES_ENDPOINT"])
+def test_init_links_to_the_stack_if_it_is_known(
+    monkeypatch, variable, url, endpoint, expected
+):
     monkeypatch.setenv("ZEROSTATE_URL", url)
-    monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
+    monkeypatch.setenv(f"OTEL_EXPORTER_OTLP_{variable}", endpoint)
 
     main(["node", "init"])
 
@@ -111,6 +115,8 @@ def test_init_links_to_the_stack_if_it_is_known(monkeypatch, url, endpoint, expe
     [
         ("hub.example", 0, "/dns4/hub.example/tcp/5000"),
         ("192.0.2.2:6000", 0, "/ip4/192.0.2.2/tcp/6000"),
+        ("/ip4/192.0.2.2/tcp/6000/p2p/{owner} ", 0, "/ip4/192.0.2.2/tcp/6000"),
+        ("/ip4/192.0.2.2/tcp/6000/p2p/{other}", 2, "/ip4/192.0.2.1/tcp/5000"),
         ('a"b', 2, "/ip4/192.0.2.1/tcp/5000"),
     ],
 )
@@ -121,9 +127,14 @@ def test_follow_changes_only_the_address_of_the_owner(directory, host, code, end
     path.write_text(
         member_config(options, owner, f"/ip4/192.0.2.1/tcp/5000/p2p/{owner}")
     )
+    path.chmod(0o640)
+    user_id = os.geteuid() or 1000
+    os.chown(path, user_id, -1)
+    host = host.format(owner=owner, other=Identity.generate().peer_id)
 
     assert main(["node", "follow", host]) == code
 
+    assert (path.stat().st_uid, path.stat().st_mode & 0o777) == (user_id, 0o640)
     assert path.read_text() == member_config(options, owner, f"{endpoint}/p2p/{owner}")
 
 
