@@ -27,6 +27,8 @@ class FakeNode:
         self.on_submit = lambda: None
         self.failures = []
         self.manifests = []
+        self.suspects = []
+        self.avoided = {}
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
         if method == "job_run":
@@ -37,11 +39,16 @@ class FakeNode:
             self._ended.set()
         elif method == "job_submit":
             return self._submit(params, on_progress)
-        return {"has_receipt": False, "peer_names": {"12D3": "bob"}}
+        return {
+            "has_receipt": False,
+            "peer_names": {"12D3": "bob"},
+            "suspects": self.suspects,
+        }
 
     def _submit(self, params, on_progress):
         self.submitted.append(params["label"])
         self.manifests.append(params["manifest"])
+        self.avoided[params["label"]] = params.get("failed_on") or []
         self.on_submit()
         on_progress("task.submitted", "", {"is_new": True})
         on_progress("task.accepted", "", {})
@@ -306,3 +313,14 @@ def test_requeued_task_does_not_count_as_running(node, monkeypatch):
 
     assert run("in") == 0
     assert "0 running, 0 failed, cost 0; waiting: busy" in lines
+
+
+def test_only_redone_inputs_are_placed_like_retries(node):
+    write("in/a", "unchecked")
+    run("in")
+    node.suspects = ["12D3"]
+    write("in/b", "new")
+
+    run("in", redo_suspect=True)
+
+    assert node.avoided == {"a": ["12D3"], "b": []}

@@ -264,7 +264,8 @@ class _Job:
             span=self._span,
             number=number,
             counted=directory.prices,
-            failed_on=sorted(directory.suspects),
+            # Not for all inputs: retries also avoid an executor until it completes a task.
+            failed_on=sorted(directory.suspects) if label in self.redone_labels else [],
             on_reserve=partial(directory.record_reservation, label),
         )
         _, part.committed = directory.unsettled.get(part.task_id, (label, 0))
