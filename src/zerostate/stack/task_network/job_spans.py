@@ -194,17 +194,34 @@ class JobTask:
     @property
     def wait_ns(self) -> int:
         """The time before the first execution, and between a failed one and the next."""
-        starts_ns = (execution.span.start_ns for execution in self.executions)
-        until_ns = min(starts_ns, default=self.run.end_ns)
-        return max(0, until_ns - self.first.start_ns) + sum(
-            max(0, later.span.start_ns - earlier.span.end_ns)
-            for earlier, later in pairwise(self.executions)
-            if earlier.state == "failed"
-        )
+        if not self.executions:
+            return max(0, self.run.end_ns - self.first.start_ns)
+        total_ns, since_ns, is_waiting = 0, self.first.start_ns, True
+        for execution in sorted(self.executions, key=lambda each: each.span.start_ns):
+            if is_waiting:
+                total_ns += max(0, execution.span.start_ns - since_ns)
+            if execution.span.end_ns >= since_ns:
+                since_ns = execution.span.end_ns
+                is_waiting = execution.state == "failed"
+        return total_ns
+
+    @property
+    def run_ns(self) -> int:
+        """The time in which any execution ran; a backup overlaps another one."""
+        intervals = (each for e in self.executions for each in e.intervals)
+        total_ns = reached_ns = 0
+        for (phase, _), start_ns, end_ns in sorted(intervals, key=lambda i: i.start_ns):
+            if phase not in {"compiling", "checking"} and end_ns > reached_ns:
+                total_ns += end_ns - max(start_ns, reached_ns)
+                reached_ns = end_ns
+        return total_ns
 
     @property
     def executor(self) -> str:
-        last = self.executions[-1].executor if self.executions else ""
+        # An execution continues after its backup has failed.
+        running = [each for each in self.executions if each.state == "running"]
+        executions = running if running and self.state == "running" else self.executions
+        last = executions[-1].executor if executions else ""
         return last or self.run.text(attr.TASK_EXECUTOR)
 
     @property
@@ -274,7 +291,9 @@ def _phases(result: JobSpan, parts: Iterable[JobSpan]) -> list[Interval]:
         )
         for name, phase in PHASES.items()
         for part in overlapping
+        # A backup overlaps the transfers of another executor.
         if part.name == name
+        and (phase == "checking" or part.requester["peerId"] in (executor, ""))
     ]
     whole = Interval(("executing", executor), result.start_ns, result.end_ns)
     return list(split(whole, intervals))

@@ -275,7 +275,7 @@ def _task_entry(
         "executor": task.executor or None,
         "price": _amount(run.count(attr.TASK_PRICE)),
         "waitNano": task.wait_ns,
-        "runNano": sum(execution.run_ns for execution in task.executions) or None,
+        "runNano": task.run_ns or None,
         "isStraggler": any(
             id(execution) in stragglers for execution in task.executions
         ),

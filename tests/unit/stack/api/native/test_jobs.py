@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from kit.stack.spans import MS_NS, span, trace_id
+from kit.stack.spans import MS_NS, span, span_id, trace_id
 from unit.stack.api.native.test_running_tasks import Stack, of_peer
 from zerostate.semconv import attributes as attr
+from zerostate.semconv import spans
 from zerostate.stack.api.native.task_network import jobs
 
 JOB = f"/api/zs/jobs/{trace_id(1).hex()}"
@@ -265,3 +266,33 @@ def test_job_and_task_report_why_they_wait(stack):
 
     assert job["waiting"] == ["all are busy", "bob is compiling the module"]
     assert queued.json()["progress"]["reason"] == "all are busy"
+
+
+def test_failed_backups_change_neither_the_times_nor_the_executor_of_a_task(stack):
+    attributes = ((attr.TASK_ID, "task-10"), (attr.PEER_ID, "carl"))
+    common = {"attributes": attributes, "parent": 10, "duration_ms": 500, "error": True}
+    backups = (span(1, n, "task.result", start_ms=n * 1000, **common) for n in (4, 6))
+    stack.export(of_peer("alice", *backups))
+    stack.beat(of_peer("alice", job_run(), *task(10, "a", "bob", run_ms=5000)))
+
+    tasks = stack.client.get(JOB).json()["tasks"]
+
+    assert fields(tasks, "state", "executor", "waitNano", "runNano") == [
+        ("running", "bob", 2000 * MS_NS, 5000 * MS_NS)
+    ]
+
+
+def test_slow_transfer_is_not_attributed_to_the_backup(stack):
+    run, slow = task(10, "a", "bob-id", run_ms=5000)
+    attributes = ((attr.TASK_ID, "task-10"), (attr.PEER_ID, "carl-id"))
+    backup = span(1, 5, "task.result", attributes=attributes, start_ms=6000)
+    transfer = replace(slow, name=spans.TASK_TRANSFER_INPUT.name, span_id=span_id(6))
+    stack.export(of_peer("alice", run, slow, backup))
+    stack.export(of_peer("bob", transfer))
+
+    phases = fields(stack.client.get(JOB).json()["phases"], "executor", "phase")
+
+    assert [each for each in phases if each[0]] == [
+        ("bob-id", "transferring"),
+        ("carl-id", "executing"),
+    ]
