@@ -26,6 +26,7 @@ from zerostate.execution.manifest import Manifest
 from zerostate.guild import Member, Membership
 from zerostate.guild.config import MAX_TTL_S
 from zerostate.ids import GuildId, PeerId, TaskId
+from zerostate.node.storage.history import Record
 from zerostate.node.task.bids import choose, standing_bid
 from zerostate.node.task.cancellation import cancel_task
 from zerostate.node.task.context import RequesterContext
@@ -123,6 +124,7 @@ class ExecutorPool:
         deadline_s: float,
         position: Callable[[], int],
         on_wait: Callable[[str], Awaitable[None]],
+        on_absence: Callable[[str], Awaitable[None]] | None = None,
     ) -> tuple[Membership, PeerId]:
         """Lease a worker of the best free executor. The caller must call `release`.
 
@@ -135,6 +137,7 @@ class ExecutorPool:
             deadline_s: Time on the trio clock until which to wait for a busy one.
             position: Returns the number of tasks ahead, which have the first choice.
             on_wait: Called with the reason before each wait for a busy executor.
+            on_absence: The same, while no executor is known to be connected.
 
         Raises:
             GuildNotFormedError: No suitable executor is connected.
@@ -144,6 +147,8 @@ class ExecutorPool:
         absent_until_s = trio.current_time() + timeout_s
         try:
             while True:
+                if on_absence is not None and self._lacks_executors():
+                    await on_absence("no known executor is connected")
                 guild = await self._guild(absent_until_s)
                 changed, now_s = self._changed, trio.current_time()
                 candidates = self._candidates(guild, manifest, passed_over)
@@ -185,6 +190,14 @@ class ExecutorPool:
                 self._executors.setdefault(peer_id, executor).tasks.add(task_id)
                 return guild, peer_id
         return None
+
+    def _lacks_executors(self) -> bool:
+        connected, history = self._parts.peers.connected(), self._parts.history
+        if (guild := self._open_guild()) is not None:
+            capable = filter(self._is_capable, guild.members)
+            return connected.isdisjoint(member.peer_id for member in capable)
+        # Before its first task, a requester does not know which peers are executors.
+        return all(len(history) and history.of(each) == Record() for each in connected)
 
     def _has_turn(self, waiter: _Waiter, peer_id: PeerId) -> bool:
         """Return whether no task ahead of `waiter` is waiting for the executor."""

@@ -293,6 +293,7 @@ class ExecutorSelector:
         )
         try:
             if (pool := self._pool(task)) is not None:
+                on_absence = partial(entry.report_queued, GuildNotFormedError.code)
                 guild, search.leased = await pool.acquire(
                     task.report.task_id,
                     task.files.manifest,
@@ -302,6 +303,8 @@ class ExecutorSelector:
                     deadline_s=entry.deadline_s,
                     position=lambda: entry.ahead,
                     on_wait=partial(entry.report_queued, ExecutorBusyError.code),
+                    # The error of an earlier attempt has more details.
+                    on_absence=None if search.waits else on_absence,
                 )
                 return guild
             return await self._guilds.create(

@@ -35,10 +35,11 @@ class Pool:
     def __init__(self, world, nursery):
         self.world = world
         self.behaviour = {}
+        self.history = ExecutorHistory()
         self.tracer = NodeTracer(world.recorder.provider)
         parts = parts_of(
             world,
-            history=ExecutorHistory(),
+            history=self.history,
             pending=EmptyPendingStore(),
             payments=SimpleNamespace(require_means=ignore),
             tracer=self.tracer,
@@ -202,3 +203,13 @@ async def test_free_workers_go_to_waiting_tasks_in_queue_order(autojump_clock):
                 finish(pool, *running, has_failed=False)
                 number, running = await receiver.receive()
                 assert number == expected
+
+
+@pytest.mark.parametrize("offers", [{}, {"relay": {}}])
+async def test_absence_of_executors_is_reported_immediately(autojump_clock, offers):
+    async with open_pool(**offers) as pool, open_background() as nursery:
+        if offers:
+            pool.history.record(id_of("absent"), "completed")
+        nursery.start_soon(pool.find)
+        await trio.sleep(1)
+        assert pool.selector.queue.wait_reasons() == ["no known executor is connected"]
