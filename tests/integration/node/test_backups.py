@@ -4,10 +4,12 @@ import pytest
 import trio
 
 from integration.node import test_fault_schedules
-from kit.node.fault_peers import VirtualRunner
+from kit.node.fault_peers import VirtualRunner, use_virtual_time
 from kit.node.fault_schedules import INPUTS, Fault, FaultWorld
-from kit.node.job_accounts import stack_with
+from kit.node.job_accounts import payments_of, stack_with
 from zerostate.errors import WorkerLostError
+from zerostate.execution.rerun import RerunVerdict
+from zerostate.node.task import results, spot_checks
 
 run_job = test_fault_schedules.run_job
 
@@ -18,14 +20,14 @@ RACE_STEPS = 600
 
 
 @pytest.fixture
-def race(run_job, monkeypatch):
-    """Run a job in which one input stalls until it has a backup.
+def stall_input(monkeypatch):
+    """Stall one input until it has a backup; return the list of its two executors.
 
     The two executions then take `delays_s` longer than usual, the one with the index
     `crashing` fails, and the count of the fault's steps starts.
     """
 
-    def run(*delays_s, crashing=None, fault=None, seed=0):
+    def install(*delays_s, crashing=None):
         execute, step = VirtualRunner.execute, FaultWorld.after_task_step
         executors, has_backup = [], trio.Event()
 
@@ -48,10 +50,24 @@ def race(run_job, monkeypatch):
         monkeypatch.setitem(INPUTS, LABEL, b"slow")
         monkeypatch.setattr(VirtualRunner, "execute", stall)
         monkeypatch.setattr(FaultWorld, "after_task_step", count_step)
+        return executors
+
+    return install
+
+
+@pytest.fixture
+def race(run_job, stall_input):
+    def run(*delays_s, crashing=None, fault=None, seed=0):
+        executors = stall_input(*delays_s, crashing=crashing)
         world, job = run_job([fault] if fault else [], seed)
         return world, job, executors
 
     return run
+
+
+def payee_in(job):
+    completed = (task for task in job["tasks"] if task["state"] == "completed")
+    return next(task["executor"] for task in completed if task["label"] == LABEL)
 
 
 def debts(world):
@@ -92,6 +108,84 @@ def test_simultaneous_result_of_the_loser_is_written_off(race):
     ledgers = [world.peers[name].process.layers.earnings for name in ("bob", "carol")]
     assert sum(ledger.all_unpaid().unwanted for ledger in ledgers) == 1
     assert debts(world) == []
+
+
+@pytest.mark.parametrize("backup_delay_s", [0, FOREVER_S])
+@pytest.mark.parametrize("dies", [False, True])
+def test_input_runs_again_if_the_winner_withholds_its_result(
+    race, monkeypatch, dies, backup_delay_s
+):
+    send, run, worlds, winners = results._send, FaultWorld.run, [], []
+
+    async def withhold(peers, requester, result):
+        if result.output == INPUTS[LABEL][::-1] and not winners:
+            winners.append(peers.peer_id)
+            for peer in worlds[0].peers.values():
+                if dies and peer.identity.peer_id == peers.peer_id:
+                    peer.kill(40)
+            await trio.sleep_forever()
+        await send(peers, requester, result)
+
+    monkeypatch.setattr(results, "_send", withhold)
+    monkeypatch.setattr(FaultWorld, "run", lambda w: worlds.append(w) or run(w))
+
+    world, job, executors = race(0, backup_delay_s)
+
+    assert {payee_in(job), *winners} == set(executors)
+    assert not dies or debts(world) == []
+
+
+@pytest.fixture
+def checked_input(monkeypatch):
+    def sample(_checker, submission):
+        return submission.job.label == LABEL
+
+    monkeypatch.setattr(spot_checks.SpotChecker, "sample", sample)
+
+
+@pytest.mark.usefixtures("checked_input")
+@pytest.mark.parametrize(
+    ("delays_s", "verdict", "payee"),
+    [
+        ((FOREVER_S, 0), "confirmed", 1),
+        ((FOREVER_S, 0), "contradicted", 0),
+        ((0, FOREVER_S), "contradicted", 1),
+        ((0, 0), "contradicted", None),
+    ],
+)
+def test_winner_is_paid_only_if_it_passes_its_spot_check(
+    race, monkeypatch, delays_s, verdict, payee
+):
+    verdicts = iter([verdict])
+
+    async def rerun(*_arguments, **_keywords):
+        await trio.sleep(5)
+        return RerunVerdict(next(verdicts, "confirmed"), (), None)
+
+    monkeypatch.setattr(spot_checks, "verify_by_rerun", rerun)
+
+    world, job, executors = race(*delays_s)
+
+    assert payee is None or payee_in(job) == executors[payee]
+    rejected = set(executors) - {payee_in(job)} if verdict == "contradicted" else set()
+    assert set(world.summary["mismatches"]) == rejected
+
+
+@pytest.mark.usefixtures("checked_input")
+def test_overtaken_executor_is_paid_for_checking_the_backup(
+    stall_input, tmp_path, monkeypatch
+):
+    executors = stall_input(FOREVER_S, 0)
+    use_virtual_time(monkeypatch)
+    monkeypatch.setattr(spot_checks.SpotChecker, "_is_local", lambda *_: False)
+
+    world = FaultWorld(tmp_path, [], monkeypatch).run()
+
+    paid, summary = payments_of(tmp_path / "alice"), world.summary
+    assert (len(executors), summary["spot_checks"]) == (2, {"confirmed": 1})
+    assert paid == payments_of(tmp_path / "bob") | payments_of(tmp_path / "carol")
+    assert len(paid) == summary["completed"] + 1
+    assert (sum(paid.values()), debts(world)) == (summary["cost"], [])
 
 
 @pytest.mark.slow
