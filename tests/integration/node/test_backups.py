@@ -10,6 +10,8 @@ from kit.node.job_accounts import payments_of, stack_with
 from zerostate.errors import WorkerLostError
 from zerostate.execution.rerun import RerunVerdict
 from zerostate.node.task import results, spot_checks
+from zerostate.node.task.completion import TaskCompletion
+from zerostate.node.task.executor_pool import ExecutorPool
 
 run_job = test_fault_schedules.run_job
 
@@ -65,6 +67,19 @@ def race(run_job, stall_input):
     return run
 
 
+@pytest.fixture
+def worlds(monkeypatch):
+    """The running world, for a fault that depends on the state of a task."""
+    run, started = FaultWorld.run, []
+
+    def record(world):
+        started.append(world)
+        return run(world)
+
+    monkeypatch.setattr(FaultWorld, "run", record)
+    return started
+
+
 def payee_in(job):
     completed = (task for task in job["tasks"] if task["state"] == "completed")
     return next(task["executor"] for task in completed if task["label"] == LABEL)
@@ -102,8 +117,14 @@ def test_first_result_is_paid_and_the_other_execution_is_cancelled(
         assert not stage["isPhase"] or stage["service"] == peer["service"]
 
 
-def test_simultaneous_result_of_the_loser_is_written_off(race):
-    world, _, _ = race(0, 0)
+@pytest.mark.parametrize("delays_s", [(0, 0), (0.5, 0), (0, 0.5)])
+def test_result_of_a_loser_that_missed_its_cancellation_is_written_off(
+    race, monkeypatch, delays_s
+):
+    if any(delays_s):
+        monkeypatch.setattr(ExecutorPool, "cancel_soon", lambda *_: None)
+
+    world, _, _ = race(*delays_s)
 
     ledgers = [world.peers[name].process.layers.earnings for name in ("bob", "carol")]
     assert sum(ledger.all_unpaid().unwanted for ledger in ledgers) == 1
@@ -113,9 +134,9 @@ def test_simultaneous_result_of_the_loser_is_written_off(race):
 @pytest.mark.parametrize("backup_delay_s", [0, FOREVER_S])
 @pytest.mark.parametrize("dies", [False, True])
 def test_input_runs_again_if_the_winner_withholds_its_result(
-    race, monkeypatch, dies, backup_delay_s
+    race, worlds, monkeypatch, dies, backup_delay_s
 ):
-    send, run, worlds, winners = results._send, FaultWorld.run, [], []
+    send, winners = results._send, []
 
     async def withhold(peers, requester, result):
         if result.output == INPUTS[LABEL][::-1] and not winners:
@@ -127,7 +148,6 @@ def test_input_runs_again_if_the_winner_withholds_its_result(
         await send(peers, requester, result)
 
     monkeypatch.setattr(results, "_send", withhold)
-    monkeypatch.setattr(FaultWorld, "run", lambda w: worlds.append(w) or run(w))
 
     world, job, executors = race(0, backup_delay_s)
 
@@ -186,6 +206,42 @@ def test_overtaken_executor_is_paid_for_checking_the_backup(
     assert paid == payments_of(tmp_path / "bob") | payments_of(tmp_path / "carol")
     assert len(paid) == summary["completed"] + 1
     assert (sum(paid.values()), debts(world)) == (summary["cost"], [])
+
+
+@pytest.mark.usefixtures("checked_input")
+def test_slow_check_has_no_backup_on_the_checked_executor(tmp_path, monkeypatch):
+    execute, executors = VirtualRunner.execute, []
+
+    async def delay_check(runner, order):
+        if order.input == INPUTS[LABEL]:
+            executors.append(runner._identity.peer_id)
+            await trio.sleep(10 if len(executors) == 2 else 0)
+        return await execute(runner, order)
+
+    use_virtual_time(monkeypatch)
+    monkeypatch.setitem(INPUTS, LABEL, b"checked")
+    monkeypatch.setattr(VirtualRunner, "execute", delay_check)
+    monkeypatch.setattr(spot_checks.SpotChecker, "_is_local", lambda *_: False)
+
+    FaultWorld(tmp_path, [], monkeypatch).run()
+
+    assert len(executors) == len(set(executors)) == 2
+
+
+def test_archived_result_of_a_backup_survives_a_crash(race, worlds, monkeypatch):
+    pay = TaskCompletion.pay
+
+    async def crash_once(completion, task):
+        if task.submission.job.label == LABEL and worlds:
+            worlds.pop().peers["alice"].kill(3)
+        await pay(completion, task)
+
+    monkeypatch.setattr(TaskCompletion, "pay", crash_once)
+
+    world, job, executors = race(FOREVER_S, 0)
+
+    assert payee_in(job) == executors[1]
+    assert (world.summary["retries"], debts(world)) == (0, [])
 
 
 @pytest.mark.slow

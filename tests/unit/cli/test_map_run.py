@@ -29,6 +29,7 @@ class FakeNode:
         self.manifests = []
         self.suspects = []
         self.avoided = {}
+        self.spot_check = None
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
         if method == "job_run":
@@ -66,11 +67,12 @@ class FakeNode:
         kept_in = tempfile.mkdtemp(dir=".")
         Path(kept_in, "output").write_bytes(pack(stdout, files))
         return {
+            "spot_check": self.spot_check,
             "task": {
                 "executor": "12D3",
                 "kept_in": kept_in,
                 "files": dict.fromkeys(files, 0),
-            }
+            },
         }
 
 
@@ -324,3 +326,15 @@ def test_only_redone_inputs_are_placed_like_retries(node):
     run("in", redo_suspect=True)
 
     assert node.avoided == {"a": ["12D3"], "b": []}
+
+
+def test_confirmed_output_of_a_suspect_is_not_redone_again(node):
+    write("in/a", "unchecked")
+    run("in")
+    node.suspects = ["12D3"]
+    node.spot_check = {"verdict": "confirmed", "mismatches": [], "checks": []}
+
+    run("in", redo_suspect=True)
+    run("in", redo_suspect=True)
+
+    assert node.submitted == ["a", "a"]
