@@ -2,7 +2,12 @@
 
 from typing import Final
 
-_OPTIONS: Final = {"fuel": "--fuel", "memory_bytes": "--memory", "wall_s": "--time"}
+_OPTIONS: Final = {
+    "fuel": "--fuel",
+    "memory_bytes": "--memory",
+    "wall_s": "--time",
+    "output_bytes": "--max-output",
+}
 
 
 def limit_hint(limit: str) -> str:

@@ -17,9 +17,12 @@ def body(code, *, extra=""):
 
 
 def limit_hint(limit):
-    option = {"fuel": "--fuel", "memory_bytes": "--memory", "wall_s": "--time"}.get(
-        limit
-    )
+    option = {
+        "fuel": "--fuel",
+        "memory_bytes": "--memory",
+        "wall_s": "--time",
+        "output_bytes": "--max-output",
+    }.get(limit)
     either = f"{option}, or " if option else ""
     return (
         f'raise the limit with {either}{{"limits": {{"{limit}": …}}}} in the manifest'
