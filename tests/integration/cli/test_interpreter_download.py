@@ -7,6 +7,7 @@ from http.server import HTTPServer, SimpleHTTPRequestHandler
 
 import pytest
 
+from zerostate.cli.task import python_script
 from zerostate.cli.task.python_script import install_interpreter
 from zerostate.errors import InputFileError
 
@@ -37,3 +38,14 @@ def test_download_follows_redirects_and_verifies_hash(url):
         install_interpreter(f"{url}/gone", SHA256)
 
     assert install_interpreter(f"{url}/latest", SHA256).read_bytes() == MODULE
+
+
+def test_download_option_verifies_the_pinned_hash(url, monkeypatch, capsys):
+    monkeypatch.setattr(python_script, "INTERPRETER_URL", f"{url}/latest")
+    with pytest.raises(InputFileError, match="expected e5dc5a39"):
+        python_script.configure_python(download=True)
+
+    monkeypatch.setattr(python_script, "INTERPRETER_SHA256", SHA256)
+    python_script.configure_python(download=True)
+
+    assert SHA256 in capsys.readouterr().out

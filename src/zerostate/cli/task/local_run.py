@@ -41,6 +41,9 @@ PREVIEW_BYTES: Final = 256
 KEY_NAME: Final = "modules.key"
 """File in the module cache with the key that authenticates its entries."""
 
+SLOW_MODULE_BYTES: Final = 2 << 20
+"""Size from which a module takes seconds to compile."""
+
 _MIB: Final = 1 << 20
 
 
@@ -124,6 +127,7 @@ def _run(task: "TaskFiles") -> "TaskRun":
     from zerostate.clock import SystemClock
     from zerostate.execution.config import MAX_COMPILE_TIMEOUT_S, ExecutionConfig
     from zerostate.execution.manifest import MAX_WALL_S
+    from zerostate.execution.modules import SUFFIX, cache_key
     from zerostate.execution.order import TaskOrder, check_order
     from zerostate.execution.runner import open_runner
     from zerostate.execution.tracing import ExecutionTracer
@@ -146,6 +150,10 @@ def _run(task: "TaskFiles") -> "TaskRun":
         trace_id=TraceIdHex(""),
     )
     check_order(order, config)
+    key = cache_key(task.manifest.module_sha256, task.manifest.limits.stack_bytes)
+    is_cached = cache_dir is not None and (cache_dir / f"{key}{SUFFIX}").exists()
+    if len(task.module) >= SLOW_MODULE_BYTES and not is_cached:
+        print_notes(["compiling the module"])
 
     async def run() -> "TaskRun":
         async with open_runner(

@@ -12,7 +12,12 @@ from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import json_errors, print_json, print_text
 from zerostate.cli.parameters import argument, option
 from zerostate.errors import ConfigError, InputFileError, OutputError
-from zerostate.jobs.scripts import installed_interpreter, interpreter_path
+from zerostate.jobs.scripts import (
+    INTERPRETER_SHA256,
+    INTERPRETER_URL,
+    installed_interpreter,
+    interpreter_path,
+)
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
@@ -37,6 +42,12 @@ def configure_python(
     sha256: Annotated[
         str | None, option("HASH", "Expected SHA-256; required with a URL.")
     ] = None,
+    download: Annotated[
+        bool,
+        option(
+            "--download", "Download CPython 3.12 from VMware Labs, and verify its hash."
+        ),
+    ] = False,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
@@ -44,6 +55,10 @@ def configure_python(
     with json_errors(as_json=as_json):
         if source is None and sha256 is not None:
             raise ConfigError("--sha256: requires SOURCE")
+        if download:
+            if source is not None:
+                raise ConfigError("--download: cannot be combined with SOURCE")
+            source, sha256 = INTERPRETER_URL, INTERPRETER_SHA256
         path = (
             installed_interpreter()
             if source is None

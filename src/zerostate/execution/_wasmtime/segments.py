@@ -5,7 +5,7 @@ segments, and wasmtime takes 0.5 ms to compile each.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from operator import itemgetter
 from typing import Final, NamedTuple
 
@@ -36,7 +36,7 @@ _END: Final = 0x0B
 _SIGN: Final = 0x40
 
 
-class _Segment(NamedTuple):
+class Segment(NamedTuple):
     start: int
     data: bytes
 
@@ -61,7 +61,7 @@ def merge_segments(
     merged = bytearray(PREAMBLE)
     for part in parsed:
         if part.kind == _DATA:
-            merged += _data_section(_merge(runs, segments))
+            merged += data_section(_merge(runs, segments))
         elif part.kind != _DATA_COUNT:
             merged += part.raw
     try:
@@ -72,7 +72,7 @@ def merge_segments(
     return bytes(merged)
 
 
-def _segments(body: bytes) -> list[_Segment]:
+def _segments(body: bytes) -> list[Segment]:
     """Parse the segments, or return [] unless all are active with constant offsets."""
     count, offset = decode_uleb128(body, 0)
     segments = []
@@ -82,11 +82,11 @@ def _segments(body: bytes) -> list[_Segment]:
             return []
         length, data_offset = decode_uleb128(body, after + 1)
         offset = data_offset + length
-        segments.append(_Segment(start, body[data_offset:offset]))
+        segments.append(Segment(start, body[data_offset:offset]))
     return segments
 
 
-def _runs(segments: list[_Segment]) -> list[tuple[int, int]]:
+def _runs(segments: list[Segment]) -> list[tuple[int, int]]:
     """Return the address ranges that the segments cover, merged across small gaps."""
     runs: list[tuple[int, int]] = []
     for start, data in sorted(segments, key=itemgetter(0)):
@@ -98,7 +98,7 @@ def _runs(segments: list[_Segment]) -> list[tuple[int, int]]:
     return runs
 
 
-def _merge(runs: list[tuple[int, int]], segments: list[_Segment]) -> Iterator[_Segment]:
+def _merge(runs: list[tuple[int, int]], segments: list[Segment]) -> Iterator[Segment]:
     starts = [start for start, _ in runs]
     contents = [bytearray(end - start) for start, end in runs]
     # Apply in the original order, so that the later of two overlapping segments wins.
@@ -106,15 +106,15 @@ def _merge(runs: list[tuple[int, int]], segments: list[_Segment]) -> Iterator[_S
         run = bisect_right(starts, start) - 1
         offset = start - starts[run]
         contents[run][offset : offset + len(data)] = data
-    return map(_Segment, starts, map(bytes, contents))
+    return map(Segment, starts, map(bytes, contents))
 
 
-def _data_section(segments: Iterator[_Segment]) -> bytes:
+def data_section(segments: Iterable[Segment]) -> bytes:
     entries = [
         b"".join(
             (
                 _ACTIVE,
-                _encoded_address(start),
+                encode_address(start),
                 bytes((_END,)),
                 encode_uleb128(len(data)),
                 data,
@@ -134,7 +134,7 @@ def _address(data: bytes, offset: int) -> tuple[int, int]:
     return number % (1 << 32), after
 
 
-def _encoded_address(address: int) -> bytes:
+def encode_address(address: int) -> bytes:
     """Encode `address` as a five-byte ``i32.const`` operand."""
     signed = address - (address >> 31 << 32)
     groups = [signed >> shift & LEB128_MASK for shift in range(0, 35, 7)]

@@ -87,3 +87,22 @@ def test_rejected_source_leaves_interpreter_unchanged(source, sha256, message):
         install_interpreter(source, sha256)
 
     assert installed_interpreter().read_bytes() == MODULE
+
+
+def test_dependencies_are_ignored_with_custom_interpreter(caplog):
+    install_interpreter("python.wasm", None)
+    Path("a.py").write_text("# /// script\n# ///\n")
+
+    assert resolve_script(options("a.py")).module == installed_interpreter()
+    assert "dependencies are ignored" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("module", "message"),
+    [("a.wasm", "not a Python script"), ("My a=b.py", "no such file")],
+)
+def test_invalid_requirements_option_is_rejected(module, message):
+    install_interpreter("python.wasm", None)
+
+    with pytest.raises((ConfigError, InputFileError), match=message):
+        resolve_script(options(module, requirements=Path("gone.txt")))

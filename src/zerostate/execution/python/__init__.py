@@ -1,0 +1,1 @@
+"""Packaging of a Python script's dependencies into a pre-initialised interpreter."""

@@ -1,0 +1,298 @@
+"""The part of a Python image that runs inside the sandbox, on CPython 3.12 for WASI.
+
+`zerostate.execution.python.image` passes this source to ``python -c``, followed by the
+name of a step. A step writes its result to `RESULT`. Tasks start in `resume`.
+"""
+
+import sys
+
+STARTUP_MODULES = frozenset(sys.modules)
+
+# The imports must follow STARTUP_MODULES, and pathlib would slow down every step.
+# ruff: noqa: E402, PTH110, PTH112, PTH123, PTH208
+import atexit
+import builtins
+import gc
+import io
+import json
+import marshal
+import os
+import random
+import re
+import traceback
+import zlib
+from array import array
+from collections.abc import Iterator
+from contextlib import suppress
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.util import spec_from_file_location
+from types import CodeType, ModuleType
+from typing import Any, NoReturn
+
+PACKAGES = ".packages"
+"""Directory of the dependencies. Only their data files exist in it during a task."""
+
+BYTECODE = ".bytecode"
+PROFILE = ".profile"
+RESULT = ".result"
+
+MAX_STRINGS_BYTES = 128 << 10
+"""Capacity for a task's arguments, and for its variables; a manifest is smaller."""
+
+_ROOT = f"/{PACKAGES}"
+_ALL_VARIABLES = b"="
+
+_sources: dict[str, tuple[bytes, bytes]] = {}
+"""The compressed source and bytecode of each file of the dependencies."""
+
+_variables_read: set[bytes] = set()
+_unseeded: set[random.Random] = set()
+
+
+class Loader(SourceFileLoader):
+    def get_data(self, path: str) -> bytes:
+        if path in _sources:
+            return zlib.decompress(_sources[path][0])
+        return super().get_data(path)
+
+    def get_code(self, fullname: str) -> CodeType | None:
+        if bytecode := _sources[self.path][1]:
+            code: CodeType = marshal.loads(zlib.decompress(bytecode))  # noqa: S302  # our own
+            return code
+        return super().get_code(fullname)  # raises the syntax error
+
+
+class Finder:
+    """A path entry finder for one directory of `_sources`."""
+
+    def __init__(self, directory: str) -> None:
+        self._prefix = os.path.normpath(directory) + "/"
+        if not self._prefix.startswith(f"{_ROOT}/"):
+            raise ImportError
+
+    def find_spec(self, name: str, _target: object = None) -> ModuleSpec | None:
+        base = self._prefix + name.rpartition(".")[2]
+        for path in (f"{base}/__init__.py", f"{base}.py"):
+            if path in _sources:
+                return spec_from_file_location(name, path, loader=Loader(name, path))
+        if os.path.isdir(base) or any(path.startswith(f"{base}/") for path in _sources):
+            namespace = ModuleSpec(name, None)
+            namespace.submodule_search_locations = [base]
+            return namespace
+        return None
+
+    def iter_modules(self, prefix: str = "") -> Iterator[tuple[str, bool]]:
+        """List the modules for `pkgutil`, and whether each is a package."""
+        for path in sorted(_sources):
+            match path.removeprefix(self._prefix).removesuffix(".py").split("/"):
+                case [name] if name != "__init__":
+                    yield prefix + name, False
+                case [name, "__init__"]:
+                    yield prefix + name, True
+
+
+class WatchedVariables(dict[bytes, bytes]):
+    """Storage for `os.environ` that records which missing variables are read."""
+
+    def __missing__(self, name: bytes) -> NoReturn:
+        _variables_read.add(name)
+        raise KeyError(name)
+
+    def __iter__(self) -> Iterator[bytes]:
+        _variables_read.add(_ALL_VARIABLES)
+        return super().__iter__()
+
+
+class HostStrings:
+    """Buffers that the image's ``_start`` fills with the arguments or the variables."""
+
+    def __init__(self, kind: str) -> None:
+        self._kind = kind
+        self._count, self._size = array("I", [0]), array("I", [0])
+        self._pointers = array("B", bytes(MAX_STRINGS_BYTES))
+        self._text = array("B", bytes(MAX_STRINGS_BYTES))
+
+    def calls(self) -> dict[str, list[int]]:
+        """Return the WASI functions that fill the buffers, and their arguments."""
+        buffers = (self._count, self._size, self._pointers, self._text)
+        count, size, pointers, text = (buffer.buffer_info()[0] for buffer in buffers)
+        return {
+            f"{self._kind}_sizes_get": [count, size],
+            f"{self._kind}_get": [pointers, text],
+        }
+
+    def read(self) -> list[str]:
+        return os.fsdecode(self._text[: self._size[0]].tobytes()).split("\0")[:-1]
+
+
+def compile_packages() -> None:
+    """Write the contents of `_sources`, which later steps receive as `BYTECODE`."""
+    for directory, _, names in os.walk(_ROOT):
+        for path in (f"{directory}/{name}" for name in names):
+            with open(path, "rb") as file:
+                source, bytecode = file.read(), b""
+            with suppress(SyntaxError):  # packages contain templates and obsolete files
+                bytecode = zlib.compress(marshal.dumps(compile(source, path, "exec")))
+            _sources[path] = zlib.compress(source), bytecode
+    with open(RESULT, "wb") as result:
+        marshal.dump(_sources, result)
+
+
+def profile_script() -> None:
+    """Run the script, and log its imports and the patterns that its dependencies compile."""
+    _mount_packages()
+    log = os.open(RESULT, os.O_WRONLY | os.O_CREAT)
+    settings = dict(os.environ), list(sys.path)
+    compiler: Any = sys.modules["re._compiler"]
+    compile_pattern = compiler.compile
+
+    def record(*entry: object) -> None:
+        os.write(log, json.dumps(entry).encode() + b"\n")
+
+    class ImportRecorder:
+        def find_spec(self, name: str, *_context: object) -> None:
+            # An import that follows a change of these settings may depend on it.
+            if settings == (os.environ, sys.path) and not name.endswith("__main__"):
+                record(name)
+
+    def record_pattern(pattern: object, flags: int = 0) -> object:
+        callers = (frame.f_code.co_filename for frame, _ in traceback.walk_stack(None))
+        if isinstance(pattern, str) and any(path in _sources for path in callers):
+            record(pattern, flags)
+        return compile_pattern(pattern, flags)
+
+    sys.meta_path.insert(0, ImportRecorder())
+    compiler.compile = record_pattern
+    _run_script(sys.argv[2:])
+
+
+def preload() -> None:
+    """Replay `PROFILE`, describe how to call `resume`, and exit with the memory intact."""
+    _mount_packages()
+    vars(os.environ)["_data"] = vars(os.environb)["_data"] = WatchedVariables()
+    seed = random.Random.seed
+
+    def watch_seed(
+        generator: random.Random, a: int | None = None, version: int = 2
+    ) -> None:
+        (_unseeded.add if a is None else _unseeded.discard)(generator)
+        seed(generator, a, version)
+
+    random.Random.seed = watch_seed  # type: ignore[method-assign, assignment]  # temporary
+    with open(PROFILE, "rb") as profile:
+        for line in profile:
+            _replay(*json.loads(line))
+    random.Random.seed = seed  # type: ignore[method-assign]  # see above
+
+    buffers = HostStrings("args"), HostStrings("environ")
+    calls = buffers[0].calls() | buffers[1].calls()
+    with open(RESULT, "w") as result:
+        json.dump([calls, id(type(resume)), id(resume), id(buffers)], result)
+    sys.stdout.flush()
+    sys.path_importer_cache.pop("/", None)  # a task has other files
+    gc.collect()
+    gc.freeze()
+    os._exit(0)
+
+
+def resume(arguments: HostStrings, variables: HostStrings) -> NoReturn:
+    """Adapt the snapshot to a task, and run the script that follows ``--``."""
+    environment = dict(variable.split("=", 1) for variable in variables.read())
+    names = set(map(os.fsencode, environment))
+    if names and _variables_read & {_ALL_VARIABLES, *names}:
+        _unload_modules()
+    os.environ.update(environment)
+    if directories := environment.get("PYTHONPATH"):
+        sys.path[1:1] = directories.split(":")
+        _unload_modules()
+    for name in os.listdir("/"):
+        is_module = name.endswith(".py") or os.path.exists(f"{name}/__init__.py")
+        if is_module and name.removesuffix(".py") in sys.modules:
+            _unload_modules()
+    random.seed()
+    for generator in _unseeded:
+        generator.seed()
+    argv = arguments.read()
+    _run_script(argv[argv.index("--") + 1 :])
+
+
+def _mount_packages() -> None:
+    with open(BYTECODE, "rb") as file:
+        _sources.update(marshal.load(file))  # noqa: S302  # our own
+    sys.path_hooks.insert(0, Finder)
+    sys.path.append(_ROOT)
+    sys.path.insert(0, "")
+
+
+def _replay(text: str, flags: int | None = None) -> None:
+    """Import a module, or compile a pattern if there are `flags`."""
+    loaded = set(sys.modules)
+    try:
+        if flags is None:
+            __import__(text)
+        else:
+            vars(re)["_MAXCACHE"] += 1
+            re.compile(text, flags)
+    except (Exception, SystemExit):  # noqa: BLE001  # left to the task, which has more files
+        for name in sorted(sys.modules.keys() - loaded):
+            if (name.rpartition(".")[0] or name) not in sys.modules:
+                del sys.modules[name]
+
+
+def _unload_modules() -> None:
+    """Discard the preloaded modules, because this task would import them differently."""
+    for name in sys.modules.keys() - STARTUP_MODULES:
+        del sys.modules[name]
+
+
+def _run_script(argv: list[str]) -> NoReturn:
+    sys.argv[:] = argv
+    path = f"/{argv[0]}"
+    main = sys.modules["__main__"] = ModuleType("__main__")
+    vars(main).update(__file__=path, __builtins__=builtins)
+    status: object = 0
+    try:
+        with open(path, "rb") as file:
+            code = compile(file.read(), path, "exec")
+        exec(code, vars(main))  # noqa: S102  # the task
+    except SystemExit as exc:
+        status = 0 if exc.code is None else exc.code
+    except BaseException as exc:  # noqa: BLE001  # reported as by the interpreter
+        status = 1
+        exc.__traceback__ = exc.__traceback__ and exc.__traceback__.tb_next
+        if sys.excepthook is sys.__excepthook__:
+            traceback.print_exception(exc)  # the default hook cannot read `_sources`
+        else:
+            sys.excepthook(type(exc), exc, exc.__traceback__)
+    if not isinstance(status, int):
+        sys.stderr.write(f"{status}\n")
+        status = 1
+    _finalise()
+    os._exit(status)
+
+
+def _finalise() -> None:
+    """Complete the output as the interpreter's shutdown, which is out of reach, would."""
+    atexit._run_exitfuncs()  # noqa: SLF001  # there is no public equivalent
+    for module in list(sys.modules.values()):
+        namespace = vars(module) if type(module) is ModuleType else {}
+        path = namespace.get("__file__")
+        if path and not path.startswith((_ROOT, sys.prefix)):
+            # In reverse, so that a destructor still finds the names defined before its object.
+            while namespace:
+                namespace.popitem()
+    # Flush before the collector runs, which may close a file before its buffer.
+    buffered = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
+    _flush(*(item for item in gc.get_objects() if type(item) in buffered))
+    gc.collect()
+    _flush(sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)
+
+
+def _flush(*files: Any) -> None:  # noqa: ANN401  # a script can assign anything to sys.stdout
+    for file in files:
+        with suppress(Exception):
+            file.flush()
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()

@@ -1,0 +1,167 @@
+"""Scripts in a pre-initialised interpreter."""
+
+import gzip
+import shutil
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from kit.processes.python_wasi import fetch_interpreter, use_local_wheels, write_wheel
+from zerostate.cli.task.python_script import install_interpreter
+from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
+from zerostate.execution._wasmtime.guest import RunInputs
+from zerostate.execution._wasmtime.run import Run
+from zerostate.execution.bundle import pack, unpack
+from zerostate.execution.python.image import STACK_BYTES, STEP_LIMITS
+from zerostate.jobs.options import TaskOptions
+from zerostate.jobs.scripts import resolve_script
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+SHOP = {
+    "__init__.py": """
+import os, random
+TOTAL = sum(range(1_000_000))
+MODE = os.environ.get("MODE")
+dice, loaded_dice = random.Random(), random.Random(1)
+def fail():
+    raise ValueError("closed")
+""",
+    "banner.py": "print('welcome')",
+    "template.py": "{% not python %}",
+    "plugins/tax.py": "RATE = 7",
+    "prices.txt": "3",
+}
+
+
+@pytest.fixture(scope="module")
+def package(tmp_path_factory):
+    def package(source):
+        Path("main.py").write_text(
+            f'# /// script\n# dependencies = ["shop"]\n# ///\n{source}'
+        )
+        return resolve_script(
+            TaskOptions(module=Path("main.py"), input=None, manifest=None)
+        )
+
+    directory = tmp_path_factory.mktemp("image")
+    with pytest.MonkeyPatch.context() as patches:
+        patches.chdir(directory)
+        patches.setenv("XDG_DATA_HOME", str(directory))
+        use_local_wheels(patches, directory)
+        write_wheel(directory, "shop", SHOP)
+        install_interpreter(str(fetch_interpreter(directory)), None)
+        yield package
+    shutil.rmtree(directory)
+
+
+@pytest.fixture(scope="module")
+def run(package):
+    task = package("import shop")
+    code = compile_module(task.module.read_bytes(), stack_bytes=STACK_BYTES)
+    compiled = CompiledModule(code, stack_bytes=STACK_BYTES)
+    data = {name: path.read_bytes() for name, path in task.files.items()}
+
+    def run(source, *, args=(), env=None, files=None, seed=b"1"):
+        inputs = RunInputs(
+            arguments=["main", *task.args, *args],
+            environment=env or {},
+            data=pack(b"input", data | {"main.py": source.encode()} | (files or {})),
+            has_files=True,
+            seed=seed * 32,
+        )
+        with closing(Run(compiled, STEP_LIMITS, inputs)) as running:
+            running.instantiate("_start")
+            result = running.execute()
+            assert not result.trap
+            return SimpleNamespace(
+                exit_code=result.exit_code,
+                text=(running.stdout + running.stderr).decode().strip(),
+                files=unpack(running.output).files,
+                fuel=running.measure().fuel_used,
+            )
+
+    return run
+
+
+def test_task_does_not_repeat_imports(run):
+    assert run("import shop").fuel < 10**8 < run("sum(range(1_000_000))").fuel
+
+
+def test_image_is_reproducible_and_survives_script_edits(package):
+    path = package("import shop").module
+    image = path.read_bytes()
+    path.unlink()
+
+    assert package("import shop; print(1)").module.read_bytes() == image
+
+
+@pytest.mark.parametrize(
+    "source", ["import shop.banner", "import os; os.environ['MODE'] = 'a'; import shop"]
+)
+def test_import_with_output_or_changed_settings_is_not_preloaded(package, source):
+    assert package(source).module.read_bytes() == package("").module.read_bytes()
+
+
+def test_task_has_its_own_arguments_variables_and_input(run):
+    source = "import shop, sys; print(sys.argv, shop.MODE, input(), __name__)"
+
+    done = run(source, args=["", "--", "é"], env={"MODE": "a=b"})
+
+    assert done.text == "['main.py', '', '--', 'é'] a=b input __main__"
+
+
+@pytest.mark.parametrize(
+    ("generator", "varies"),
+    [("random", True), ("shop.dice", True), ("shop.loaded_dice", False)],
+)
+def test_unseeded_generators_follow_task_seed(run, generator, varies):
+    source = f"import random, shop; print({generator}.random())"
+
+    assert run(source) == run(source)
+    assert (run(source).text != run(source, seed=b"2").text) == varies
+
+
+def test_input_file_shadows_preloaded_module(run):
+    assert run("import shop", files={"shop.py": b"print('mine')"}).text == "mine"
+
+
+def test_package_has_data_metadata_and_submodules(run):
+    done = run("""
+import pkgutil, shop.plugins.tax
+from importlib import metadata, resources
+print(resources.read_text("shop", "prices.txt"), metadata.version("shop"), end=" ")
+print(*(module.name for module in pkgutil.iter_modules(shop.__path__)))
+""")
+
+    assert done.text.splitlines()[0] == "3 1 banner template"
+
+
+@pytest.mark.parametrize(
+    ("source", "exit_code", "text"),
+    [
+        ("import shop; shop.fail()", 1, 'raise ValueError("closed")'),
+        ("print('a', end=''); exit(3)", 3, "a"),
+        ("exit('no rows')", 1, "no rows"),
+        ("def f(): f()\nf()", 1, "RecursionError"),
+        ("import shop.template", 1, "SyntaxError"),
+        ("import atexit; atexit.register(print, 'bye')", 0, "bye"),
+    ],
+)
+def test_script_ends_as_in_interpreter(run, source, exit_code, text):
+    done = run(source)
+
+    assert done.exit_code == exit_code
+    assert text in done.text
+
+
+def test_unclosed_files_are_completed(run):
+    done = run("""
+import gzip, shop
+shop.log, packed = open("log", "w"), gzip.open("packed", "wt")
+shop.log.write("a"), packed.write("b")
+""")
+
+    assert (done.files["log"], gzip.decompress(done.files["packed"])) == (b"a", b"b")
