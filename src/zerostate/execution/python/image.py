@@ -23,6 +23,7 @@ from zerostate.errors import InputFileError, OutputError
 from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
 from zerostate.execution._wasmtime.entry import COMMAND
 from zerostate.execution._wasmtime.guest import RunInputs
+from zerostate.execution._wasmtime.optimiser import optimise
 from zerostate.execution._wasmtime.run import Run, RunLimits
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution._wasmtime.snapshot import call, call_pointer, with_snapshot
@@ -131,7 +132,10 @@ class ImageBuilder:
         ]
         (tp_call,) = struct.unpack_from("<I", memory, function_type + _TP_CALL_OFFSET)
         calls.append(call_pointer(tp_call, _TP_CALL_TYPE, [function, arguments, 0]))
-        image = with_snapshot(self._interpreter, memory, calls)
+        optimised = self._cached(
+            partial(optimise, self._interpreter), __version__.encode()
+        )
+        image = with_snapshot(optimised.read_bytes(), memory, calls)
         is_too_large = len(image) > MAX_MODULE_BYTES
         if (has_output or is_too_large) and files[guest.PROFILE]:
             # Each task then imports the dependencies itself, from their bytecode.
