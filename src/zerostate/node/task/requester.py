@@ -115,6 +115,7 @@ class Requester:
         self._assignments = Assignments(parts, self.late.take)
         self._selector = ExecutorSelector(parts, self._assignments)
         self.queue: Final = self._selector.queue
+        self.suspects: Final = parts.history.suspects
         self.offers_payment: Callable[[], bool] = lambda: True
         self._loading: Final = trio.Semaphore(MAX_LOADING)
 
@@ -146,6 +147,7 @@ class Requester:
         async def load() -> tuple[TaskSubmission, TaskFiles]:
             # Read the files before publishing the id; the client may then modify them.
             files = await read_files(submission)
+            await self._parts.archive.reclaim_space()
             carrier = TraceCarrier.inject()
             pending = PendingTask(
                 self._parts.clock.wall_ns(),
