@@ -48,6 +48,10 @@ Files = Annotated[
         "Make a file or directory available to the module as NAME. Repeatable.",
     ),
 ]
+RequirementsFile = Annotated[
+    Path | None,
+    option("FILE", "Requirements file with a script's pure-Python dependencies."),
+]
 Variables = Annotated[
     list[str] | None,
     option(

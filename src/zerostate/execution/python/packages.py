@@ -42,6 +42,10 @@ _NATIVE_HINT: Final = (
     " (py3-none-any); if a package's C extension is optional, pass it with --file instead"
 )
 
+_SYNTAX_HINT: Final = 'write a line such as: # dependencies = ["pygments==2.21.0"]'
+
+_NETWORK_HINT: Final = "check the network connection and 'pip config list'"
+
 _log: Final = logging.getLogger(__name__)
 
 
@@ -104,11 +108,15 @@ def inline_dependencies(name: str, source: bytes) -> tuple[str, ...] | None:
     try:
         dependencies = tomllib.loads(block).get("dependencies", [])
     except tomllib.TOMLDecodeError as exc:
-        raise InputFileError(f"script {name}: invalid inline metadata: {exc}") from exc
+        raise InputFileError(
+            f"script {name}: invalid inline metadata: {exc}"
+        ).with_hint(_SYNTAX_HINT) from exc
     if not isinstance(dependencies, list) or not all(
         isinstance(item, str) for item in dependencies
     ):
-        raise InputFileError(f"script {name}: dependencies must be a list of strings")
+        raise InputFileError(
+            f"script {name}: dependencies must be a list of strings"
+        ).with_hint(_SYNTAX_HINT)
     return tuple(dependencies)
 
 
@@ -131,7 +139,9 @@ def _run_pip(arguments: list[str]) -> None:
             check=False,
         )
     except subprocess.TimeoutExpired as exc:
-        raise InputFileError(f"pip timed out after {INSTALL_TIMEOUT_S:g} s") from exc
+        raise InputFileError(f"pip timed out after {INSTALL_TIMEOUT_S:g} s").with_hint(
+            _NETWORK_HINT
+        ) from exc
     if done.returncode:
         raise _pip_error(done.stdout + done.stderr)
 
@@ -139,7 +149,7 @@ def _run_pip(arguments: list[str]) -> None:
 def _pip_error(output: str) -> InputFileError:
     if "Retrying (" in output:
         return InputFileError("pip cannot reach its package index").with_hint(
-            "check the network connection and 'pip config list'"
+            _NETWORK_HINT
         )
     if missing := re.search(
         r"(?:No matching distribution found for|available for your environment:)\s+(.+)",
@@ -150,4 +160,6 @@ def _pip_error(output: str) -> InputFileError:
             " its name or version is wrong"
         ).with_hint(_NATIVE_HINT)
     errors = re.findall(r"(?im)^error: (.+)", output) or output.splitlines()[-1:]
-    return InputFileError(f"pip cannot install the dependencies: {'; '.join(errors)}")
+    return InputFileError(
+        f"pip cannot install the dependencies: {'; '.join(errors)}"
+    ).with_hint("check the names and versions of the requirements")
