@@ -4,6 +4,9 @@
 name of a step. A step writes its result to `RESULT`. Tasks start in `resume`.
 """
 
+# Python 3.11, which also imports this module, lacks typing.override, and the sandbox lacks
+# typing_extensions.
+# mypy: disable-error-code="explicit-override"
 import sys
 
 STARTUP_MODULES = frozenset(sys.modules)
@@ -152,7 +155,9 @@ def profile_script() -> None:
     class ImportRecorder:
         def find_spec(self, name: str, *_context: object) -> None:
             # An import that follows a change of these settings may depend on it.
-            if settings == (os.environ, sys.path) and not name.endswith("__main__"):
+            if settings == (dict(os.environ), sys.path) and not name.endswith(
+                "__main__"
+            ):
                 record(name)
 
     def record_pattern(pattern: object, flags: int = 0) -> object:
