@@ -21,6 +21,8 @@ def local_wheels(tmp_path, monkeypatch):
         (b"print(1)", None),
         (b"# /// script\nprint(1)\n# ///", None),
         (b"# /// script\n# ///", ()),
+        (b'# /// script \n#\t\n# dependencies = ["a"] \n# ///\t ', ("a",)),
+        (b"\xef\xbb\xbf# /// script\n# ///", ()),
         (
             b'# /// script\r\n# dependencies = [\r\n#\r\n# "a<2"]\r\n# ///\r\n# b',
             ("a<2",),
@@ -37,15 +39,67 @@ def test_invalid_inline_dependencies_are_rejected(value):
         inline_dependencies("a.py", b"# /// script\n# dependencies = %b\n# ///" % value)
 
 
-def test_fingerprint_covers_included_requirements(tmp_path):
-    (tmp_path / "all.txt").write_text("-r base.txt")
-    (tmp_path / "base.txt").touch()
+@pytest.mark.parametrize("rest", [b"", b"\n# ///", b"#dependencies = []\n# ///"])
+def test_unclosed_block_is_ignored_with_warning(rest, caplog):
+    assert inline_dependencies("a.py", b"# /// script\n" + rest) is None
+    assert "inline metadata is ignored" in caplog.text
+
+
+def test_second_block_is_rejected():
+    with pytest.raises(InputFileError, match="more than one"):
+        inline_dependencies("a.py", b"# /// script\n# ///\n\n" * 2)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "-r sub/base.txt  # the team's",
+        "-rsub/base.txt",
+        "--constraint=sub/base.txt",
+        "-r \\\r\n  ${PINS}/base.txt",
+    ],
+)
+def test_fingerprint_covers_included_requirements(
+    tmp_path, monkeypatch, line, encoding
+):
+    monkeypatch.setenv("PINS", "sub")
+    (tmp_path / "sub").mkdir()
+    (tmp_path / "all.txt").write_text(line, encoding)
+    (tmp_path / "sub/base.txt").write_text('-r ../all.txt\n-r gone\n-c "my pins.txt"')
+    (tmp_path / "sub/my pins.txt").write_text("a==1")
     requirements = Requirements(file=tmp_path / "all.txt")
     before = requirements.fingerprint()
 
-    os.utime(tmp_path / "base.txt", (1, 1))
+    (tmp_path / "sub/my pins.txt").write_text("a==2")
 
     assert requirements.fingerprint() != before
+
+
+@pytest.mark.parametrize(
+    "line", ["./a b.whl[fast]", "a@file://{}/a%20b.whl ; os_name != 'nt'", "-f ."]
+)
+def test_fingerprint_covers_local_wheels(tmp_path, monkeypatch, line):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "all.txt").write_text(line.format(tmp_path))
+    (tmp_path / "a b.whl").touch()
+    requirements = Requirements(file=tmp_path / "all.txt")
+    before = requirements.fingerprint()
+
+    os.utime(tmp_path / "a b.whl", (1, 1))
+
+    assert requirements.fingerprint() != before
+
+
+def test_install_evaluates_markers_for_sandbox(tmp_path, monkeypatch):
+    monkeypatch.setenv("PIP_USER", "1")  # this setting conflicts with --target
+    write_wheel(tmp_path, "shop", {}, requires='tax; sys_platform == "wasi"')
+    write_wheel(tmp_path, "tax", {}, requires='gone; platform_system == "Linux"')
+    specifiers = ('shop; python_version == "3.12"', 'gone; python_version < "3.12"')
+
+    files = unpack(Requirements(specifiers).install()).files
+
+    assert ".packages/tax-1.dist-info/METADATA" in files
 
 
 def test_install_omits_files_that_tasks_do_not_need(tmp_path):

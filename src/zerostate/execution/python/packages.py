@@ -1,19 +1,23 @@
 """A script's declared dependencies, and their installation with pip."""
 
+import codecs
 import importlib.util
 import logging
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
 import tempfile
 import tomllib
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
+from urllib.parse import unquote
 
 from zerostate.errors import InputFileError
 from zerostate.execution.bundle import pack
@@ -29,8 +33,35 @@ _PIP_OPTIONS: Final = (
     "--python-version=3.12.0",
     "--no-compile",
     "--no-input",
+    "--no-user",
     "--disable-pip-version-check",
 )
+
+_SANDBOX_MARKERS: Final = """
+from pip._vendor.packaging import markers
+
+environment = dict(
+    markers.default_environment(),
+    implementation_name="cpython",
+    implementation_version="3.12.0",
+    os_name="posix",
+    platform_machine="wasm32",
+    platform_python_implementation="CPython",
+    platform_release="0.0.0",
+    platform_system="wasi",
+    platform_version="0.0.0",
+    python_full_version="3.12.0",
+    python_version="3.12",
+    sys_platform="wasi",
+)
+markers.default_environment = environment.copy
+"""
+"""A ``sitecustomize`` module for pip, whose options do not affect environment markers."""
+
+_BLOCK_START: Final = "# /// script"
+
+_PATH_OPTION: Final = re.compile(r"(-[rcf]|--[a-z-]+)[\s=]*(.+)")
+_INCLUDE_OPTIONS: Final = frozenset({"-r", "-c", "--requirement", "--constraint"})
 
 _UNUSED: Final = re.compile(
     r"^bin/|\.pyi$|/py\.typed$|\.dist-info/(?!METADATA$|entry_points\.txt$)"
@@ -39,7 +70,8 @@ _UNUSED: Final = re.compile(
 
 _NATIVE_HINT: Final = (
     "the sandbox cannot load native code, so every dependency needs a pure-Python wheel"
-    " (py3-none-any); if a package's C extension is optional, pass it with --file instead"
+    " (py3-none-any); if the package works without C extensions, install the dependencies"
+    " with 'pip install --target vendor', and pass --file .=vendor without --requirements"
 )
 
 _SYNTAX_HINT: Final = 'write a line such as: # dependencies = ["pygments==2.21.0"]'
@@ -56,17 +88,11 @@ class Requirements:
 
     def fingerprint(self) -> bytes:
         """Return a value that changes with the requirements, and the files that they name."""
-        parts: list[object] = []
-        words, directory = " ".join(self.specifiers).split(), Path()
+        parts: list[object] = [_SANDBOX_MARKERS, self.specifiers]
+        for specifier in self.specifiers:
+            parts += _wheel_times(specifier)
         if self.file is not None:
-            directory = self.file.parent
-            words += self.file.read_text(errors="replace").split()
-        for word in words:
-            parts.append(word)
-            for base in (directory, Path()):  # pip uses both
-                path = base / word.removeprefix("file://")
-                with suppress(OSError):
-                    parts.append(path.is_file() and path.stat().st_mtime_ns)
+            parts += _file_state(self.file, set())
         return repr(parts).encode()
 
     def install(self) -> bytes:
@@ -96,15 +122,24 @@ def inline_dependencies(name: str, source: bytes) -> tuple[str, ...] | None:
     Raises:
         InputFileError: The block is invalid.
     """
-    lines = source.decode("utf-8-sig", "replace").splitlines()
-    if "# /// script" not in lines:
+    lines = [line.rstrip() for line in _decode(source).splitlines()]
+    if _BLOCK_START not in lines:
         return None
-    following = lines[lines.index("# /// script") + 1 :]
+    following = lines[lines.index(_BLOCK_START) + 1 :]
     comments = takewhile(lambda line: line[:2] in {"#", "# "}, following)
     text = "\n".join(line[2:] for line in comments)
     block, end, _ = f"\n{text}\n".rpartition("\n///\n")
     if not end:
+        _log.warning(
+            "script %s: the inline metadata is ignored; start each of its lines"
+            " with '# ', and end it with '# ///'",
+            name,
+        )
         return None
+    if _BLOCK_START in following:
+        raise InputFileError(
+            f"script {name}: more than one '{_BLOCK_START}' block"
+        ).with_hint("merge them into one")
     try:
         dependencies = tomllib.loads(block).get("dependencies", [])
     except tomllib.TOMLDecodeError as exc:
@@ -120,6 +155,49 @@ def inline_dependencies(name: str, source: bytes) -> tuple[str, ...] | None:
     return tuple(dependencies)
 
 
+def _decode(data: bytes) -> str:
+    # Windows PowerShell saves the output of `pip freeze` as UTF-16.
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
+
+
+def _file_state(path: Path, visited: set[str]) -> Iterator[object]:
+    """Yield the contents of a requirements file, and the state of the files that it names."""
+    if os.path.realpath(path) in visited:
+        return
+    visited.add(os.path.realpath(path))
+    text = os.path.expandvars(_decode(path.read_bytes()))
+    yield text
+    for line in re.sub(r"\\\r?\n", "", text).splitlines():
+        entry = re.split(r"(?:^|\s)#", line)[0].strip()
+        option = _PATH_OPTION.match(entry)
+        if option is None:
+            yield from _wheel_times(entry)
+            continue
+        # pip reports a missing file or an unclosed quote.
+        with suppress(OSError, ValueError):
+            named = _local_path(shlex.split(option[2])[0])
+            if option[1] in _INCLUDE_OPTIONS:
+                yield from _file_state(path.parent / named, visited)
+            elif option[1] in {"-f", "--find-links"}:
+                for directory in (path.parent / named, named):  # pip tries both
+                    for wheel in sorted(directory.glob("*.whl")):
+                        yield wheel.name, wheel.stat().st_mtime_ns
+
+
+def _wheel_times(specifier: str) -> Iterator[int]:
+    """Yield the modification time of the local wheel that `specifier` names, if any."""
+    if wheel := re.match(r"(?:[^@/]+@)?\s*(.+\.whl)", specifier):
+        with suppress(OSError, ValueError):
+            yield _local_path(wheel[1]).stat().st_mtime_ns
+
+
+def _local_path(location: str) -> Path:
+    if location.startswith("file:"):
+        return Path(unquote(location.removeprefix("file:")))
+    return Path(location)
+
+
 def _run_pip(arguments: list[str]) -> None:
     if importlib.util.find_spec("pip"):
         pip = [sys.executable, "-P", "-m", "pip"]
@@ -130,14 +208,18 @@ def _run_pip(arguments: list[str]) -> None:
             "cannot install the dependencies: pip is missing"
         ).with_hint(f"run '{sys.executable} -m ensurepip'")
     try:
-        done = subprocess.run(  # noqa: S603  # no shell, and specifiers follow "--"
-            [*pip, "install", *_PIP_OPTIONS, *arguments],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            errors="replace",
-            timeout=INSTALL_TIMEOUT_S,
-            check=False,
-        )
+        with tempfile.TemporaryDirectory(prefix="zerostate-pip-") as directory:
+            Path(directory, "sitecustomize.py").write_text(_SANDBOX_MARKERS)
+            search_path = filter(None, [directory, os.environ.get("PYTHONPATH")])
+            done = subprocess.run(  # noqa: S603  # no shell, and specifiers follow "--"
+                [*pip, "install", *_PIP_OPTIONS, *arguments],
+                env={**os.environ, "PYTHONPATH": os.pathsep.join(search_path)},
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                errors="replace",
+                timeout=INSTALL_TIMEOUT_S,
+                check=False,
+            )
     except subprocess.TimeoutExpired as exc:
         raise InputFileError(f"pip timed out after {INSTALL_TIMEOUT_S:g} s").with_hint(
             _NETWORK_HINT
@@ -156,8 +238,8 @@ def _pip_error(output: str) -> InputFileError:
         output,
     ):
         return InputFileError(
-            f"dependency {missing[1]}: no pure-Python wheel found; it needs native code, or"
-            " its name or version is wrong"
+            f"dependency {missing[1]}: no pure-Python wheel found; it needs native code, is"
+            " published only as source, or its name or version is wrong"
         ).with_hint(_NATIVE_HINT)
     errors = re.findall(r"(?im)^error: (.+)", output) or output.splitlines()[-1:]
     return InputFileError(
