@@ -8,8 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from zerostate._base.caches import LruCache
 from zerostate._base.data_home import data_home
-from zerostate.errors import ConfigError, InputFileError
+from zerostate.errors import ConfigError, InputFileError, OutputError
 from zerostate.jobs.options import TaskOptions, manifest_fields
 
 # Heavy modules are imported lazily to keep --help fast.
@@ -40,6 +41,12 @@ _COMPILED_PACKAGES: Final = frozenset(
 """Import names of popular packages that need C extensions."""
 
 _MISSING_MODULE: Final = re.compile(r"No module named '(\w{1,80})[\w.]*'", re.ASCII)
+
+_MAX_VENDORED_BYTES: Final = 64 << 10
+"""Capacity of `_vendored`, enough for over a hundred scripts."""
+
+_vendored: Final = LruCache[bytes, bool](_MAX_VENDORED_BYTES)
+"""Scripts that run without an image, so that a client does not retry pip for each task."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -104,10 +111,31 @@ def resolve_script(options: TaskOptions) -> TaskOptions:
 
 
 def _with_dependencies(task: TaskOptions, argv: list[str]) -> TaskOptions:
+    """Return the task with an image, or without one if that fails and its files may suffice."""
+    from zerostate.execution.python.vendored import may_be_vendored
+
+    source = _read(task.files[argv[0]])
+    key = hashlib.sha256(
+        repr((source, task.files, task.requirements)).encode()
+    ).digest()
+    if _vendored.get(key):
+        return task
+    try:
+        return _with_image(task, argv, source)
+    except (InputFileError, OutputError) as exc:
+        other_files = task.files.keys() - {argv[0]}
+        if task.requirements is not None or not may_be_vendored(source, other_files):
+            raise
+        _log.warning("%s runs with only the packages in its files: %s", argv[0], exc)
+        _vendored.put(key, True)
+        return task
+
+
+def _with_image(task: TaskOptions, argv: list[str], source: bytes) -> TaskOptions:
     """Replace the interpreter by an image, if the script declares dependencies."""
     from zerostate.execution.python.packages import Requirements, inline_dependencies
 
-    specifiers = inline_dependencies(argv[0], _read(task.files[argv[0]]))
+    specifiers = inline_dependencies(argv[0], source)
     if specifiers is None and task.requirements is None:
         return task
     if task.requirements is not None and not task.requirements.is_file():

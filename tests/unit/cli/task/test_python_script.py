@@ -7,6 +7,8 @@ import pytest
 
 from zerostate.cli.task.python_script import install_interpreter
 from zerostate.errors import ConfigError, InputFileError
+from zerostate.execution.python.packages import Requirements
+from zerostate.jobs import scripts
 from zerostate.jobs.options import TaskOptions, build_manifest_fields
 from zerostate.jobs.scripts import SCRIPT_LIMITS, installed_interpreter, resolve_script
 
@@ -106,3 +108,64 @@ def test_invalid_requirements_option_is_rejected(module, message):
 
     with pytest.raises((ConfigError, InputFileError), match=message):
         resolve_script(options(module, requirements=Path("gone.txt")))
+
+
+@pytest.fixture
+def failed_installs(monkeypatch):
+    attempts = []
+
+    def install(requirements):
+        attempts.append(requirements)
+        raise InputFileError("no pure-Python wheel")
+
+    monkeypatch.setattr(Requirements, "install", install)
+    monkeypatch.setattr(
+        scripts, "INTERPRETER_SHA256", hashlib.sha256(MODULE).hexdigest()
+    )
+    install_interpreter("python.wasm", None)
+    return attempts
+
+
+def yaml_script(source, file, **fields):
+    Path("a.py").write_text(
+        f'# /// script\n# dependencies = ["PyYAML"]\n# ///\n{source}'
+    )
+    return options("a.py", files={file: Path("My a=b.py")}, **fields)
+
+
+@pytest.mark.parametrize(
+    ("source", "file"),
+    [
+        ("import os.path, yaml", "yaml/__init__.py"),
+        ("from yaml.loader import Loader", "vendor/yaml/loader.py"),
+        ("import yaml", "packages.zip"),
+        ("try: import numpy\nexcept ImportError: import yaml", "yaml.py"),
+        ("import yaml\ntype Row = dict", "yaml.py"),
+    ],
+)
+def test_script_with_vendored_packages_survives_failed_install(
+    failed_installs, caplog, source, file
+):
+    script = yaml_script(source, file)
+
+    modules = {resolve_script(script).module for _ in range(2)}
+
+    assert modules == {installed_interpreter()}
+    assert len(failed_installs) == caplog.text.count("no pure-Python wheel") == 1
+
+
+@pytest.mark.usefixtures("failed_installs")
+@pytest.mark.parametrize(
+    ("source", "file", "requirements"),
+    [
+        ("def main(): import yaml", "yaml/rows.csv", None),
+        ("import report, yaml", "report.py", None),
+        ("from numpy import array", "yaml.py", None),
+        ("import yaml", "yaml.py", Path("My a=b.py")),
+    ],
+)
+def test_failed_install_is_error_unless_inline_packages_are_vendored(
+    source, file, requirements
+):
+    with pytest.raises(InputFileError, match="no pure-Python wheel"):
+        resolve_script(yaml_script(source, file, requirements=requirements))
