@@ -9,6 +9,7 @@ MODULE = """(module
   (import "host" "unused" (func))
   (memory (export "memory") 1)
   (global (mut i32) (i32.const 64))
+  (table funcref (elem $early))
   (func $read (param i32) (result i32) (i32.load offset=8 (local.get 0)))
   (func $subtract (param i32 i32) (result i32) (local $sum i32)
     (local.tee $sum (i32.add (local.get $sum) (i32.sub (local.get 0) (local.get 1))))
@@ -39,6 +40,7 @@ def results_and_memory(wasm):
         (f"(if (result i32) {SLOT} (then {SLOT}) (else (call $early)))", False),
         (f"(call $subtract (call $subtract {SLOT} (i32.const 7)) {SLOT})", False),
         ("(i32.trunc_f64_s (f64.const 32.5))", False),
+        ("(call_indirect (result i32) (i32.const 0))", False),
         ("(call $read (local.get $frame))", True),
         ("(local.get $frame)", True),
         ("(i32.load8_u offset=8 (local.get $frame))", True),
