@@ -338,3 +338,11 @@ def test_confirmed_output_of_a_suspect_is_not_redone_again(node):
     run("in", redo_suspect=True)
 
     assert node.submitted == ["a", "a"]
+
+
+def test_failed_job_does_not_advise_unchanged_rerun(node, capsys):
+    write("in/a", "!no rows")
+
+    run("in")
+
+    assert "note: fix the cause" in capsys.readouterr().err

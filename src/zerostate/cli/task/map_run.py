@@ -116,7 +116,10 @@ def run_map(
         print_notes(failure_lines(job.error))
     if job.completed == len(inputs):
         return EXIT_OK
-    print_notes(["note: run the same command again to process the remaining inputs"])
+    remedy = "fix the cause, then run the command again"
+    if job.error is not None and job.error.code in {"interrupted", "terminated"}:
+        remedy = "run the same command again"
+    print_notes([f"note: {remedy} to process the remaining inputs"])
     return EXIT_TASK if job.error is None else exit_code_of(job.error)
 
 
