@@ -18,54 +18,63 @@ from zerostate.execution.runner import TaskRunner
 from zerostate.node.__main__ import main
 
 CLOCK_OFFSET_NS = -600 * 10**9
-LOSS_RATIO = 0.25
+LOSS_RATIOS = {"loss": 0.25, "offline": 1.0}
 PEER_NETWORK = "127.0.1."
 """Peers listen on these addresses, and the stack and the chain do not."""
 
 SO_ATTACH_FILTER = 26
-SO_DETACH_FILTER = 27
 RANDOM_WORD = 0xFFFFF038
 """The offset at which a socket filter loads a random number (SKF_AD_RANDOM)."""
-
-DROP_AT_RANDOM = b"".join(
-    struct.pack("HBBI", *instruction)
-    for instruction in (
-        (0x20, 0, 0, RANDOM_WORD),  # Load.
-        (0x35, 1, 0, int(LOSS_RATIO * 2**32)),  # Skip one if it is at least this.
-        (0x06, 0, 0, 0),  # Drop the packet.
-        (0x06, 0, 0, 0xFFFFFFFF),  # Keep it.
-    )
-)
 
 active: set[str] = set()
 
 
-def lose_packets(*, is_lossy: bool) -> None:
-    """Make the kernel drop a share of the packets that arrive from other peers, or stop."""
-    program = ctypes.create_string_buffer(DROP_AT_RANDOM)
-    description = struct.pack("HP", len(DROP_AT_RANDOM) // 8, ctypes.addressof(program))
-    option = SO_ATTACH_FILTER if is_lossy else SO_DETACH_FILTER
+def loss_ratio() -> float:
+    return max(ratio * (name in active) for name, ratio in LOSS_RATIOS.items())
+
+
+def lose_packets(connection: socket.socket) -> None:
+    """Make the kernel drop the current share of the packets that arrive at a socket."""
+    instructions = (
+        (0x20, 0, 0, RANDOM_WORD),  # Load.
+        (0x35, 1, 0, int(loss_ratio() * 0xFFFFFFFF)),  # Skip one if at least this.
+        (0x06, 0, 0, 0),  # Drop the packet.
+        (0x06, 0, 0, 0xFFFFFFFF),  # Keep it.
+    )
+    code = b"".join(struct.pack("HBBI", *each) for each in instructions)
+    program = ctypes.create_string_buffer(code)
+    description = struct.pack("HP", len(instructions), ctypes.addressof(program))
+    connection.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, description)
+
+
+def filter_connections() -> None:
     for entry in Path("/proc/self/fd").iterdir():
         with suppress(OSError):
             own = socket.socket(fileno=int(entry.name))
             try:
                 if PEER_NETWORK in f"{own.getsockname()}{own.getpeername()}":
-                    own.setsockopt(socket.SOL_SOCKET, option, description)
+                    lose_packets(own)
             finally:
                 own.detach()
 
 
+def filter_dial(event: str, arguments: tuple) -> None:
+    if event == "socket.connect" and PEER_NETWORK in str(arguments[1]):
+        lose_packets(arguments[0])
+
+
 def follow_switches(directory: Path) -> None:
     while True:
-        was_lossy = "loss" in active
-        for name in ("clock", "wrong", "loss"):
+        was_lossy = loss_ratio() > 0
+        for name in ("clock", "wrong", *LOSS_RATIOS):
             (active.add if (directory / name).exists() else active.discard)(name)
-        if was_lossy or "loss" in active:
-            lose_packets(is_lossy="loss" in active)
+        if was_lossy or loss_ratio():
+            filter_connections()
         time.sleep(0.5)
 
 
 def install() -> None:
+    sys.addaudithook(filter_dial)
     run = TaskRunner._run  # noqa: SLF001  # the fault is injected here
 
     async def falsify(*arguments):
