@@ -29,6 +29,8 @@ PROGRAMS = Path(__file__).parents[1] / "examples" / "tasks"
 CHAIN_PORT = 8545
 
 TASKS_PER_S = 1.5
+MAX_JOBS = 4
+"""A longer backlog after an outage would overload the machine that all peers share."""
 
 
 def tree(pid: int) -> list[int]:
@@ -84,7 +86,11 @@ class Laboratory:
             (own / "peer.json").write_text(json.dumps(self.settings[name]))
         with (own / "log").open("a") as log:
             self.processes[name] = process = subprocess.Popen(
-                [sys.executable, *map(str, command)], stdout=subprocess.PIPE, stderr=log
+                [sys.executable, *map(str, command)],
+                stdout=subprocess.PIPE,
+                stderr=log,
+                # Linux divides CPU time among sessions, and each peer stands for a host.
+                start_new_session=True,
             )
         self.ready[name] = json.loads(process.stdout.readline())
 
@@ -165,12 +171,15 @@ class Laboratory:
 
     def run_jobs(self, pool: ThreadPoolExecutor, stop: threading.Event) -> None:
         size, choice = len(self.executors), random.Random(self.random.random())
+        jobs = []
         while not stop.wait(size / TASKS_PER_S):
+            jobs = [each for each in jobs if not each.done()]
             module = choice.choice(["word_count.wasm", "sha256_phases.wasm"])
             inputs = [b"word " * choice.randrange(100, 5_000) for _ in range(size)]
             if self.script and choice.random() < 0.5:
                 module, inputs = "javascript.wasm", [self.script] * 3
-            pool.submit(self.run_job, module, inputs)
+            if len(jobs) < MAX_JOBS:
+                jobs.append(pool.submit(self.run_job, module, inputs))
 
     @contextmanager
     def slow(self, name: str):

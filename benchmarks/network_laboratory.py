@@ -21,7 +21,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from incident_api import reports
-from network_faults import Laboratory
+from network_faults import MAX_JOBS, Laboratory
 from servers import running_stack
 
 from zerostate.client import Client
@@ -108,7 +108,7 @@ def record(directory: Path, seed: int, executors: int, kinds: list[str]) -> None
         laboratory = Laboratory(
             directory / "peers", stack.otlp_http_port, seed, executors
         )
-        pool = ThreadPoolExecutor(100)
+        pool = ThreadPoolExecutor(MAX_JOBS)
         cleanup.callback(laboratory.stop_all)
         laboratory.start_all()
         laboratory.client = Client(directory / "peers" / "requester" / "data")
