@@ -3,6 +3,7 @@
 Alice and Bob do not listen, so any connection between them must be relayed.
 """
 
+import sys
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 
@@ -64,6 +65,33 @@ async def echo(host, to, text=b"hello"):
     with trio.fail_after(5):
         await stream.write(len(text).to_bytes(4, "big") + text)
         return await stream.read_exactly(len(text))
+
+
+async def test_data_through_a_relay_shows_that_its_sender_is_alive(open_hosts):
+    async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
+        await bob.host.relays.reserve(relay.peer_id)
+        await alice.host.connect(circuit(relay, to=bob))
+        started_s = trio.current_time()
+
+        await alice.host.ping(bob.peer_id)
+
+        assert alice.host.last_received_s(bob.peer_id) >= started_s
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the counts")
+@pytest.mark.parametrize("open_hosts", ["libp2p"], indirect=True)
+async def test_packets_are_counted_on_the_connection_to_the_relay(open_hosts):
+    async with open_ends(open_hosts, CAROL, ALICE, BOB) as [relay, alice, bob]:
+        await bob.host.relays.reserve(relay.peer_id)
+        await alice.host.connect(circuit(relay, to=bob))
+        before = alice.host.path(relay.peer_id).packets
+
+        for _ in range(10):
+            await alice.host.ping(bob.peer_id)
+
+        after = alice.host.path(relay.peer_id).packets
+        assert after.resent - before.resent < 10 <= after.sent - before.sent < 200
+        assert alice.host.path(bob.peer_id).packets.sent == 0
 
 
 async def test_non_listening_peers_communicate_through_relay(open_hosts):

@@ -5,6 +5,7 @@ from collections import defaultdict
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from kit.node.gate_bids import BIDDERS, bids_scenario
 from kit.node.gate_channels import channels_scenario, open_world_on_chain
@@ -18,12 +19,14 @@ from kit.node.reruns import rerun
 from kit.node.returned_spans import open_separate_world
 from kit.node.task_world import IDENTITIES, KNOWN, TASKS, open_world
 from kit.semconv_source import registry
+from unit.node.task.test_availability import _network
 from zerostate.cli.tracing import DoctorTracer
 from zerostate.execution.examples import sha256_module
 from zerostate.guild.context import topic_of
 from zerostate.node.app import _telemetry_config
 from zerostate.node.config import NodeConfig
 from zerostate.node.submission import JobPart
+from zerostate.node.task.availability import BUSY_STALL_S
 from zerostate.node.task.executor_selection import WANTED
 from zerostate.node.task.queue import MAX_SEARCHING
 from zerostate.node.tracing import NodeTracer
@@ -190,6 +193,14 @@ async def availability_scenario(world):
     await executor.request(requester.peer_id, "task_bid", b"")
 
 
+async def stalled_group_spans():
+    """Return the checks of a group's member whose tasks wait for minutes of virtual time."""
+    async with _network(is_busy=False) as network:
+        network.wait_reasons = ["all executors are busy"]
+        await trio.sleep(BUSY_STALL_S + 5)
+    return [e for e in network.requester.recorder.spans if e.name.endswith(".check")]
+
+
 async def doctor_scenario(world):
     with DoctorTracer(world.recorders["member"].provider).trace_test():
         """The span needs no content."""
@@ -247,7 +258,8 @@ async def run_scenarios(directory):
 
 @pytest.fixture(scope="module")
 def spans(tmp_path_factory):
-    return trio.run(run_scenarios, tmp_path_factory.mktemp("gate"))
+    checks = trio.run(stalled_group_spans, clock=MockClock(autojump_threshold=0))
+    return checks + trio.run(run_scenarios, tmp_path_factory.mktemp("gate"))
 
 
 def pattern(name):

@@ -102,6 +102,8 @@ class Links:
         for peer_id in self._peers.connected():
             if (path := self._peers.path(peer_id)) is not None:
                 link = self._links[peer_id] = self.to(peer_id)
+                if now_s - link.seen_s > SAME_CAUSE_S:
+                    link.increments.clear()  # An outage begins with retransmissions.
                 link.seen_s, link.relay = now_s, path.relay
                 link.is_silent = peer_id not in responsive
                 link.count(path.packets)

@@ -143,7 +143,9 @@ class ExecutorChecks:
     def using(self, peer_id: PeerId) -> Iterator[None]:
         """Note that an executor works on a task for the duration of the block."""
         now_s = trio.current_time()
-        executor = self._executors.setdefault(peer_id, _Executor(checked_s=now_s))
+        # A new executor has just responded, but a suspicion must not wait.
+        new = _Executor(checked_s=now_s - RECHECK_INTERVAL_S)
+        executor = self._executors.setdefault(peer_id, new)
         executor.tasks += 1
         executor.used_s = now_s
         try:

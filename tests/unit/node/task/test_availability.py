@@ -2,6 +2,7 @@
 
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -17,6 +18,7 @@ from zerostate.node.task.availability import (
 from zerostate.node.tracing import NodeTracer
 from zerostate.p2p.background import open_background
 from zerostate.p2p.clock_offset import ClockMeasurer, ClockReading
+from zerostate.p2p.host import PacketCounts
 from zerostate.testing import FakeClock
 from zerostate.testing.peers import open_memory_peers
 
@@ -28,7 +30,13 @@ class _Network:
         self.requester, self.idle, self.busy = requester, idle, busy
         self.history, self.is_full = ExecutorHistory(), False
         tracer = NodeTracer(requester.recorder.provider)
-        self.checks = ExecutorChecks(requester.node, self.history, tracer)
+        self.clock, self.wait_reasons = FakeClock(), []
+        group = SimpleNamespace(
+            roster=SimpleNamespace(members={idle.peer_id: "laptop"})
+        )
+        self.checks = ExecutorChecks(
+            requester.node, self.history, tracer, self.clock, group
+        )
         self.working = AsyncExitStack()
 
     def require_space(self):
@@ -49,6 +57,16 @@ class _Network:
             if (each.name, each.attributes.get("peer.id")) == (name, self.idle.peer_id)
         ]
 
+    async def failures(self, length_s):
+        """Return the role and the error code of each failed check in the next period."""
+        roles = {getattr(self, e).peer_id: e for e in ("requester", "idle", "busy")}
+        await self.outcomes(length_s)
+        return {
+            (roles[each.attributes["peer.id"]], each.attributes["error.type"])
+            for each in self.requester.recorder.spans
+            if each.name.endswith(".check") and each.status.description
+        }
+
 
 @asynccontextmanager
 async def _network(*, is_current=True, is_busy=True):
@@ -58,7 +76,7 @@ async def _network(*, is_current=True, is_busy=True):
     ):
         network = _Network(*peers)
         network.requester.node.handle("task_bid", network.on_bid)
-        nursery.start_soon(network.checks.run)
+        nursery.start_soon(network.checks.run, lambda: network.wait_reasons)
         async with network.working:
             if is_current:
                 respond_to_checks(network.idle.node, network.require_space)
@@ -162,12 +180,33 @@ async def test_announced_shutdown_ends_the_checks(autojump_clock):
         assert await network.outcomes(60) == []
 
 
-async def test_requester_that_is_offline_blames_no_executor(autojump_clock):
+async def test_requester_blames_its_own_link_if_all_peers_fall_silent(autojump_clock):
     async with _network() as network:
         await trio.sleep(1)
-        await network.requester.host.vanish()
+        network.idle.host.freeze()
+        network.busy.host.freeze()
+        during = await network.failures(100)
+        network.idle.host.thaw()
+        network.busy.host.thaw()
+        await network.requester.node.connect(network.busy.node.addresses[0])
+        await trio.sleep(2)
 
-        assert await network.outcomes(60) == []
+        assert during == {("requester", "offline")}
+        # The other executor has a minute to reconnect.
+        assert await network.failures(50) == set()
+        assert await network.failures(20) == {("idle", "request_timeout")}
+
+
+async def test_executors_that_crash_together_are_all_checked(autojump_clock):
+    async with _network() as network:
+        await trio.sleep(3)
+        await network.idle.host.vanish()
+        await network.busy.host.vanish()
+
+        assert await network.failures(20) == {
+            ("idle", "peer_lost"),
+            ("busy", "peer_lost"),
+        }
 
 
 async def test_unused_executor_is_forgotten(autojump_clock, monkeypatch):
@@ -190,10 +229,11 @@ async def test_last_executor_is_checked_if_the_other_was_lost_earlier(autojump_c
         assert len(await network.outcomes(20)) >= 9
 
 
-async def test_offline_requester_does_not_blame_its_only_executor(autojump_clock):
+async def test_requester_that_has_slept_does_not_blame_its_executor(autojump_clock):
     async with _network(is_busy=False) as network:
         with network.checks.using(network.idle.peer_id):
             await trio.sleep(5)
+            network.clock.advance(600)
             await network.requester.host.vanish()
 
             assert await network.outcomes(60) == []
@@ -236,20 +276,75 @@ async def test_executor_of_a_long_task_is_not_forgotten(autojump_clock, monkeypa
             assert await network.outcomes(10) == [None]
 
 
-@pytest.mark.parametrize("is_lost", [False, True])
-async def test_relay_of_a_lost_executor_is_checked(
-    is_lost, autojump_clock, monkeypatch
+@pytest.mark.parametrize(
+    ("is_lost", "failure"),
+    [(False, ("idle", "peer_lost")), (True, ("busy", "peer_unreachable"))],
+)
+async def test_lost_relay_is_checked_instead_of_its_executor(
+    is_lost, failure, autojump_clock, monkeypatch
 ):
-    async with _network() as network:
+    async with _network(is_busy=False) as network:
         node, relay = network.requester.node, network.busy.peer_id
         paths = {network.idle.peer_id: replace(node.path(relay), relay=relay)}
         monkeypatch.setattr(node, "path", paths.get)
-        await network.working.aclose()
         await trio.sleep(3)
         await network.idle.host.vanish()
         if is_lost:
             await network.busy.host.vanish()
-        await trio.sleep(5)
 
-    reasons = {each.status.description for each in network.requester.recorder.spans}
-    assert ("the relay is not connected" in reasons) is is_lost
+        assert await network.failures(100) == {failure}
+
+
+@pytest.mark.parametrize(
+    ("idle_percent", "busy_percent", "blamed"),
+    [(2, 2, []), (20, 0, ["idle"]), (20, 20, ["requester"])],
+)
+async def test_packet_loss_on_all_links_is_the_requesters(
+    idle_percent, busy_percent, blamed, autojump_clock, monkeypatch
+):
+    async with _network() as network:
+        direct = network.requester.node.path(network.idle.peer_id)
+
+        def path(peer_id):
+            percent = idle_percent if peer_id == network.idle.peer_id else busy_percent
+            seconds = round(trio.current_time())
+            return replace(
+                direct, packets=PacketCounts(100 * seconds, percent * seconds)
+            )
+
+        monkeypatch.setattr(network.requester.node, "path", path)
+
+        assert await network.failures(30) == {(each, "packet_loss") for each in blamed}
+
+
+@pytest.mark.parametrize(("has_left", "patience_s"), [(True, 10), (False, 300)])
+async def test_queue_check_fails_while_tasks_wait_and_none_runs(
+    has_left, patience_s, autojump_clock
+):
+    async with _network(is_busy=False) as network:
+        network.history.record(network.idle.peer_id, "declined")
+        if has_left:
+            await announce_leave(network.idle.node)
+            await network.idle.host.vanish()
+        network.wait_reasons = ["no executor is free"]
+
+        assert await network.failures(patience_s - 2) == set()
+        assert await network.failures(5.5) == {("requester", "no_executor")}
+        with network.checks.using(network.busy.peer_id):
+            assert await network.failures(patience_s + 10) == set()
+
+
+async def test_check_records_the_name_in_the_roster(autojump_clock):
+    async with _network() as network:
+        await trio.sleep(15)
+
+    spans = network.requester.recorder.spans
+    assert "laptop" in {each.attributes.get("peer.name") for each in spans}
+
+
+async def test_wrong_result_is_reported_after_its_job_has_ended(autojump_clock):
+    async with _network(is_busy=False) as network:
+        await trio.sleep(30)
+        network.history.record(network.idle.peer_id, "contradicted")
+
+        assert await network.failures(5) == {("idle", "spot_check")}
