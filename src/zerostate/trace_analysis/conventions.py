@@ -36,6 +36,7 @@ NETWORK_KEYS: Final = {
     "program": "manifest.name",
     "fuel": "wasm.fuel.used",
     "close_reason": "connection.close_reason",
+    "peer_name": "peer.name",
 }
 """The fields of `PeerFacts`, in spans whose scope starts with `NETWORK_SCOPE`."""
 

@@ -57,6 +57,8 @@ class Network(Recording):
             self.span(f"execution.{name}", at_s, run_s, parent=run, facts=facts, **own)
         return run
 
-    def check(self, peer, times_s, failure=None):
+    def check(self, peer, times_s, failure=None, **fields):
         for at_s in times_s:
-            self.span("task.executor.check", at_s, 0.005, to=peer, failure=failure)
+            self.span(
+                "task.executor.check", at_s, 0.005, to=peer, failure=failure, **fields
+            )

@@ -11,7 +11,11 @@ from zerostate.trace_analysis.changes.harmless import excuse_of
 from zerostate.trace_analysis.changes.impact import Loss, losses_of, stages_of
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
-from zerostate.trace_analysis.changes.network.faults import is_of_network, is_ordinary
+from zerostate.trace_analysis.changes.network.faults import (
+    is_of_network,
+    is_ordinary,
+    is_stall,
+)
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.search.cover import search
 from zerostate.trace_analysis.changes.symptoms import Symptom, makes_more_calls
@@ -272,6 +276,11 @@ def _explains(
         is_stranded = resumed_s > cause.end_s + QUIET_S
         return not (is_queue or is_stranded or waiting.isdisjoint(ends))
     outlasts = group.end_s > cause.end_s + AFTERMATH_S
+    if is_of_network(timeline, first) and first.series.signal is Signal.CALL:
+        # Peers fail independently, but the failure of the last one leaves tasks waiting.
+        is_timely = group.start_s - cause.start_s <= AFTERMATH_S and not outlasts
+        is_outage = is_of_network(timeline, cause.loss.main) and not cause.loss.is_delay
+        return is_outage and is_timely and all(map(is_stall, group.symptoms))
     if group.has(Mechanism.DEPLOYMENT) or outlasts or _is_too_small(cause, group):
         return False
     return _is_consequence(timeline, cause, group, waiting)

@@ -69,11 +69,9 @@ class Explanation(NamedTuple):
 
 
 def explain(timeline: Timeline, group: Group) -> Explanation:
-    main, server, *_ = group.main
+    main = group.main.symptom
     if is_of_network(timeline, main):
-        return Explanation(
-            main, *describe_fault(timeline, server, main, group.symptoms)
-        )
+        return Explanation(main, *describe_fault(timeline, group))
     return _explain_service(timeline, group)
 
 

@@ -53,8 +53,10 @@ _SYMPTOMS: Final = {
     "slow_program": "by its own account, {program:short} ran for " + _TIMES + "{unit}",
     "slow_peer": "the calls of {service} to {server} took "
     + _TIMES
-    + "{is_link:?, while programs ran there as fast as before}",
-    "peer_failure": "{message}{first_state:?; at first it was {first_state}}",
+    + "{is_link:?, while programs ran there as fast as before}"
+    "{is_own_link:?; most other executors were slow too, so the requester's own link or load is probably at fault}",
+    "peer_failure": "{message}{first_state:?; at first it was {first_state}}"
+    "{cut_off:?; this cut off {cut_off:names}}{is_stalled:?; tasks waited while none ran}",
     "affected_services": "it affected {names:names}",
     "no_requests": "it served {has_strays:?almost }no requests",
     "no_runs": "{operation} has stopped running every {period_s:time}",

@@ -11,7 +11,7 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.trace_analysis.changes import thresholds
-from zerostate.trace_analysis.changes.detector import silences, traffic_loss
+from zerostate.trace_analysis.changes.detector import checks, silences, traffic_loss
 from zerostate.trace_analysis.changes.detector.alarms import Alarm, Test, alarms
 from zerostate.trace_analysis.changes.detector.materiality import Suspicion, is_material
 from zerostate.trace_analysis.changes.detector.period import Period
@@ -83,6 +83,7 @@ class _Detector:
     def __init__(self, summary: Summary, effect: Effect, period: Period) -> None:
         self._period, self._series = period, summary.series
         self._observer = Observer(summary, effect)
+        self._checks = checks.by_pool(summary, effect, period.step_s)
         self._finer: defaultdict[int, list[Change]] = defaultdict(list)
         for change in period.finer:
             if change.closed_s > period.first_s and change.start_s < period.until_s:
@@ -99,7 +100,7 @@ class _Detector:
         # If the joint test fails, each track is tested alone.
         with isolate(part):
             tracks = list(self._suspects(tracks))
-        for track in [*by_track, *tracks]:
+        for track in dict.fromkeys([*by_track, *tracks, *self._checks]):
             own = by_track[track]
             with isolate(part):
                 own = self._scan(track, list(own))
@@ -183,9 +184,16 @@ class _Detector:
             else:
                 is_kept = cells["start_s"] >= last.start_s
                 cells, steps = cells[is_kept], steps[is_kept]
+        failure = None
+        # Failures that an operator has accepted are the baseline.
+        is_accepted = last is not None and last.progress.status is Status.ADOPTED
+        if track in self._checks and not is_accepted:
+            failure = checks.first_failure(track, cells, self._checks[track], since_s)
         test = self._test(track, since_s)
         for alarm in alarms(np.zeros(len(cells), np.int64), steps, cells, test):
             window, baseline = cells[alarm.window], cells[alarm.baseline]
+            if failure and failure.window["start_s"][-1] <= window["start_s"][-1]:
+                break
             if self._is_accepted(track, baseline, window):
                 continue
             if not (limits := self._limits(track, alarm, window, baseline, test.scale)):
@@ -203,7 +211,7 @@ class _Detector:
             )
             if is_material(suspicion):
                 return open_change(suspicion, limits, self._series, earliest_s)
-        return None
+        return failure and open_change(failure, (HIT, {}), self._series, earliest_s)
 
     def _after(self, last: Change, cells: Array, steps: Array) -> tuple[Array, Array]:
         """Replace the steps up to the end of a change with the baseline that it froze."""

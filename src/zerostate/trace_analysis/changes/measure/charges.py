@@ -50,6 +50,8 @@ class Label(NamedTuple):
     text: str
     error: str
     tables: tuple[str, ...] = ()
+    peer: tuple[str, ...] = ()
+    """The id and the name of the peer that was called, if its caller recorded both."""
 
 
 CHARGE: Final = np.dtype(

@@ -361,16 +361,18 @@ class _Forest:
             for a, b, c, d in distinct
         )
         labels = (
-            Label(
-                shapes[named].text,
-                shapes[own].error or shapes[own].rejection,
-                shapes[own].tables,
-            )
+            _label(shapes[named].text, shapes[own])
             for named, own in zip(shape[other[firsts]], shape[at[firsts]], strict=True)
         )
         rows["series"] = encode(series, self.series)[groups]
         rows["label"] = encode(labels, self.labels)[groups]
         return rows
+
+
+def _label(text: str, step: Shape) -> Label:
+    facts = step.network
+    peer = (facts.peer, facts.peer_name) if facts and facts.peer_name else ()
+    return Label(text, step.error or step.rejection, step.tables, peer)
 
 
 def _series(

@@ -129,6 +129,7 @@ class PeerFacts(NamedTuple):
     program: str
     fuel: str
     close_reason: str
+    peer_name: str
 
 
 class Shape(NamedTuple):

@@ -1,7 +1,7 @@
 """Charges by series and time, completed with the facts that span several traces."""
 
 from collections import Counter, defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import cached_property
 from typing import Final, final
 
@@ -14,7 +14,13 @@ from zerostate.trace_analysis.changes.measure.charges import (
     Signal,
     is_running,
 )
-from zerostate.trace_analysis.changes.measure.spans import Array, by_start, find
+from zerostate.trace_analysis.changes.measure.spans import (
+    ORIGIN_KEYS,
+    Array,
+    Origin,
+    by_start,
+    find,
+)
 from zerostate.trace_analysis.changes.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.service_names import service_names
 
@@ -25,9 +31,17 @@ _MIN_UNCONSUMED: Final = 3
 _SHORT_ID_CHARS: Final = 8
 
 
-def _display_names(charges: Charges) -> dict[str, str]:
+def _named_callees(charges: Charges) -> list[Origin]:
+    """Return the peers that recorded no spans, but whose callers recorded their names."""
+    known = {each.peer for each in charges.origins}
+    named = sorted(each.peer for each in charges.labels if each.peer)
+    names = {peer: name for peer, name in named if peer not in known}
+    [key] = ORIGIN_KEYS["peer"]
+    return [Origin.of(name, {key: peer}) for peer, name in names.items()]
+
+
+def _display_names(charges: Charges, origins: Sequence[Origin]) -> dict[str, str]:
     """Name each service. A peer that takes the name of another cannot pass for it."""
-    origins = charges.origins
     names = service_names((each.name, each.namespace) for each in origins)
     shown = {each.service: names[each.name, each.namespace] for each in origins}
     counts = Counter(shown.values())
@@ -56,11 +70,12 @@ class Timeline:
     def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
         """`is_continuous` means that the rows cover a period, at whose end spans are missing."""
         self.is_continuous = is_continuous
-        shown = _display_names(charges)
+        named = [*charges.origins, *_named_callees(charges)]
+        shown = _display_names(charges, named)
         self.origins = [o._replace(service=shown[o.service]) for o in charges.origins]
         self.services = frozenset(shown.values())
         self.labels = charges.labels
-        self.peers = {o.peer: o.service for o in self.origins if o.peer}
+        self.peers = {o.peer: shown[o.service] for o in named if o.peer}
         by_instance = {o.instance: o.service for o in self.origins if o.instance}
         responders = defaultdict(set)
         for each in charges.series:
@@ -78,7 +93,9 @@ class Timeline:
                 shown.get(name) or self.peers.get(name, name)
                 for name in (each.service, each.resource, each.server)
             )
-            relay = by_instance.get(each.relay, each.relay)
+            relay = self.peers.get(each.relay) or by_instance.get(
+                each.relay, each.relay
+            )
             return each._replace(
                 service=service,
                 resource=resource,

@@ -8,32 +8,34 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.facts import Fact, fact, shorten
+from zerostate.trace_analysis.changes.grouping import Group
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import faults, tasks
 from zerostate.trace_analysis.changes.sentences import typical
 from zerostate.trace_analysis.changes.symptoms import Symptom
-from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
 
 _MAX_MESSAGE_CHARS: Final = 200
 
-_MIN_LASTING_CHECKS: Final = 5
-"""So many checks in a row take about 10 s, which the errors of a reconnection do not."""
 
-
-def failure_behind(timeline: Timeline, own: Sequence[Symptom]) -> faults.Failure | None:
+def failure_behind(
+    timeline: Timeline, party: str, own: Sequence[Symptom]
+) -> faults.Failure | None:
     """Return the error that explains the symptoms of one party. A check's is the clearest.
 
     If one fault has followed another, this is the later one, which is the one to repair.
     """
-    rows, checks = _failed_calls(timeline, own)
+    rows, checks = _failed_calls(timeline, party, own)
     code = _lasting_code(timeline, checks[::-1])
     return faults.failure_of(timeline, checks if len(checks) else rows, code)
 
 
-def _failed_calls(timeline: Timeline, own: Sequence[Symptom]) -> tuple[Array, Array]:
-    """Return the failed calls of symptoms, and the checks among them in order of time."""
+def _failed_calls(
+    timeline: Timeline, party: str, own: Sequence[Symptom]
+) -> tuple[Array, Array]:
+    """Return the failed calls of symptoms, and the party's checks among them by start."""
     parts = [
         faults.last_failures(timeline, each)
         if each.effect is Effect.SILENT
@@ -43,9 +45,9 @@ def _failed_calls(timeline: Timeline, own: Sequence[Symptom]) -> tuple[Array, Ar
     ]
     rows = np.concatenate([timeline.rows[:0], *parts])
     rows = rows.take(np.unique(rows["span"], return_index=True)[1])
-    is_check = np.array([e.operation == tasks.CHECK for e in timeline.series])[
-        rows["series"]
-    ]
+    is_check = np.array(
+        [(e.operation, e.server) == (tasks.CHECK, party) for e in timeline.series]
+    )[rows["series"]]
     checks = rows[is_check]
     return rows, checks[np.argsort(checks["start_s"], kind="stable")]
 
@@ -54,41 +56,48 @@ def _lasting_code(timeline: Timeline, checks: Array) -> str:
     """Return the first error code that enough consecutive checks share, or else ""."""
     errors: list[str] = [timeline.labels[e].error for e in checks["label"].tolist()]
     for code, run in groupby(each.partition(": ")[0] for each in errors):
-        if len(list(run)) >= _MIN_LASTING_CHECKS:
+        if len(list(run)) >= tasks.MIN_FAILED_CHECKS:
             return code
     return ""
 
 
-def _earlier_state(timeline: Timeline, own: Sequence[Symptom], state: str) -> str:
-    """Return the state in which an incident began, unless that is `state`."""
-    code = _lasting_code(timeline, _failed_calls(timeline, own)[1])
-    first = faults.STATES.get(code, "failing")
-    return first if code and first != state else ""
-
-
-def describe_fault(
-    timeline: Timeline, server: str, main: Symptom, own: Sequence[Symptom]
-) -> tuple[Fact, str, Fact]:
+def describe_fault(timeline: Timeline, group: Group) -> tuple[Fact, str, Fact]:
     """Return the subject, the state and the circumstance of an incident's summary."""
+    main, party, own = group.main.symptom, group.server, group.symptoms
+    checks = _failed_calls(timeline, party, own)[1]
+    first_code = _lasting_code(timeline, checks)
+    if main.effect in DELAYS and not first_code:
+        return _describe_delay(timeline, party, main)
+    failure = failure_behind(timeline, party, own)
+    behind: tuple[str, ...] = ()
+    if failure is None or failure.code in faults.DISCONNECTS:
+        behind = tuple(sorted(faults.behind_relay(timeline, party, group.start_s)))
+    subject = _relay(party) if behind else fact("resource", name=party)
+    # Without checks of a relay, the errors are those of the executors behind it.
+    if failure is None or (behind and not len(checks)):
+        return subject, "disconnected", fact("cut_off", names=behind)
+    state = faults.STATES.get(failure.code, "failing")
+    first_state = faults.STATES.get(first_code or failure.code, "failing")
+    effects = (each for member in group.explained for each in member.symptoms)
+    symptom = fact(
+        "peer_failure",
+        message=shorten(failure.message, _MAX_MESSAGE_CHARS),
+        first_state="" if first_state == state else first_state,
+        cut_off=behind,
+        is_stalled=any(map(faults.is_stall, effects)),
+    )
+    return subject, state, fact("detail", symptom=symptom)
+
+
+def _relay(name: str) -> Fact:
+    return fact("relay", name="" if name == "relay" else name)
+
+
+def _describe_delay(
+    timeline: Timeline, party: str, main: Symptom
+) -> tuple[Fact, str, Fact]:
     series = main.series
-    is_relay = any(each.relay == server for each in timeline.series)
-    is_relayed = is_relay and series.server != server
-    subject = fact("resource", name=server)
-    if is_relayed:
-        subject = fact("relay", name="" if server == "relay" else server)
-    if main.effect in (Effect.FAILING, Effect.SILENT):
-        failure = failure_behind(timeline, own)
-        if is_relayed or failure is None:
-            behind = sorted({each.series.server for each in own} - {server})
-            return subject, "disconnected", fact("cut_off", names=tuple(behind))
-        state = faults.STATES.get(failure.code, "failing")
-        message = shorten(failure.message, _MAX_MESSAGE_CHARS)
-        symptom = fact(
-            "peer_failure",
-            message=message,
-            first_state=_earlier_state(timeline, own, state),
-        )
-        return subject, state, fact("detail", symptom=symptom)
+    subject = _relay(party) if party == series.relay else fact("resource", name=party)
     timed = partial(
         fact,
         time_s=typical(main.rows, "time_s"),
@@ -100,9 +109,13 @@ def describe_fault(
         unit = tasks.PER_GIGAFUEL if program.endswith(tasks.PER_GIGAFUEL) else ""
         symptom = timed("slow_program", program=program.removesuffix(unit), unit=unit)
     else:
-        is_link = not is_relayed and faults.executes_normally(timeline, main)
-        subject = fact("connection", name=server) if is_link else subject
+        is_link = party == series.server and faults.executes_normally(timeline, main)
+        subject = fact("connection", name=party) if is_link else subject
         symptom = timed(
-            "slow_peer", service=series.service, server=series.server, is_link=is_link
+            "slow_peer",
+            service=series.service,
+            server=series.server,
+            is_link=is_link,
+            is_own_link=party == series.service,
         )
     return subject, "slow", fact("detail", symptom=symptom)

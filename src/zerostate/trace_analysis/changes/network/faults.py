@@ -1,11 +1,10 @@
 """What the symptoms of the task network mean: whether they are a fault, whose, and which."""
 
-from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.measure.charges import Signal
+from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.scales import TIME
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.statistics import median
@@ -13,6 +12,7 @@ from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import tasks
 from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
+    AFTERMATH_S,
     BASELINE_S,
     LONG_WAIT_S,
     MIN_AFFECTED,
@@ -26,6 +26,9 @@ STATES: Final = {
     "peer_unreachable": "disconnected",
     "request_timeout": "unresponsive",
     "task_deadline": "unresponsive",
+    "offline": "offline",
+    "packet_loss": "losing packets",
+    "no_executor": "without an executor",
     "spot_check": "excluded after a wrong result",
     "message_refused": "unusable",
     "store_unavailable": "unusable",
@@ -37,13 +40,15 @@ STATES: Final = {
 """The state of the blamed party, by the code of its errors."""
 
 _CHAIN_ERRORS: Final = ("chain_unreachable", "not_confirmed")
-_DISCONNECTS: Final = ("peer_lost", "peer_unreachable", "request_timeout")
+DISCONNECTS: Final = ("peer_lost", "peer_unreachable", "request_timeout")
+_LINK_ERRORS: Final = (*DISCONNECTS, "offline", "packet_loss", "task_interrupted")
 
 _MIN_LOAD_RATIO: Final = 1.5
 _MAX_LOAD_DELAY_S: Final = 1.0
 """A large job or a busy requester delays the messages of all peers, by less than this."""
 
-_MIN_GENERAL_RATIO: Final = 1.5
+_MIN_SHARED_RATIO: Final = 0.2
+"""An executor shares the delay of another if it has this much of it. Routes differ in length."""
 
 _MIN_STALLED_SHARE: Final = 0.25
 
@@ -76,7 +81,7 @@ def is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     )
     if symptom.effect is not Effect.SILENT:
         failure = failure_of(timeline, symptom.rows)
-        return bool(has_left and failure and failure.code in _DISCONNECTS)
+        return bool(has_left and failure and failure.code in DISCONNECTS)
     # A job ends, or prefers other executors. Checks, if there are any, know better.
     period_s = start_s, symptom.end_s
     is_checked = len(_calls(timeline, period_s, server=peer, operation=tasks.CHECK))
@@ -88,7 +93,8 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
         return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
     if not NOTICEABLE_S <= symptom.added_s < _MAX_LOAD_DELAY_S:
         return symptom.added_s < NOTICEABLE_S
-    return _is_under_load(timeline, symptom) or _is_general(timeline, symptom)
+    is_general = _is_shared(timeline, symptom, symptom.series.service)
+    return is_general or _is_under_load(timeline, symptom)
 
 
 def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
@@ -102,20 +108,29 @@ def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
     return bool(0 < _MIN_LOAD_RATIO * expected <= now["weight"].sum())
 
 
-def _is_general(timeline: Timeline, symptom: Symptom) -> bool:
-    """Return whether executors on other routes were about as slow meanwhile."""
-    series, ratios = symptom.series, []
-    for code, each in enumerate(timeline.series):
-        is_alike = (each.operation, each.signal) == (series.operation, series.signal)
-        is_same_route = each.server == series.server or each.relay == series.relay != ""
-        if is_alike and not is_same_route and not _is_chain(timeline, each.server):
-            now_s = median(
-                timeline.during(code, symptom.start_s, symptom.end_s)["time_s"]
-            )
-            usual_s = median(timeline.during(code, 0, symptom.start_s)["time_s"])
-            if now_s and usual_s:
-                ratios.append(now_s / usual_s)
-    return bool(ratios) and median(np.array(ratios)) >= _MIN_GENERAL_RATIO
+def _is_shared(timeline: Timeline, symptom: Symptom, hop: str) -> bool:
+    """Return whether a delay also affects most executors whose routes branch off at a hop."""
+    own = symptom.series
+
+    def branches_off(other: Series) -> bool:
+        has_same_relay = other.relay == own.relay != ""
+        return (
+            (other.operation, other.signal) == (own.operation, own.signal)
+            and other.server != own.server
+            and not _is_chain(timeline, other.server)
+            and has_same_relay == (hop == own.relay)
+        )
+
+    def delay_s(code: int) -> float:
+        now_s = median(timeline.during(code, symptom.start_s, symptom.end_s)["time_s"])
+        usual_s = median(timeline.during(code, 0, symptom.start_s)["time_s"])
+        return now_s - usual_s if now_s and usual_s else np.nan
+
+    delays_s = np.array(
+        [delay_s(at) for at, e in enumerate(timeline.series) if branches_off(e)]
+    )
+    least_s = _MIN_SHARED_RATIO * np.fmax(delay_s(symptom.code), NOTICEABLE_S)
+    return bool((delays_s >= least_s).sum() > (delays_s < least_s).sum())
 
 
 def _calls(
@@ -172,21 +187,58 @@ def failure_of(timeline: Timeline, rows: Array, code: str = "") -> Failure | Non
 def responsible(timeline: Timeline, symptom: Symptom) -> str:
     """Return the peer or the chain that is at fault."""
     series = symptom.series
-    if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
-        return series.server
     # The code of a failed call to an executor may be its claim.
     is_own = symptom.effect is Effect.FAILING and series.signal is not Signal.CALL
     failure = failure_of(timeline, symptom.rows)
     if is_own and failure and failure.code in _CHAIN_ERRORS:
         servers = (each.server for each in timeline.series)
         return next((each for each in servers if _is_chain(timeline, each)), "chain")
-    relays = {each.relay for each in timeline.series if each.server == series.server}
-    for relay in sorted(relays - {""}):
-        rows = _calls(timeline, (symptom.start_s, symptom.end_s), server=relay)
-        errors = (timeline.labels[code].error for code in rows["label"].tolist())
-        if sum(each.startswith(_DISCONNECTS) for each in errors) >= MIN_AFFECTED:
-            return relay
+    # A route can delay or cut off calls, but it fills no disk and slows no program.
+    is_of_route = series.signal is Signal.CALL or symptom.effect is Effect.SILENT
+    if symptom.effect is Effect.FAILING and failure:
+        is_of_route = failure.code in _LINK_ERRORS
+    if not is_of_route or _is_chain(timeline, series.server):
+        return series.server
+    for hop in _hops(timeline, series.server):
+        is_delayed = symptom.effect is Effect.SLOW and hop in (
+            series.service,
+            series.relay,
+        )
+        if _has_failed(timeline, hop, symptom) or (
+            is_delayed and _is_shared(timeline, symptom, hop)
+        ):
+            return hop
     return series.server
+
+
+def _hops(timeline: Timeline, peer: str) -> list[str]:
+    """Return the requesters that call a peer, and then the relays in between."""
+    calls = [e for e in timeline.series if e.server == peer and e.signal is Signal.CALL]
+    return sorted({e.service for e in calls}) + sorted({e.relay for e in calls} - {""})
+
+
+def _has_failed(timeline: Timeline, hop: str, symptom: Symptom) -> bool:
+    """Return whether the link of a hop failed for about as long as a symptom lasted."""
+    period_s = symptom.start_s - ONSET_S, symptom.end_s + ONSET_S
+    rows = _calls(timeline, period_s, server=hop)
+    is_of_link = np.array([e.error.startswith(_LINK_ERRORS) for e in timeline.labels])
+    times_s = rows["start_s"][is_of_link[rows["label"]]]
+    return len(times_s) >= MIN_AFFECTED and bool(
+        times_s.min() <= symptom.start_s + ONSET_S
+        and times_s.max() >= symptom.end_s - AFTERMATH_S
+    )
+
+
+def behind_relay(timeline: Timeline, relay: str, at_s: float) -> set[str]:
+    """Return the executors that received tasks through a relay shortly before a time."""
+    rows = _calls(
+        timeline, (at_s - BASELINE_S, at_s), operation=tasks.TASK, relay=relay
+    )
+    return {timeline.series[code].server for code in np.unique(rows["series"]).tolist()}
+
+
+def is_stall(symptom: Symptom) -> bool:
+    return symptom.series.operation == tasks.QUEUE_CHECK
 
 
 def _is_chain(timeline: Timeline, server: str) -> bool:
@@ -204,13 +256,3 @@ def executes_normally(timeline: Timeline, symptom: Symptom) -> bool:
     if min(len(now), len(before)) < MIN_AFFECTED:
         return False
     return bool(np.mean(now >= TIME.limit(median(before))) < _MIN_STALLED_SHARE)
-
-
-def is_relay_slow(
-    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
-) -> bool:
-    """Return whether calls to several executors are slow, and to all that use their relay."""
-    relay, period_s = symptom.series.relay, (symptom.start_s, symptom.end_s)
-    slow = {each.series.server for each in others if each.series.relay == relay}
-    codes = np.unique(_calls(timeline, period_s, relay=relay)["series"]).tolist()
-    return len(slow) > 1 and slow >= {timeline.series[code].server for code in codes}

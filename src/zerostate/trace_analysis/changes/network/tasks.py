@@ -25,6 +25,7 @@ from zerostate.trace_analysis.changes.measure.spans import (
 TASK: Final = "task.run"
 RESULT: Final = "task.result"
 CHECK: Final = "task.executor.check"
+QUEUE_CHECK: Final = "task.queue.check"
 LEAVE: Final = "task.executor.leave"
 EXECUTION: Final = "execution.task"
 VALIDATE: Final = "execution.manifest.validate"
@@ -34,6 +35,11 @@ CLOSE: Final = "p2p.connection.close"
 CHAIN_PREFIX: Final = "payment.chain."
 REQUEST: Final = "p2p.message.task_request"
 PAYMENT: Final = "p2p.message.payment_update"
+
+CHECKS: Final = (CHECK, QUEUE_CHECK)
+
+MIN_FAILED_CHECKS: Final = 5
+"""So many checks take about 10 s, which the errors of a reconnection do not."""
 
 HINTS: Final = ("p2p.connection.establish", "p2p.health_check", CLOSE, LEAVE)
 """These spans help to explain a fault, but their failures are not one."""
@@ -118,10 +124,10 @@ def _role(shape: Shape) -> Shape | None:
         return Shape(name, Kind.CLIENT, name, error, "", shape.peer, shape.peer)
     is_timed = name in (REQUEST, PAYMENT) and shape.kind == Kind.CLIENT
     is_hint = name in HINTS and (name != CLOSE or facts.close_reason == "local")
-    if not (is_timed or is_hint or name in (RESULT, CHECK)):
+    if not (is_timed or is_hint or name in (RESULT, *CHECKS)):
         return None
     call = Shape(name, Kind.CLIENT, name, error, "", facts.peer, facts.peer)
-    return call._replace(is_blocking=not is_timed, relay=shape.relay)
+    return call._replace(is_blocking=not is_timed, relay=shape.relay, network=facts)
 
 
 def _executions(spans: Spans, names: Array, at: Array) -> tuple[Array, Array]:

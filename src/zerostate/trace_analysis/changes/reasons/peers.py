@@ -10,7 +10,7 @@ from zerostate.trace_analysis.changes.reasons.case import Case, literal
 
 
 def recorded_fault(case: Case) -> Iterator[Reason]:
-    if failure := failure_behind(case.timeline, case.symptoms):
+    if failure := failure_behind(case.timeline, case.blame.server, case.symptoms):
         key = conventions.NETWORK_KEYS["code"]
         yield Reason(
             "peer",

@@ -19,7 +19,6 @@ from zerostate.trace_analysis.changes.measure.statistics import (
     median,
 )
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
-from zerostate.trace_analysis.changes.network import faults
 from zerostate.trace_analysis.changes.saturation import host_of
 from zerostate.trace_analysis.changes.search.releases import release
 from zerostate.trace_analysis.changes.search.scene import Scene
@@ -41,7 +40,7 @@ _MIN_MISS_RISE: Final = 0.3
 
 def slow_relay(scene: Scene, loss: Loss) -> Blame | None:
     symptom = loss.core.main
-    is_slow = _is_relay_slow(scene.timeline, symptom, scene.symptoms_beside(loss))
+    is_slow = _is_relay_slow(symptom, scene.symptoms_beside(loss))
     return Blame(symptom, symptom.series.relay) if is_slow else None
 
 
@@ -82,16 +81,12 @@ def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
             yield other, Blame(other.main, blame.server, Mechanism.CACHE_MISSES)
 
 
-def _is_relay_slow(
-    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
-) -> bool:
+def _is_relay_slow(symptom: Symptom, others: Sequence[Symptom]) -> bool:
     """Return whether relayed calls are slow in transit, while nothing else at either end is."""
     series = symptom.series
     ends = {series.service, series.server}
     if not series.relay or symptom.effect is not Effect.SLOW:
         return False
-    if faults.is_of_network(timeline, symptom):
-        return faults.is_relay_slow(timeline, symptom, others)
     return series.signal is Signal.TRANSIT and not any(
         each.series.signal is Signal.TRANSIT
         and each.series.relay != series.relay

@@ -43,7 +43,7 @@ def test_names_are_those_of_the_registry():
     names = tasks.TASK, tasks.RESULT, tasks.EXECUTION, tasks.VALIDATE, tasks.EXECUTE
     keys = {each for each in vars(attributes).values() if isinstance(each, str)}
 
-    assert {*names, tasks.MEASURE, tasks.CHECK, *tasks.HINTS} <= registered
+    assert {*names, tasks.MEASURE, *tasks.CHECKS, *tasks.HINTS} <= registered
     assert set(conventions.NETWORK_KEYS.values()) <= keys
     assert {*tasks.OWN_ERRORS, *faults.STATES} - {"cancelled"} <= set(ERROR_CODES)
 
@@ -126,7 +126,7 @@ def test_relay_is_blamed_if_its_checks_fail_too(has_failed, cause):
     [incident] = network.incidents(_END_S)
 
     assert cause in causes(incident)[0]
-    assert incident["summary"].endswith("which cut off bob.") is has_failed
+    assert incident["summary"].endswith("gone; this cut off bob, carol.") is has_failed
 
 
 @pytest.mark.parametrize(

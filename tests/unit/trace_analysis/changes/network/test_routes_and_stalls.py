@@ -1,0 +1,110 @@
+"""Tests of faults on the route to executors, of concurrent faults, and of waiting tasks."""
+
+import pytest
+
+from kit.stack.task_network import Network
+from unit.trace_analysis.changes.network.test_excuses_and_blame import _blamed
+from unit.trace_analysis.changes.network.test_peer_incidents import (
+    _CRASH,
+    _END_S,
+    _FAULT_S,
+    _steady,
+    _summaries,
+)
+
+_LOSS = "packet_loss", "it resent packets"
+
+
+def _stall(network, times_s):
+    for at in range(times_s.start, times_s.stop + 60, 2):
+        failure = ("no_executor", "tasks waited") if at in times_s else None
+        network.span("task.queue.check", at, 0.001, to="alice", failure=failure)
+
+
+def test_failed_checks_need_no_baseline():
+    network = Network()
+    network.task("bob", 1, relay="hub")
+    network.check("bob", range(4, 20, 2), _CRASH)
+
+    [incident] = network.incidents(30)
+
+    assert incident["summary"] == "bob has been disconnected for 14 s: it crashed."
+
+
+def test_waiting_tasks_are_an_incident_without_a_faulty_executor():
+    network = _steady(lambda _: None)
+    _stall(network, range(220, 260))
+
+    assert _summaries(network) == [
+        "alice was without an executor for 38 s: tasks waited."
+    ]
+
+
+def test_waiting_tasks_belong_to_the_outage_that_explains_them():
+    network = _steady(lambda _: None)
+    network.check("bob", _FAULT_S[::2], _CRASH)
+    network.check("carol", _FAULT_S[1::2], _CRASH)
+    _stall(network, range(226, 260))
+
+    assert _summaries(network) == [
+        "bob was disconnected for 58 s: it crashed.",
+        "carol was disconnected for 58 s: it crashed; tasks waited while none ran.",
+    ]
+
+
+def test_packet_loss_of_the_requester_explains_the_delays_of_its_executors():
+    network = _steady({"bob": {"call_s": 2}, "carol": {}}.get)
+    network.check("alice", _FAULT_S[::2], _LOSS)
+    network.check("alice", range(260, 320, 2))
+
+    [summary] = _summaries(network)
+
+    assert summary.startswith("alice was losing packets")
+
+
+@pytest.mark.parametrize(("relay", "subject"), [(None, "alice"), ("hub", "The relay")])
+def test_delay_of_all_executors_is_blamed_on_their_last_shared_hop(relay, subject):
+    [summary] = _summaries(_steady(lambda _: {"call_s": 2}, relay=relay))
+
+    assert summary.startswith(subject)
+    assert ("own link" in summary) is (relay is None)
+
+
+@pytest.mark.parametrize(
+    ("times_s", "failure"),
+    [
+        (_FAULT_S, ("store_unavailable", "it is full")),
+        (range(150, 260), _CRASH),
+        (range(200, _END_S), _CRASH),
+    ],
+    ids=["another kind", "earlier", "longer"],
+)
+def test_fault_of_the_route_does_not_hide_that_of_an_executor(times_s, failure):
+    network = _steady()
+    network.check("alice", _FAULT_S[::2], _LOSS)
+    network.check("bob", times_s[::2], failure)
+
+    assert sorted(_blamed(network)) == [["alice"], ["bob"]]
+
+
+def test_slow_executor_is_reported_beside_a_far_slower_one():
+    network = Network()
+    for at in range(_END_S):
+        for name, call_s in ("bob", 20), ("carol", 1.5), ("dave", 0.02):
+            network.task(name, at, call_s=call_s if at in _FAULT_S else 0.02)
+
+    assert sorted(_blamed(network)) == [["bob"], ["carol"]]
+
+
+@pytest.mark.parametrize(
+    ("name", "shown"), [("hub", "hub"), ("alice", "alice@00000hub")]
+)
+def test_relay_has_its_name_in_the_roster_and_lists_whom_it_cut_off(name, shown):
+    network = _steady(lambda _: None, relay="hub")
+    named = {"facts": {"peer.name": name}}
+    network.check("hub", _FAULT_S[::2], ("peer_unreachable", "it is gone"), **named)
+    network.check("hub", range(260, 320, 2), **named)
+
+    assert _summaries(network) == [
+        f"The relay {shown} was disconnected for 58 s: it is gone; this cut off bob, carol."
+    ]
