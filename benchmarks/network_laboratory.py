@@ -20,9 +20,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from incident_api import reports
+from incident_api import Report, evaluated_incidents
 from network_faults import MAX_JOBS, Laboratory
-from servers import running_stack
+from servers import Server, running_stack
 
 from zerostate.client import Client
 
@@ -121,12 +121,29 @@ def record(directory: Path, seed: int, executors: int, kinds: list[str]) -> None
             (directory / "labels.json").write_text(json.dumps(labels, indent=1))
 
 
+def episodes(stack: Server, start_s: float, end_s: float) -> list[Report]:
+    """Return a report for each episode, because a fault that soon recurs is one incident."""
+    url = f"{stack.query_url}/api/zs/incidents?start={int(start_s)}&end={int(end_s)}"
+    found = (
+        Report(
+            incident["id"],
+            int(episode["startTimeUnixNano"]) / 1e9,
+            int(episode["endTimeUnixNano"]) / 1e9,
+            incident["causes"][0]["name"],
+            incident["summary"],
+        )
+        for incident in evaluated_incidents(url)
+        for episode in incident["episodes"]
+    )
+    return sorted(found, key=lambda each: each.start_s)
+
+
 def score(directory: Path) -> None:
     labels = json.loads((directory / "labels.json").read_text())
     for stored in (directory / "stack").glob("incidents.db*"):
         stored.unlink()
     with running_stack(None, directory / "stack") as stack:
-        found = reports(stack, labels[0]["start"] - WARM_UP_S, time.time())
+        found = episodes(stack, labels[0]["start"] - WARM_UP_S, time.time())
     faults, right = [each for each in labels if each["kind"] in REASONS], 0
     for label in faults:
         during = [
