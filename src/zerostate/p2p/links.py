@@ -1,8 +1,8 @@
 """The recent state of a peer's connections, which shows where on a route a fault lies."""
 
 import math
-from collections import deque
 from dataclasses import dataclass, field
+from itertools import pairwise
 from statistics import median
 from typing import Final, final
 
@@ -23,12 +23,37 @@ SAME_CAUSE_S: Final = 5.0
 RECONNECT_S: Final = 60.0
 """After an outage, each of the two hops of a route may wait 30 s for its next redial."""
 
-LOSS_OBSERVATIONS: Final = 15
-"""The number of observations over which packet loss is measured."""
+LOSS_WINDOW_S: Final = 15.0
+"""The time over which packet loss is measured."""
 
 MIN_LOSS_RATIO: Final = 0.05
 MIN_RESENT_PACKETS: Final = 4
 """TCP resends fewer packets than both of these when it probes for bandwidth."""
+
+
+@final
+class LossMeter:
+    """The retransmissions to one peer in the last `LOSS_WINDOW_S`."""
+
+    def __init__(self) -> None:
+        self._totals: dict[int, PacketCounts] = {}
+
+    def record(self, totals: PacketCounts) -> None:
+        now_s, known = int(trio.current_time()), self._totals.items()
+        self._totals = {at_s: e for at_s, e in known if now_s - at_s <= LOSS_WINDOW_S}
+        self._totals[now_s] = totals
+
+    @property
+    def ratio(self) -> float | None:
+        """The share of the packets that were resent: 0 if ordinary, None if unknown."""
+        sent = resent = 0
+        for before, after in pairwise(self._totals.values()):
+            if after.sent >= before.sent:  # A new connection counts from zero.
+                sent += after.sent - before.sent
+                resent += after.resent - before.resent
+        if sent and resent >= max(MIN_RESENT_PACKETS, MIN_LOSS_RATIO * sent):
+            return resent / sent
+        return 0 if MIN_LOSS_RATIO * sent >= MIN_RESENT_PACKETS else None
 
 
 @final
@@ -43,31 +68,11 @@ class Link:
     cut_off_s: float = -math.inf
     """When its relay or the local network was last down, unless it has responded since."""
 
-    packets: PacketCounts = field(default_factory=PacketCounts)
-    increments: deque[PacketCounts] = field(
-        default_factory=lambda: deque(maxlen=LOSS_OBSERVATIONS)
-    )
+    loss: LossMeter = field(default_factory=LossMeter)
 
     @property
     def is_cut_off(self) -> bool:
         return trio.current_time() - self.cut_off_s < RECONNECT_S
-
-    @property
-    def loss_ratio(self) -> float | None:
-        """The share of recent packets that were resent: 0 if ordinary, None if unknown."""
-        sent = sum(each.sent for each in self.increments)
-        resent = sum(each.resent for each in self.increments)
-        if sent and resent >= max(MIN_RESENT_PACKETS, MIN_LOSS_RATIO * sent):
-            return resent / sent
-        return 0 if MIN_LOSS_RATIO * sent >= MIN_RESENT_PACKETS else None
-
-    def count(self, packets: PacketCounts) -> None:
-        # A new connection counts from zero.
-        before = self.packets if packets.sent >= self.packets.sent else PacketCounts()
-        self.increments.append(
-            PacketCounts(packets.sent - before.sent, packets.resent - before.resent)
-        )
-        self.packets = packets
 
 
 @final
@@ -103,13 +108,13 @@ class Links:
             if (path := self._peers.path(peer_id)) is not None:
                 link = self._links[peer_id] = self.to(peer_id)
                 if now_s - link.seen_s > SAME_CAUSE_S:
-                    link.increments.clear()  # An outage begins with retransmissions.
+                    link.loss = LossMeter()  # An outage begins with retransmissions.
                 link.seen_s, link.relay = now_s, path.relay
                 link.is_silent = peer_id not in responsive
-                link.count(path.packets)
+                link.loss.record(path.packets)
         routes = self._latest_routes()
         self.is_offline = len(routes) > 1 and all(each.is_silent for each in routes)
-        measured = [each.loss_ratio for each in routes if each.loss_ratio is not None]
+        measured = [ratio for e in routes if (ratio := e.loss.ratio) is not None]
         lossy = [each for each in measured if each]
         self.loss_ratio = median(lossy) if len(lossy) > max(1, len(measured) / 2) else 0
         self._mark_cut_off(responsive)

@@ -8,6 +8,7 @@ Both messages reuse a registered type, because earlier releases end the stream o
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -36,7 +37,7 @@ from zerostate.node.group.service import Group
 from zerostate.node.storage.history import ExecutorHistory, Record
 from zerostate.node.tracing import NodeTracer, untraced
 from zerostate.p2p import Message, PeerNode
-from zerostate.p2p.links import Links
+from zerostate.p2p.links import Links, LossMeter
 from zerostate.units import format_duration
 
 POLL_INTERVAL_S: Final = 1.0
@@ -243,17 +244,19 @@ class ExecutorChecks:
                         raise error
 
     def _is_due(self, peer_id: PeerId, executor: _Executor, *, is_active: bool) -> bool:
-        is_cut_off = self._links.to(peer_id).is_cut_off
-        if executor.is_checking or executor.is_leaving or is_cut_off:
+        link = self._links.to(peer_id)
+        if executor.is_checking or executor.is_leaving or link.is_cut_off:
             return False
         # A wrong result may be the last of its job.
         is_suspect = peer_id in self._history.quarantined()
         if not is_active:
             return executor.is_due(is_suspect=is_suspect)
         is_busy = trio.current_time() - executor.used_s < CHECK_INTERVAL_S
+        # Only a check reveals packet loss beyond a relay.
+        is_observed = is_busy and link.relay is None
         return executor.is_due(
             is_suspect=is_suspect or self._link_error(peer_id) is not None,
-            interval_s=MAX_CHECK_INTERVAL_S if is_busy else CHECK_INTERVAL_S,
+            interval_s=MAX_CHECK_INTERVAL_S if is_observed else CHECK_INTERVAL_S,
         )
 
     @contextmanager
@@ -277,9 +280,9 @@ class ExecutorChecks:
             if self._peers.connected():
                 return RequestTimeoutError(_SILENT)
             return RequestTimeoutError(f"{_SILENT}, unless the requester is offline")
-        if link.loss_ratio and not self._links.loss_ratio:
+        if (ratio := link.loss.ratio) and not self._links.loss_ratio:
             return PacketLossError(
-                f"{_percent(link.loss_ratio)} of the packets to it had to be resent"
+                f"{_percent(ratio)} of the packets to it had to be resent"
             )
         return None
 
@@ -304,6 +307,10 @@ class ExecutorChecks:
                 raise StoreUnavailableError(
                     "it claims that its disk is full or unusable"
                 ) from exc
+            if exc.remote_code == PacketLossError.code:
+                raise PacketLossError(
+                    "it claims that it has to resend many packets to its relay"
+                ) from exc
         except RequestTimeoutError as exc:
             raise RequestTimeoutError(_SILENT) from exc
 
@@ -314,8 +321,15 @@ def _percent(ratio: float) -> str:
 
 
 def respond_to_checks(peers: PeerNode, require_usable: Callable[[], None]) -> None:
-    async def respond(_message: Message) -> bytes:
+    losses = defaultdict[PeerId, LossMeter](LossMeter)
+
+    async def respond(message: Message) -> bytes:
         require_usable()
+        path = peers.path(message.author)
+        if path and path.relay and (to_relay := peers.path(path.relay)):
+            losses[path.relay].record(to_relay.packets)
+            if losses[path.relay].ratio:
+                raise PacketLossError("the connection to the relay loses packets")
         return pb.Ack().SerializeToString()
 
     peers.handle("task_offer", respond)

@@ -124,6 +124,18 @@ async def _contradict(network, _monkeypatch):
     network.history.record(network.idle.peer_id, "contradicted")
 
 
+async def _lose_packets_to_the_relay(network, monkeypatch):
+    direct = network.idle.node.path(network.requester.peer_id)
+
+    def path(_peer_id):
+        seconds = round(trio.current_time())
+        packets = PacketCounts(10 * seconds, 2 * seconds)
+        return replace(direct, relay=network.busy.peer_id, packets=packets)
+
+    monkeypatch.setattr(network.idle.node, "path", path)
+    await trio.sleep(10)  # The first check only starts the measurement.
+
+
 async def _set_clock_back(_network, monkeypatch):
     async def measure(*_):
         return ClockReading(-30 * 10**9, 1)
@@ -138,6 +150,7 @@ async def _set_clock_back(_network, monkeypatch):
         (_crash, "as in a crash"),
         (_suspend, "may be suspended"),
         (_contradict, "spot check"),
+        (_lose_packets_to_the_relay, "packets to its relay"),
         (_set_clock_back, "behind"),
     ],
 )
