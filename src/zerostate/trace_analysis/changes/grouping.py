@@ -12,8 +12,8 @@ from zerostate.trace_analysis.changes.impact import Loss, losses_of, stages_of
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network.faults import (
+    faulty_parts,
     is_of_network,
-    is_ordinary,
     is_stall,
 )
 from zerostate.trace_analysis.changes.saturation import Meters
@@ -130,9 +130,9 @@ def groups_of(
 ) -> list[Group]:
     """Return the groups that no other one explains, by start."""
     by_environment = defaultdict(list)
-    for symptom in sorted(symptoms, key=lambda s: (s.start_s, s.code, s.effect)):
-        if not (is_of_network(timeline, symptom) and is_ordinary(timeline, symptom)):
-            by_environment[symptom.series.environment].append(symptom)
+    faulty = (part for each in symptoms for part in faulty_parts(timeline, each))
+    for symptom in sorted(faulty, key=lambda s: (s.start_s, s.code, s.effect)):
+        by_environment[symptom.series.environment].append(symptom)
     tops = []
     for environment, found in by_environment.items():
         blames = _blames(timeline, found, meters)

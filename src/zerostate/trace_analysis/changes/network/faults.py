@@ -1,5 +1,6 @@
 """What the symptoms of the task network mean: whether they are a fault, whose, and which."""
 
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -14,6 +15,7 @@ from zerostate.trace_analysis.changes.symptoms import Symptom
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
+    CERTAIN_SHARE,
     LONG_WAIT_S,
     MIN_AFFECTED,
     NOTICEABLE_S,
@@ -47,6 +49,9 @@ _MIN_LOAD_RATIO: Final = 1.5
 _MAX_LOAD_DELAY_S: Final = 1.0
 """A large job or a busy requester delays the messages of all peers, by less than this."""
 
+_MIN_LONG_DELAYS: Final = 5
+"""One pause of a busy process delays fewer of its calls."""
+
 _MIN_SHARED_RATIO: Final = 0.2
 """An executor shares the delay of another if it has this much of it. Routes differ in length."""
 
@@ -67,7 +72,20 @@ def is_of_network(timeline: Timeline, symptom: Symptom) -> bool:
     return bool(is_peer) and symptom.series.operation.startswith(tasks.PREFIXES)
 
 
-def is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
+def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
+    """Return the parts of any symptom that the network's ordinary work does not explain."""
+    if not (is_of_network(timeline, symptom) and _is_ordinary(timeline, symptom)):
+        return [symptom]
+    if symptom.effect is not Effect.SLOW:
+        return []
+    # A lasting ordinary delay must not hide a period of longer ones.
+    rows = symptom.rows[symptom.delays_s >= _MAX_LOAD_DELAY_S]
+    periods = np.split(rows, np.flatnonzero(np.diff(rows["start_s"]) > ONSET_S) + 1)
+    parts = (replace(symptom, rows=e) for e in periods if len(e) >= _MIN_LONG_DELAYS)
+    return [each for each in parts if not _is_ordinary(timeline, each)]
+
+
+def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     """Return whether a symptom of the network results from ordinary work."""
     peer, start_s = symptom.series.server, symptom.start_s
     if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
@@ -93,7 +111,9 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
         return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
     if not NOTICEABLE_S <= symptom.added_s < _MAX_LOAD_DELAY_S:
         return symptom.added_s < NOTICEABLE_S
-    is_general = _is_shared(timeline, symptom, symptom.series.service)
+    is_general = (
+        _delayed_share(timeline, symptom, symptom.series.service) >= CERTAIN_SHARE
+    )
     return is_general or _is_under_load(timeline, symptom)
 
 
@@ -108,8 +128,8 @@ def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
     return bool(0 < _MIN_LOAD_RATIO * expected <= now["weight"].sum())
 
 
-def _is_shared(timeline: Timeline, symptom: Symptom, hop: str) -> bool:
-    """Return whether a delay also affects most executors whose routes branch off at a hop."""
+def _delayed_share(timeline: Timeline, symptom: Symptom, hop: str) -> float:
+    """Of the executors whose routes branch off at a hop, return the share with a similar delay."""
     own = symptom.series
 
     def branches_off(other: Series) -> bool:
@@ -130,7 +150,7 @@ def _is_shared(timeline: Timeline, symptom: Symptom, hop: str) -> bool:
         [delay_s(at) for at, e in enumerate(timeline.series) if branches_off(e)]
     )
     least_s = _MIN_SHARED_RATIO * np.fmax(delay_s(symptom.code), NOTICEABLE_S)
-    return bool((delays_s >= least_s).sum() > (delays_s < least_s).sum())
+    return float((delays_s >= least_s).sum() / max(1, np.isfinite(delays_s).sum()))
 
 
 def _calls(
@@ -200,13 +220,12 @@ def responsible(timeline: Timeline, symptom: Symptom) -> str:
     if not is_of_route or _is_chain(timeline, series.server):
         return series.server
     for hop in _hops(timeline, series.server):
-        is_delayed = symptom.effect is Effect.SLOW and hop in (
-            series.service,
-            series.relay,
+        is_shared_delay = (
+            symptom.effect is Effect.SLOW
+            and hop in (series.service, series.relay)
+            and _delayed_share(timeline, symptom, hop) > CERTAIN_SHARE
         )
-        if _has_failed(timeline, hop, symptom) or (
-            is_delayed and _is_shared(timeline, symptom, hop)
-        ):
+        if is_shared_delay or _has_failed(timeline, hop, symptom):
             return hop
     return series.server
 

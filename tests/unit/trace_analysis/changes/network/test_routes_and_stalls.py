@@ -87,6 +87,18 @@ def test_fault_of_the_route_does_not_hide_that_of_an_executor(times_s, failure):
     assert sorted(_blamed(network)) == [["alice"], ["bob"]]
 
 
+def test_lasting_delay_of_all_executors_does_not_hide_a_slow_one():
+    network = Network()
+    for at in range(_END_S):
+        call_s = 0.3 if at >= 100 else 0.02
+        network.task("carol", at, call_s=call_s)
+        network.task("bob", at, call_s=3 if at in _FAULT_S else call_s)
+
+    [summary] = _summaries(network)
+
+    assert "bob was slow for 62 s" in summary
+
+
 def test_slow_executor_is_reported_beside_a_far_slower_one():
     network = Network()
     for at in range(_END_S):
