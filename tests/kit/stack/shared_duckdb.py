@@ -7,6 +7,7 @@ of a database to the store's directory.
 
 import os
 import tempfile
+from contextlib import AbstractContextManager
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -39,7 +40,7 @@ class _SharedDatabase:
         )
         self._is_closed = False
 
-    def cursor(self) -> Cursor:
+    def cursor(self) -> AbstractContextManager[Cursor]:
         if self._is_closed:
             raise StoreUnavailableError("the store is closed")
         return self._database.cursor()

@@ -1,5 +1,7 @@
 """In-process DuckDB databases, and SQL queries over in-memory Arrow tables of spans."""
 
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 
@@ -13,6 +15,10 @@ if TYPE_CHECKING:
     import duckdb
 
 Cursor: TypeAlias = "duckdb.DuckDBPyConnection"
+
+MAX_CURSORS: Final = 1_000
+"""The queries after which a database is opened anew. Until it is closed, DuckDB 2.0 retains
+about a kilobyte for each Arrow table that a query has read."""
 
 
 @final
@@ -31,11 +37,13 @@ class Database:
             "enable_external_access=false",
         )
         self._connection: Cursor | None = None
+        self._used_cursors = self._open_cursors = 0
         self._is_closed = False
         self._lock = Lock()
 
-    def cursor(self) -> Cursor:
-        """Return a new cursor. The first call blocks, so do not make it on an event loop.
+    @contextmanager
+    def cursor(self) -> Iterator[Cursor]:
+        """Open a cursor. This may block, so do not call it on an event loop.
 
         Raises:
             StoreUnavailableError: The database is closed, or cannot be opened now.
@@ -44,7 +52,19 @@ class Database:
             if self._is_closed:
                 raise StoreUnavailableError("the store is closed")
             self._connection = self._connection or self._connect()
-            return self._connection.cursor()
+            cursor = self._connection.cursor()
+            self._used_cursors += 1
+            self._open_cursors += 1
+        try:
+            with closing(cursor):
+                yield cursor
+        finally:
+            with self._lock:
+                self._open_cursors -= 1
+                is_due = self._used_cursors >= MAX_CURSORS and not self._open_cursors
+                if is_due and self._connection:
+                    self._connection.close()
+                    self._connection, self._used_cursors = None, 0
 
     def close(self) -> None:
         with self._lock:

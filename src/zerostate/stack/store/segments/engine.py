@@ -323,26 +323,24 @@ class Engine:
         self, segments: Sequence[Segment], deadline_s: float
     ) -> Iterator[Cursor]:
         self._verify(segments, deadline_s)
-        cursor = self._database.cursor()
-        import duckdb  # noqa: PLC0415  # loaded by the first cursor
+        with self._database.cursor() as cursor:
+            import duckdb  # noqa: PLC0415  # loaded by the first cursor
 
-        try:
-            with self._watchdog.watch(cursor.interrupt, deadline_s):
-                yield cursor
-        except duckdb.InterruptException as error:
-            if self._watchdog.is_closed:
-                raise StoreUnavailableError("the store is closed") from error
-            raise QueryDeadlineError("query timed out") from error
-        except duckdb.OutOfMemoryException as error:
-            raise TooManySpansError(
-                f"query exceeded the memory limit of {_MEMORY_LIMIT}; narrow the time range"
-            ) from error
-        except duckdb.Error as error:
-            raise UnreadableError(
-                f"cannot read stored traces: {error}", segments
-            ) from error
-        finally:
-            cursor.close()
+            try:
+                with self._watchdog.watch(cursor.interrupt, deadline_s):
+                    yield cursor
+            except duckdb.InterruptException as error:
+                if self._watchdog.is_closed:
+                    raise StoreUnavailableError("the store is closed") from error
+                raise QueryDeadlineError("query timed out") from error
+            except duckdb.OutOfMemoryException as error:
+                raise TooManySpansError(
+                    f"query exceeded the memory limit of {_MEMORY_LIMIT}; narrow the time range"
+                ) from error
+            except duckdb.Error as error:
+                raise UnreadableError(
+                    f"cannot read stored traces: {error}", segments
+                ) from error
 
     def _verify(self, segments: Sequence[Segment], deadline_s: float) -> None:
         """Verify the checksums of files that are read for the first time."""
