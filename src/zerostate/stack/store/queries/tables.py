@@ -62,7 +62,7 @@ class Database:
             with self._lock:
                 self._open_cursors -= 1
                 is_due = self._used_cursors >= MAX_CURSORS and not self._open_cursors
-                if is_due and self._connection:
+                if is_due:
                     self._connection.close()
                     self._connection, self._used_cursors = None, 0
 
