@@ -124,7 +124,7 @@ class Watchdog:
     data from a peer proves liveness, so only one of two idle peers pings, and neither
     does while they exchange messages.
 
-    Each ``ping_timeout_s`` without a response is one miss. The ping stays open, so a
+    Each ``ping_timeout_s`` without any data is one miss. The ping stays open, so a
     late response still counts. After ``ping_misses`` misses the peer is disconnected.
     Local stalls are excluded and accumulated in ``ping.late_ms``.
     """
@@ -170,17 +170,21 @@ class Watchdog:
             due_s = self._context.host.last_received_s(peer_id) + interval_s
 
     async def _is_responsive(self, peer_id: PeerId) -> bool:
-        responded = trio.Event()
+        host, responded, failed = self._context.host, trio.Event(), trio.Event()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._ping_until_response, peer_id, responded)
+            nursery.start_soon(self._ping_until_response, peer_id, responded, failed)
             silent_slices = 0.0
             while not responded.is_set() and silent_slices < self._max_slices:
+                received_s = host.last_received_s(peer_id)
                 due_s = trio.current_time() + self._slice_s
                 with trio.move_on_at(due_s):
                     await responded.wait()
                 late_s = trio.current_time() - due_s
                 is_late = late_s > self._slice_s * LATE_SHARE
                 silent_slices += 1 / LATE_SLICES_PER_SLICE if is_late else 1
+                # The response may queue behind other data. A rejection is data too.
+                if host.last_received_s(peer_id) > received_s and not failed.is_set():
+                    silent_slices = 0
                 if is_late:
                     lost_s = late_s + self._slice_s * (1 - 1 / LATE_SLICES_PER_SLICE)
                     self._context.counts["ping.late_ms"] += math.ceil(lost_s * 1000)
@@ -188,12 +192,13 @@ class Watchdog:
         return responded.is_set()
 
     async def _ping_until_response(
-        self, peer_id: PeerId, responded: trio.Event
+        self, peer_id: PeerId, responded: trio.Event, failed: trio.Event
     ) -> None:
         while True:
             try:
                 await self._pings.ping(peer_id)
             except P2PError:
+                failed.set()
                 self._context.counts["ping.failed"] += 1
                 await trio.sleep(self._slice_s)
             else:

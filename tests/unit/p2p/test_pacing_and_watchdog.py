@@ -71,6 +71,35 @@ async def test_frozen_peer_is_lost_within_five_seconds(autojump_clock):
         assert "ping.late_ms" not in alice.node.stats()
 
 
+@pytest.mark.parametrize("is_rejected", [False, True])
+async def test_peer_that_sends_data_may_delay_a_ping_but_not_reject_it(
+    is_rejected, autojump_clock, monkeypatch
+):
+    is_pinged = trio.Event()
+
+    async def ping(_peer_id):
+        is_pinged.set()
+        if is_rejected:
+            raise PeerLostError("invalid response")
+        await trio.sleep_forever()
+
+    async def succeed(_peer_id):
+        return 0.0
+
+    async with open_memory_peers(2) as (alice, bob):
+        await trio.sleep(10)
+        monkeypatch.setattr(alice.host, "ping", ping)
+        monkeypatch.setattr(bob.host, "ping", succeed)
+        await is_pinged.wait()
+        for _ in range(5):
+            await trio.sleep(1)
+            alice.host.record_received(bob.peer_id, trio.current_time())
+
+        assert ("peers.lost" in alice.node.stats()) is is_rejected
+        await trio.sleep(5)
+        assert "peers.lost" in alice.node.stats()
+
+
 async def test_only_one_of_two_idle_peers_pings(autojump_clock):
     async with open_memory_peers(2) as (alice, bob):
         await trio.sleep(0.5)
