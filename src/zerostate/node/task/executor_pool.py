@@ -219,7 +219,9 @@ class ExecutorPool:
         reasons = [next(iter(refusals.values()), ""), peers.health.describe_skew()]
         if busy := len(set(candidates) - refusals.keys()):
             other = " other" if refusals else ""
-            reasons.append(f"all{other} executors are busy ({busy} in the guild)")
+            reasons.append(
+                f"all{other} eligible executors are busy ({busy} for this task)"
+            )
         return "; ".join(filter(None, reasons)) or (
             f"no executor that offers {', '.join(self._needs)} has been connected for"
             f" {timeout_s:.0f} s"

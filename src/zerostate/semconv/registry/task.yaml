@@ -39,7 +39,7 @@ attributes:
     type: string
     brief: The latest reason why the task has no executor, in human-readable form.
     stability: development
-    examples: ["all executors are busy (2 in the guild)"]
+    examples: ["all eligible executors are busy (2 for this task)"]
     annotations: {sensitivity: guild, constant: QUEUE_MESSAGE}
   - key: task.transfer.size
     type: int

@@ -103,7 +103,7 @@ async def test_job_waits_for_an_executor_with_a_full_disk(autojump_clock):
         nursery.start_soon(pool.find)
         await trio.sleep(MAX_BACKOFF_S)
 
-        assert wait_reason(pool) == "all executors are busy (1 in the guild)"
+        assert wait_reason(pool) == "all eligible executors are busy (1 for this task)"
         nursery.cancel_scope.cancel()
 
 
