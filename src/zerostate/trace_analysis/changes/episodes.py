@@ -29,6 +29,7 @@ from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.summaries import as_requests
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.mechanisms import Explanation, explain, rows_of
+from zerostate.trace_analysis.changes.network.faults import is_of_network
 from zerostate.trace_analysis.changes.reasons.case import Case
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.sentences import describe
@@ -223,6 +224,10 @@ def _episode(
         or next(iter(changes), None)
         or next(s.change for s in found if s.change)
     )
+    alarm_s = min(each.alarm_s for each in (change, *changes))
+    if main.effect is Effect.FAILING and is_of_network(timeline, main):
+        # Consecutive faults of a peer share a change, but each needs its own id.
+        alarm_s = max(alarm_s, start_s // STEP_S * STEP_S)
     return Episode(
         excuse=group.excuse,
         failed_share=per_request(timeline, main, timed, is_failure=True),
@@ -231,7 +236,7 @@ def _episode(
         resource=group.server,
         start_s=start_s,
         end_s=max(start_s, end_s),
-        alarm_s=min(each.alarm_s for each in (change, *changes)),
+        alarm_s=alarm_s,
         known_s=known_s,
         changes=sorted({s.change.key for s in own if s.change and _follows(s, found)}),
         track=change.track,

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cache, cached_property, partial
 from typing import Final
 
 from zerostate.trace_analysis.changes.blame import Blame, Mechanism
@@ -15,6 +15,7 @@ from zerostate.trace_analysis.changes.network.faults import (
     faulty_parts,
     is_of_network,
     is_stall,
+    recoveries_s,
 )
 from zerostate.trace_analysis.changes.saturation import Meters
 from zerostate.trace_analysis.changes.search.cover import search
@@ -22,6 +23,7 @@ from zerostate.trace_analysis.changes.symptoms import Symptom, makes_more_calls
 from zerostate.trace_analysis.changes.thresholds import (
     AFTERMATH_S,
     LONG_WAIT_S,
+    MIN_AFFECTED,
     MIN_BASELINE,
     MIN_GAP_RATIO,
     MIN_SILENCE_S,
@@ -179,11 +181,14 @@ def _are_two_faults(stages: Sequence[Blame]) -> bool:
 
 def _merge(timeline: Timeline, blames: Sequence[Blame]) -> list[Group]:
     groups: defaultdict[str, list[Group]] = defaultdict(list)
+    cuts_s = cache(partial(recoveries_s, timeline))
     for each in blames:
         own = groups[each.server]
         recent = own[::-1][:2]
         if is_of_network(timeline, each.symptom):
-            recent = [g for g in recent if _is_same_fault(g, each.symptom)]
+            recent = [
+                g for g in recent if _is_same_fault(g, each.symptom, cuts_s(g.server))
+            ]
         if group := next((g for g in recent if _continues(g, each)), None):
             group.blames.append(each)
         else:
@@ -191,8 +196,11 @@ def _merge(timeline: Timeline, blames: Sequence[Blame]) -> list[Group]:
     return [group for own in groups.values() for group in own]
 
 
-def _is_same_fault(group: Group, symptom: Symptom) -> bool:
+def _is_same_fault(group: Group, symptom: Symptom, cuts_s: Sequence[float]) -> bool:
     """Return whether a peer's symptom is no new fault, which a lasting slowdown would hide."""
+    has_recovered = any(group.start_s < each <= symptom.start_s for each in cuts_s)
+    if has_recovered and symptom.effect is Effect.FAILING:
+        return False
     effects = {each.effect for each in group.symptoms}
     return symptom.start_s <= group.start_s + ONSET_S or effects == {symptom.effect}
 
@@ -280,6 +288,9 @@ def _explains(
         # Peers fail independently, but the failure of the last one leaves tasks waiting.
         is_timely = group.start_s - cause.start_s <= AFTERMATH_S and not outlasts
         is_outage = is_of_network(timeline, cause.loss.main) and not cause.loss.is_delay
+        starts_s = cause.loss.rows["start_s"]
+        is_meanwhile = (starts_s >= group.start_s) & (starts_s <= group.end_s)
+        is_outage &= int(is_meanwhile.sum()) >= MIN_AFFECTED
         return is_outage and is_timely and all(map(is_stall, group.symptoms))
     if group.has(Mechanism.DEPLOYMENT) or outlasts or _is_too_small(cause, group):
         return False

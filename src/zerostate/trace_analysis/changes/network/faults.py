@@ -1,13 +1,14 @@
 """What the symptoms of the task network mean: whether they are a fault, whose, and which."""
 
 from dataclasses import replace
+from itertools import groupby
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from zerostate.trace_analysis.changes.measure.charges import Series, Signal
 from zerostate.trace_analysis.changes.measure.scales import TIME
-from zerostate.trace_analysis.changes.measure.spans import Array
+from zerostate.trace_analysis.changes.measure.spans import Array, by_start
 from zerostate.trace_analysis.changes.measure.statistics import median
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import tasks
@@ -74,7 +75,15 @@ def is_of_network(timeline: Timeline, symptom: Symptom) -> bool:
 
 def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
     """Return the parts of any symptom that the network's ordinary work does not explain."""
-    if not (is_of_network(timeline, symptom) and _is_ordinary(timeline, symptom)):
+    if not is_of_network(timeline, symptom):
+        return [symptom]
+    if symptom.effect is Effect.FAILING:
+        # A change outlasts a short recovery, so it may span several faults.
+        cuts_s = recoveries_s(timeline, symptom.series.server)
+        runs = np.split(symptom.rows, np.searchsorted(symptom.rows["start_s"], cuts_s))
+        faults = (replace(symptom, rows=each) for each in runs if len(each))
+        return [each for each in faults if not _is_ordinary(timeline, each)]
+    if not _is_ordinary(timeline, symptom):
         return [symptom]
     if symptom.effect is not Effect.SLOW:
         return []
@@ -83,6 +92,25 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
     periods = np.split(rows, np.flatnonzero(np.diff(rows["start_s"]) > ONSET_S) + 1)
     parts = (replace(symptom, rows=e) for e in periods if len(e) >= _MIN_LONG_DELAYS)
     return [each for each in parts if not _is_ordinary(timeline, each)]
+
+
+def recoveries_s(timeline: Timeline, peer: str) -> list[float]:
+    """Return a time between each two faults of a peer at which its checks kept passing."""
+    kinds = [
+        _calls(timeline, (0, np.inf), server=peer, operation=e) for e in tasks.CHECKS
+    ]
+    checks = by_start(np.concatenate(kinds))
+    outcomes = zip(checks["failed"].tolist(), checks["start_s"].tolist(), strict=True)
+    before_faults_s, healthy_s, failures = set(), 0.0, 0
+    for has_failed, run in groupby(outcomes, key=lambda each: each[0]):
+        times_s = [at_s for _, at_s in run]
+        if has_failed:
+            failures += len(times_s)
+            if failures >= tasks.MIN_FAILED_CHECKS:
+                before_faults_s.add(healthy_s)
+        elif len(times_s) >= tasks.MIN_FAILED_CHECKS:
+            healthy_s, failures = times_s[len(times_s) // 2], 0
+    return sorted(before_faults_s)[1:]
 
 
 def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:

@@ -1,7 +1,10 @@
 """Tests of faults on the route to executors, of concurrent faults, and of waiting tasks."""
 
+import asyncio
+
 import pytest
 
+from kit.stack.incidents import watched
 from kit.stack.task_network import Network
 from unit.trace_analysis.changes.network.test_excuses_and_blame import _blamed
 from unit.trace_analysis.changes.network.test_peer_incidents import (
@@ -50,6 +53,38 @@ def test_waiting_tasks_belong_to_the_outage_that_explains_them():
         "bob was disconnected for 58 s: it crashed.",
         "carol was disconnected for 58 s: it crashed; tasks waited while none ran.",
     ]
+
+
+def test_failures_around_a_stall_do_not_explain_it():
+    network = _steady(lambda _: None)
+    network.check("bob", [*range(200, 216, 2), *range(242, 260, 2)], _CRASH)
+    _stall(network, range(220, 240))
+
+    assert _blamed(network) == [["bob"], ["alice"]]
+
+
+def test_passed_checks_separate_the_faults_of_a_peer():
+    network = Network()
+    network.task("bob", 1)
+    network.check("bob", range(100, 140, 2), _LOSS)
+    network.check("bob", range(140, 160, 2))
+    network.check("bob", range(160, 200, 2), _CRASH)
+
+    incidents = network.incidents(210)
+
+    assert sorted(each["summary"] for each in incidents) == [
+        "bob has been disconnected for 38 s: it crashed.",
+        "bob was losing packets for 38 s: it resent packets.",
+    ]
+
+
+def test_stray_failure_after_a_fault_is_no_further_incident():
+    network = _steady()
+    network.check("bob", range(100, 140, 2), _CRASH)
+    network.check("bob", range(140, 150, 2))
+    network.check("bob", range(150, 158, 2), _LOSS)
+
+    assert _blamed(network) == [["bob"]]
 
 
 def test_packet_loss_of_the_requester_explains_the_delays_of_its_executors():
@@ -120,3 +155,18 @@ def test_relay_has_its_name_in_the_roster_and_lists_whom_it_cut_off(name, shown)
     assert _summaries(network) == [
         f"The relay {shown} was disconnected for 58 s: it is gone; this cut off bob, carol."
     ]
+
+
+def test_accepted_failures_of_checks_open_no_further_incident():
+    network = Network()
+    network.task("bob", 1)
+    network.check("bob", range(4, 200, 2), _CRASH)
+
+    async def run():
+        async with watched(network.batch(end_s=65)) as stack:
+            [incident] = await stack.incidents(65)
+            await stack.listing.accept(incident["id"])
+            await stack.store.write(network.batch(65))
+            return await stack.incidents(200)
+
+    assert [each["status"] for each in asyncio.run(run())] == ["became_baseline"]
