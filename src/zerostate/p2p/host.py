@@ -77,10 +77,18 @@ class CircuitUsage:
 
 @dataclass(frozen=True, slots=True)
 class PacketCounts:
-    """The data packets that TCP has sent, and the retransmissions among them."""
+    """The data packets of a TCP connection.
+
+    Attributes:
+        spurious: The resent packets that the peer reported as duplicates (DSACK).
+        out_of_order: The received packets that arrived after a gap.
+    """
 
     sent: int = 0
     resent: int = 0
+    spurious: int = 0
+    received: int = 0
+    out_of_order: int = 0
 
 
 @dataclass(frozen=True, slots=True)

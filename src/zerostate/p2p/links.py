@@ -30,29 +30,51 @@ MIN_LOSS_RATIO: Final = 0.05
 MIN_RESENT_PACKETS: Final = 4
 """TCP resends fewer packets than both of these when it probes for bandwidth."""
 
+MAX_IMBALANCE: Final = 5
+"""Inbound loss counts as at most this multiple of the rarer of its two signs.
+
+Lost data leaves gaps, and lost acknowledgements cause retransmissions. A download with a
+single loss shows only the first sign, and a peer that is starved of CPU only the second.
+"""
+
 
 @final
 class LossMeter:
-    """The retransmissions to one peer in the last `LOSS_WINDOW_S`."""
+    """The packet loss of one connection in the last `LOSS_WINDOW_S`."""
 
     def __init__(self) -> None:
         self._totals: dict[int, PacketCounts] = {}
 
     def record(self, totals: PacketCounts) -> None:
         now_s, known = int(trio.current_time()), self._totals.items()
-        self._totals = {at_s: e for at_s, e in known if now_s - at_s <= LOSS_WINDOW_S}
+        # Loss delays the checks at which a relayed executor takes its samples.
+        previous_s = max(self._totals, default=now_s)
+        window_s = min(max(LOSS_WINDOW_S, now_s - previous_s), 2 * LOSS_WINDOW_S)
+        self._totals = {at_s: e for at_s, e in known if now_s - at_s <= window_s}
         self._totals[now_s] = totals
 
     @property
     def ratio(self) -> float | None:
-        """The share of the packets that were resent: 0 if ordinary, None if unknown."""
-        sent = resent = 0
+        """The loss in the worse direction: 0 if ordinary, None if unknown."""
+        sent = resent = spurious = received = out_of_order = 0
         for before, after in pairwise(self._totals.values()):
             if after.sent >= before.sent:  # A new connection counts from zero.
                 sent += after.sent - before.sent
                 resent += after.resent - before.resent
-        if sent and resent >= max(MIN_RESENT_PACKETS, MIN_LOSS_RATIO * sent):
-            return resent / sent
+                spurious += after.spurious - before.spurious
+                received += after.received - before.received
+                out_of_order += after.out_of_order - before.out_of_order
+        inbound = min(
+            spurious + out_of_order, MAX_IMBALANCE * min(resent, out_of_order)
+        )
+        directions = (resent - spurious, sent), (inbound, max(sent, received))
+        ratios = [
+            min(1, lost / total)
+            for lost, total in directions
+            if total and lost >= max(MIN_RESENT_PACKETS, MIN_LOSS_RATIO * total)
+        ]
+        if ratios:
+            return max(ratios)
         return 0 if MIN_LOSS_RATIO * sent >= MIN_RESENT_PACKETS else None
 
 
@@ -92,6 +114,7 @@ class Links:
         self._observed_ns = clock.wall_ns()
         self._observed_s = -math.inf
         self._resumed_s = -math.inf
+        self._lossy_s = -math.inf
         self.is_offline = False
         self.loss_ratio = 0.0
 
@@ -116,7 +139,11 @@ class Links:
         self.is_offline = len(routes) > 1 and all(each.is_silent for each in routes)
         measured = [ratio for e in routes if (ratio := e.loss.ratio) is not None]
         lossy = [each for each in measured if each]
-        self.loss_ratio = median(lossy) if len(lossy) > max(1, len(measured) / 2) else 0
+        if len(lossy) > max(1, len(measured) / 2):
+            self._lossy_s = now_s
+        # Small samples take turns in falling below the threshold.
+        is_shared = now_s - self._lossy_s < LOSS_WINDOW_S
+        self.loss_ratio = median(lossy) if lossy and is_shared else 0
         self._mark_cut_off(responsive)
         self._observed_s, self._observed_ns = now_s, now_ns
 

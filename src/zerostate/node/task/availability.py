@@ -65,9 +65,11 @@ BUSY_STALL_S: Final = 300.0
 """Tasks are stalled if they wait this long while none runs. The second limit applies if an
 executor is usable, because it may be running the tasks of another requester."""
 
-_CRASHED: Final = (
-    "it closed its connection without announcing a shutdown, as in a crash"
-)
+REDIAL_S: Final = 2.5
+"""A peer that reconnects within this time has not crashed."""
+
+_CLOSED: Final = "it closed its connection"
+_CRASHED: Final = f"{_CLOSED} without announcing a shutdown, as in a crash"
 _SILENT: Final = "it stopped responding; it may be suspended, or have lost its network"
 _OFFLINE: Final = (
     "all its peers stopped responding at once, so its own link is probably down"
@@ -110,6 +112,7 @@ class _Executor(_Schedule):
     left_s: float = -math.inf
     tasks: int = 0
     is_checking: bool = False
+    claims_loss: bool = False
 
     @property
     def is_leaving(self) -> bool:
@@ -223,8 +226,8 @@ class ExecutorChecks:
                     raise OfflineError(_OFFLINE)
                 if links.loss_ratio:
                     raise PacketLossError(
-                        f"it resent {_percent(links.loss_ratio)} of the packets to most of"
-                        " its peers, so its own link is probably at fault"
+                        f"most of its connections lost {_percent(links.loss_ratio)} of their"
+                        " packets, so its own link is probably at fault"
                     )
 
     def _check_relays(self, *, is_active: bool) -> None:
@@ -235,7 +238,7 @@ class ExecutorChecks:
             error = self._link_error(relay)
             if isinstance(error, PeerLostError):
                 # Only executors announce their shutdown.
-                error = PeerUnreachableError("it closed its connection")
+                error = PeerUnreachableError(_CLOSED)
             is_suspect = is_active and error is not None
             is_due = schedule.is_due(is_suspect=is_suspect, interval_s=interval_s)
             if is_due and not self._links.to(relay).is_cut_off:
@@ -268,7 +271,7 @@ class ExecutorChecks:
     async def _check(self, peer_id: PeerId, executor: _Executor) -> None:
         try:
             with self._checking(peer_id, executor), untraced():
-                await self._require_usable(peer_id)
+                await self._require_usable(peer_id, executor)
         finally:
             executor.is_checking = False
 
@@ -276,30 +279,28 @@ class ExecutorChecks:
         link = self._links.to(peer_id)
         if peer_id not in self._peers.connected():
             if not link.is_silent:
-                return PeerLostError(_CRASHED)
+                may_return = trio.current_time() - link.seen_s < REDIAL_S
+                return PeerLostError(_CLOSED if may_return else _CRASHED)
             if self._peers.connected():
                 return RequestTimeoutError(_SILENT)
             return RequestTimeoutError(f"{_SILENT}, unless the requester is offline")
         if (ratio := link.loss.ratio) and not self._links.loss_ratio:
             return PacketLossError(
-                f"{_percent(ratio)} of the packets to it had to be resent"
+                f"its connection lost {_percent(ratio)} of the packets"
             )
         return None
 
-    async def _require_usable(self, peer_id: PeerId) -> None:
+    async def _require_usable(self, peer_id: PeerId, executor: _Executor) -> None:
         """Raise an error whose message says why an executor cannot run tasks."""
         if peer_id in self._history.quarantined():
             raise SpotCheckError("its result differed from that of a spot check")
         if error := self._link_error(peer_id):
             raise error
         try:
-            report = await self._peers.health.check(peer_id)
-            if self._peers.health.is_skewed(report):
-                offset_ns = report.clock_offset_ns or 0
-                direction = "ahead" if offset_ns > 0 else "behind"
-                raise MessageRefusedError(
-                    f"its clock is {format_duration(abs(offset_ns))} {direction}"
-                )
+            # On a lossy route, the many round trips of a clock reading would time out.
+            if not executor.claims_loss:
+                await self._require_right_clock(peer_id)
+            executor.claims_loss = False
             await self._peers.request(peer_id, "task_offer", b"")
         except RemoteError as exc:
             # Earlier releases reject the request. The executor's own text is not repeated.
@@ -308,11 +309,21 @@ class ExecutorChecks:
                     "it claims that its disk is full or unusable"
                 ) from exc
             if exc.remote_code == PacketLossError.code:
+                executor.claims_loss = True
                 raise PacketLossError(
-                    "it claims that it has to resend many packets to its relay"
+                    "it claims that it loses many packets to its relay or from it"
                 ) from exc
         except RequestTimeoutError as exc:
             raise RequestTimeoutError(_SILENT) from exc
+
+    async def _require_right_clock(self, peer_id: PeerId) -> None:
+        report = await self._peers.health.check(peer_id)
+        if self._peers.health.is_skewed(report):
+            offset_ns = report.clock_offset_ns or 0
+            direction = "ahead" if offset_ns > 0 else "behind"
+            raise MessageRefusedError(
+                f"its clock is {format_duration(abs(offset_ns))} {direction}"
+            )
 
 
 def _percent(ratio: float) -> str:

@@ -37,8 +37,9 @@ RECEIVE_BYTES: Final = 64 << 10
 MAX_READS_PER_TURN: Final = 64
 """Maximum buffered reads (two per frame) between checkpoints."""
 
-_TCP_INFO: Final = struct.Struct("100xI52xI")
-"""``tcpi_total_retrans`` and ``tcpi_data_segs_out`` in Linux's ``struct tcp_info``."""
+_TCP_INFO: Final = struct.Struct("100xI48xII56xI4xI")
+"""The fields ``total_retrans``, ``data_segs_in``, ``data_segs_out``, ``dsack_dups`` and
+``rcv_ooopack`` of ``struct tcp_info``, which has all of them since Linux 5.4."""
 
 _logger: Final = logging.getLogger("zerostate.p2p")
 
@@ -303,8 +304,9 @@ def packet_counts(muxed_conn: IMuxedConn) -> PacketCounts:
     if sys.platform == "linux" and socket is not None:
         with suppress(OSError, struct.error):
             option = trio.socket.IPPROTO_TCP, trio.socket.TCP_INFO
-            resent, sent = _TCP_INFO.unpack(socket.getsockopt(*option, _TCP_INFO.size))
-            return PacketCounts(sent, resent)
+            info = socket.getsockopt(*option, _TCP_INFO.size)
+            resent, received, sent, spurious, out_of_order = _TCP_INFO.unpack(info)
+            return PacketCounts(sent, resent, spurious, received, out_of_order)
     return PacketCounts()
 
 

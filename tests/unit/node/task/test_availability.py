@@ -19,6 +19,7 @@ from zerostate.node.tracing import NodeTracer
 from zerostate.p2p.background import open_background
 from zerostate.p2p.clock_offset import ClockMeasurer, ClockReading
 from zerostate.p2p.host import PacketCounts
+from zerostate.p2p.links import LossMeter
 from zerostate.testing import FakeClock
 from zerostate.testing.peers import open_memory_peers
 
@@ -361,3 +362,79 @@ async def test_wrong_result_is_reported_after_its_job_has_ended(autojump_clock):
         network.history.record(network.idle.peer_id, "contradicted")
 
         assert await network.failures(5) == {("idle", "spot_check")}
+
+
+async def test_executor_that_reconnects_at_once_has_not_crashed(autojump_clock):
+    async with _network() as network:
+        await trio.sleep(3.5)
+        await network.idle.node.disconnect(network.requester.peer_id)
+        outcomes = await network.outcomes(2)
+        await network.idle.node.connect(network.requester.node.addresses[0])
+        outcomes += await network.outcomes(10)
+
+    assert set(outcomes) == {"it closed its connection", None}
+
+
+@pytest.mark.parametrize(
+    ("counts", "ratio"),
+    [
+        (PacketCounts(100, 20), 0.2),
+        (PacketCounts(100, 10, spurious=10, received=100), 0),
+        (PacketCounts(100, 3, spurious=3, received=100, out_of_order=9), 0.12),
+        (PacketCounts(100, 1, spurious=1, received=700, out_of_order=200), 0),
+    ],
+    ids=["outbound", "starved peer", "inbound", "download"],
+)
+@pytest.mark.parametrize("interval_s", [1, 20])
+async def test_loss_meter_counts_only_lost_packets(
+    counts, ratio, interval_s, autojump_clock
+):
+    meter = LossMeter()
+    meter.record(PacketCounts())
+    await trio.sleep(interval_s)
+    meter.record(counts)
+
+    assert meter.ratio == ratio
+
+
+async def test_own_loss_is_not_blamed_on_the_last_link_to_show_it(
+    autojump_clock, monkeypatch
+):
+    async with _network() as network:
+        direct = network.requester.node.path(network.idle.peer_id)
+
+        def path(peer_id):
+            seconds = round(trio.current_time())
+            lossy_s = seconds if peer_id == network.idle.peer_id else min(seconds, 10)
+            return replace(direct, packets=PacketCounts(100 * seconds, 20 * lossy_s))
+
+        monkeypatch.setattr(network.requester.node, "path", path)
+
+        assert await network.failures(33) == {("requester", "packet_loss")}
+        assert ("idle", "packet_loss") in await network.failures(10)
+
+
+async def test_clock_is_not_read_while_an_executor_claims_loss(
+    autojump_clock, monkeypatch
+):
+    async with _network() as network:
+        with monkeypatch.context() as lossy:
+            await _lose_packets_to_the_relay(network, lossy)
+            await trio.sleep(15)
+            await _set_clock_back(network, monkeypatch)
+
+            assert ("idle", "message_refused") not in await network.failures(10)
+        assert ("idle", "message_refused") in await network.failures(10)
+
+
+async def test_retransmissions_of_an_outage_are_no_loss(autojump_clock, monkeypatch):
+    async with _network() as network:
+        node, idle = network.requester.node, network.idle.peer_id
+        paths = {idle: node.path(idle)}
+        monkeypatch.setattr(node, "path", paths.get)
+        await trio.sleep(2)
+        before = paths.pop(idle)
+        await trio.sleep(7)
+        paths[idle] = replace(before, packets=PacketCounts(20, 10))
+
+        assert await network.failures(10) == set()
