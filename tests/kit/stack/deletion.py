@@ -130,7 +130,7 @@ def _incident_blobs(path):
 
 def _zlib_streams(raw):
     """Yield the readable start of every zlib stream, also in free pages and in the WAL."""
-    for header in re.finditer(b"\x78\x01", raw):
+    for header in re.finditer(b"\x78[\x01\x5e\x9c\xda]", raw):
         decompressor, text = zlib.decompressobj(), b""
         with suppress(zlib.error):
             for at in range(header.start(), header.start() + 4096, 64):
