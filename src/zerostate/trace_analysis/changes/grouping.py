@@ -294,7 +294,10 @@ def _explains(
         return is_outage and is_timely and all(map(is_stall, group.symptoms))
     if group.has(Mechanism.DEPLOYMENT) or outlasts or _is_too_small(cause, group):
         return False
-    return _is_consequence(timeline, cause, group, waiting)
+    # A slow peer can make calls to it fail, but not a requester's own steps.
+    is_own_failure = is_of_network(timeline, first) and not group.loss.is_delay
+    is_possible = not (is_own_failure and cause.loss.is_delay)
+    return is_possible and _is_consequence(timeline, cause, group, waiting)
 
 
 def _explains_silence(
