@@ -92,6 +92,7 @@ class ErrorHistory:
         self._sequences: dict[int, int] = {}
         self._due: dict[int, _Due] = {}
         self._upkeep_s = -math.inf
+        self._needs_scrub = False
         self.is_behind = True
         self.cursor, self.success_s = 0, evaluator.started_s
         self.version: object = ()
@@ -251,6 +252,11 @@ class ErrorHistory:
         retention = self._evaluator.retention
         if math.isfinite(keep_s := max(retention.keep_s, retention.keep_incidents_s)):
             self.table.expire(int((now_s - keep_s) * NS_PER_S))
+        if self._needs_scrub:
+            # After a backup has finished reading, a later round succeeds.
+            with suppress(StoreUnavailableError):
+                self._evaluator.database.scrub()
+                self._needs_scrub = False
         self._upkeep_s = now_s
 
     def _next_batch(self) -> list[int]:
@@ -316,6 +322,8 @@ class ErrorHistory:
                 self.table.store(periods, [*occurrences, *gaps])
                 self._digests.store(digests, feed.sequence)
         for number, digest in digests.items():
+            last, known = _last(number, feed), self._sequences.get(number, 0)
+            self._needs_scrub |= max(last.expired, last.deleted) > known
             del self._due[number]
             self._sequences[number] = feed.sequence
             if digest is None:
