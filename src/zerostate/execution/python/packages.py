@@ -1,7 +1,7 @@
 """A script's declared dependencies, and their installation with pip."""
 
 import codecs
-import importlib.util
+import importlib.machinery
 import logging
 import os
 import re
@@ -199,7 +199,8 @@ def _local_path(location: str) -> Path:
 
 
 def _run_pip(arguments: list[str]) -> None:
-    if importlib.util.find_spec("pip"):
+    # This bypasses the import hook of setuptools, which has side effects for pip.
+    if importlib.machinery.PathFinder.find_spec("pip"):
         pip = [sys.executable, "-P", "-m", "pip"]
     elif program := shutil.which("pip3"):
         pip = [program]
