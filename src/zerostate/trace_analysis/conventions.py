@@ -30,6 +30,7 @@ RELAY: Final = ("relay.peer.id",)
 
 # The task network. A test compares these names with its registry.
 NETWORK_SCOPE: Final = "zerostate."
+NETWORK_CHECKS: Final = ("task.executor.check", "task.queue.check")
 NETWORK_KEYS: Final = {
     "peer": "peer.id",
     "code": "error.type",

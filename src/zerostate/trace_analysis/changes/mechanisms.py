@@ -71,7 +71,11 @@ class Explanation(NamedTuple):
 def explain(timeline: Timeline, group: Group) -> Explanation:
     main = group.main.symptom
     if is_of_network(timeline, main):
-        return Explanation(main, *describe_fault(timeline, group))
+        effects = [each for member in group.explained for each in member.symptoms]
+        parts = describe_fault(
+            timeline, group.server, main, group.symptoms, effects, start_s=group.start_s
+        )
+        return Explanation(main, *parts)
     return _explain_service(timeline, group)
 
 

@@ -133,3 +133,6 @@ EXPLAINED_S: Final = 600
 EXPLAINED_REQUESTS: Final = 60
 """The spans of this time before and after the start of a change explain it, or those of
 this many requests."""
+
+MIN_FAILED_CHECKS: Final = 5
+"""So many checks of a peer take about 10 s, which the errors of a reconnection do not."""

@@ -8,9 +8,14 @@ from zerostate.trace_analysis.changes.detector.materiality import Suspicion
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.summaries import CELL, Summary
-from zerostate.trace_analysis.changes.network.tasks import CHECKS, MIN_FAILED_CHECKS
-from zerostate.trace_analysis.changes.thresholds import MIN_EVIDENCE, QUIET_S, STEP_S
+from zerostate.trace_analysis.changes.thresholds import (
+    MIN_EVIDENCE,
+    MIN_FAILED_CHECKS,
+    QUIET_S,
+    STEP_S,
+)
 from zerostate.trace_analysis.changes.tracks import HIT, Effect, Track, tracks_of
+from zerostate.trace_analysis.conventions import NETWORK_CHECKS
 
 _ASSUMED_SUCCESSES: Final = 100
 """The size of the assumed baseline, against which a recovery is judged."""
@@ -24,7 +29,7 @@ def by_pool(summary: Summary, effect: Effect, step_s: int) -> dict[Track, list[i
     pools: dict[Track, list[int]] = {}
     if effect is Effect.FAILING and step_s == STEP_S:
         for code, series in enumerate(summary.series):
-            if series.operation in CHECKS and series.signal is Signal.CALL:
+            if series.operation in NETWORK_CHECKS and series.signal is Signal.CALL:
                 _, pool = tracks_of(series, effect)
                 pools.setdefault(pool, []).append(code)
     return pools

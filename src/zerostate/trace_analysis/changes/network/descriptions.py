@@ -8,13 +8,13 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.changes.facts import Fact, fact, shorten
-from zerostate.trace_analysis.changes.grouping import Group
 from zerostate.trace_analysis.changes.measure.charges import Signal
 from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.timeline import Timeline
 from zerostate.trace_analysis.changes.network import faults, tasks
 from zerostate.trace_analysis.changes.sentences import typical
 from zerostate.trace_analysis.changes.symptoms import Symptom
+from zerostate.trace_analysis.changes.thresholds import MIN_FAILED_CHECKS
 from zerostate.trace_analysis.changes.tracks import DELAYS, Effect
 
 _MAX_MESSAGE_CHARS: Final = 200
@@ -56,14 +56,21 @@ def _lasting_code(timeline: Timeline, checks: Array) -> str:
     """Return the first error code that enough consecutive checks share, or else ""."""
     errors: list[str] = [timeline.labels[e].error for e in checks["label"].tolist()]
     for code, run in groupby(each.partition(": ")[0] for each in errors):
-        if len(list(run)) >= tasks.MIN_FAILED_CHECKS:
+        if len(list(run)) >= MIN_FAILED_CHECKS:
             return code
     return ""
 
 
-def describe_fault(timeline: Timeline, group: Group) -> tuple[Fact, str, Fact]:
+def describe_fault(
+    timeline: Timeline,
+    party: str,
+    main: Symptom,
+    own: Sequence[Symptom],
+    effects: Sequence[Symptom],
+    *,
+    start_s: float,
+) -> tuple[Fact, str, Fact]:
     """Return the subject, the state and the circumstance of an incident's summary."""
-    main, party, own = group.main.symptom, group.server, group.symptoms
     checks = _failed_calls(timeline, party, own)[1]
     first_code = _lasting_code(timeline, checks)
     if main.effect in DELAYS and not first_code:
@@ -71,14 +78,13 @@ def describe_fault(timeline: Timeline, group: Group) -> tuple[Fact, str, Fact]:
     failure = failure_behind(timeline, party, own)
     behind: tuple[str, ...] = ()
     if failure is None or failure.code in faults.DISCONNECTS:
-        behind = tuple(sorted(faults.behind_relay(timeline, party, group.start_s)))
+        behind = tuple(sorted(faults.behind_relay(timeline, party, start_s)))
     subject = _relay(party) if behind else fact("resource", name=party)
     # Without checks of a relay, the errors are those of the executors behind it.
     if failure is None or (behind and not len(checks)):
         return subject, "disconnected", fact("cut_off", names=behind)
     state = faults.STATES.get(failure.code, "failing")
     first_state = faults.STATES.get(first_code or failure.code, "failing")
-    effects = (each for member in group.explained for each in member.symptoms)
     symptom = fact(
         "peer_failure",
         message=shorten(failure.message, _MAX_MESSAGE_CHARS),

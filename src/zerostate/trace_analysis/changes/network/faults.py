@@ -19,6 +19,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     CERTAIN_SHARE,
     LONG_WAIT_S,
     MIN_AFFECTED,
+    MIN_FAILED_CHECKS,
     NOTICEABLE_S,
     ONSET_S,
 )
@@ -106,9 +107,9 @@ def recoveries_s(timeline: Timeline, peer: str) -> list[float]:
         times_s = [at_s for _, at_s in run]
         if has_failed:
             failures += len(times_s)
-            if failures >= tasks.MIN_FAILED_CHECKS:
+            if failures >= MIN_FAILED_CHECKS:
                 before_faults_s.add(healthy_s)
-        elif len(times_s) >= tasks.MIN_FAILED_CHECKS:
+        elif len(times_s) >= MIN_FAILED_CHECKS:
             healthy_s, failures = times_s[len(times_s) // 2], 0
     return sorted(before_faults_s)[1:]
 

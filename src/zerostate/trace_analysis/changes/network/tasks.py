@@ -21,11 +21,12 @@ from zerostate.trace_analysis.changes.measure.spans import (
     find,
     roots,
 )
+from zerostate.trace_analysis.conventions import NETWORK_CHECKS
 
 TASK: Final = "task.run"
 RESULT: Final = "task.result"
-CHECK: Final = "task.executor.check"
-QUEUE_CHECK: Final = "task.queue.check"
+CHECK: Final = NETWORK_CHECKS[0]
+QUEUE_CHECK: Final = NETWORK_CHECKS[1]
 LEAVE: Final = "task.executor.leave"
 EXECUTION: Final = "execution.task"
 VALIDATE: Final = "execution.manifest.validate"
@@ -37,9 +38,6 @@ REQUEST: Final = "p2p.message.task_request"
 PAYMENT: Final = "p2p.message.payment_update"
 
 CHECKS: Final = (CHECK, QUEUE_CHECK)
-
-MIN_FAILED_CHECKS: Final = 5
-"""So many checks take about 10 s, which the errors of a reconnection do not."""
 
 HINTS: Final = ("p2p.connection.establish", "p2p.health_check", CLOSE, LEAVE)
 """These spans help to explain a fault, but their failures are not one."""
