@@ -22,14 +22,24 @@ skip() {
 [[ "$(uname -m)" == x86_64 ]] || skip "Windows CPython needs an x86-64 machine"
 [[ -e "$python/python.exe" ]] || command -v micromamba >/dev/null ||
     skip "micromamba, which fetches Windows CPython, is not installed"
-if ! command -v wine >/dev/null; then
-    apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
+
+apt_install() {
+    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
     ((EUID == 0)) || apt=(sudo --non-interactive "${apt[@]}")
-    { "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends wine wine64; } >/dev/null ||
-        skip "Wine is missing and could not be installed (apt-get install wine wine64)"
+    { "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@"; } >/dev/null
+}
+
+command -v wine >/dev/null || apt_install wine wine64 ||
+    skip "Wine is missing and could not be installed (apt-get install wine wine64)"
+# Debian packages the preloader separately. Without it, a process fails to start whenever Linux
+# happens to place its heap at the fixed address of Windows' shared user data.
+if [[ -e /usr/lib/wine/wine64 && ! -e /usr/lib/wine/wine64-preloader ]]; then
+    apt_install wine64-preloader ||
+        echo "Without wine64-preloader, a process occasionally fails to start." >&2
 fi
 
-export WINEPREFIX="$place/prefix" WINEDEBUG=-all
+# These channels explain a process that ends without output of its own.
+export WINEPREFIX="$place/prefix" WINEDEBUG=-all,err+virtual,err+seh
 export WINEPATH="Z:$python;Z:$python/Library/bin;Z:$python/Scripts"
 # Wine must not offer downloads or start a debugger, and NumPy crashes with Wine's C runtime.
 export WINEDLLOVERRIDES="mscoree,mshtml,winedbg.exe,winemenubuilder.exe=;ucrtbase=n,b"

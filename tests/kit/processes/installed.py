@@ -50,9 +50,10 @@ def run(*command, code=0, **variables):
         timeout=TIMEOUT_S,
         check=False,
     )
-    assert result.returncode == code, result.stdout + result.stderr
+    output = result.stdout + result.stderr
+    assert result.returncode == code, f"exit code {result.returncode}: {output}"
     assert "Traceback" not in result.stderr
-    return result.stdout + result.stderr
+    return output
 
 
 class Stack(ExitStack):
