@@ -78,6 +78,7 @@ class Joiner:
         self._dials = RequestLimiter(
             context.clock, "dials", rate_per_s=DIAL_RATE_PER_S, burst=DIAL_BURST
         )
+        self._redialling: set[PeerId] = set()
         context.peers.on_gossip(
             "guild_announce",
             context.counted(self._on_announce),
@@ -131,6 +132,7 @@ class Joiner:
                 _logger.debug("cannot notify the creator of an idle guild: %s", exc)
 
     async def _on_announce(self, message: Message) -> None:
+        await self._redial_creator(message)
         if self._would_join(message) and self.is_busy():
             await trio.sleep(BUSY_JOIN_DELAY_S)
         if not self._would_join(message):
@@ -150,6 +152,22 @@ class Joiner:
         finally:
             del self._context.joining[guild_id]
             joined.set()
+
+    async def _redial_creator(self, message: Message) -> None:
+        """Reconnect to the creator of a joined guild, whose announcement shows that it is up.
+
+        Nothing else dials it until the guild has ended, two heartbeats later.
+        """
+        creator = message.author
+        is_lost = creator != self._me and creator not in self._context.peers.connected()
+        is_member = self._context.registry.created_by(creator) > 0
+        # Announcements repeat during a slow dial, and would use up the rate limit.
+        if is_lost and is_member and creator not in self._redialling:
+            self._redialling.add(creator)
+            try:
+                await self._dial(message, parse(pb.Announce(), message.body))
+            finally:
+                self._redialling.remove(creator)
 
     async def _dial(self, message: Message, announcement: pb.Announce) -> None:
         """Connect to the creator at one of the addresses in a recent announcement."""

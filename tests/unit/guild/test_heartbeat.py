@@ -55,6 +55,22 @@ async def test_brief_disconnect_leaves_guild_unchanged(autojump_clock):
         assert set(world.views(guild_id).values()) == {(3, 3, "open")}
 
 
+@pytest.mark.parametrize("max_guilds", [1, 64])
+async def test_disconnected_member_redials_creator_on_announcement(
+    max_guilds, autojump_clock
+):
+    async with open_guild_world(max_guilds=max_guilds) as world:
+        guild_id = await world.form()
+        for _ in range(2):
+            await disconnect_creator(world, "b")
+            await trio.sleep(1)
+            await world.guilds["a"].recruit(guild_id)
+            await trio.sleep(POLL_MARGIN_S)
+
+            assert id_of("b") in world.peers["a"].connected()
+        assert set(world.views(guild_id).values()) == {(3, 3, "open")}
+
+
 async def test_member_catches_up_when_creator_reconnects(
     autojump_clock,
 ):
