@@ -130,11 +130,6 @@ class LruCache(Cache, Generic[_Key, _Value]):
             while self._used_bytes > max_bytes:
                 self._used_bytes -= self._entries.popitem(last=False)[1][1]
 
-    def items(self) -> list[tuple[_Key, _Value]]:
-        """Return the entries, least recently used first."""
-        with self._lock:
-            return [(key, entry[0]) for key, entry in self._entries.items()]
-
 
 @final
 class _Memo(Cache):

@@ -23,7 +23,7 @@ def test_lru_cache_evicts_least_recently_used_entry():
     cache.get("a")
     cache.put("c", "c", size_bytes=MB)
 
-    assert [key for key, _ in cache.items()] == ["a", "c"]
+    assert [key for key in "abc" if cache.get(key)] == ["a", "c"]
 
 
 def test_lru_cache_rejects_value_above_its_limit():
@@ -32,7 +32,7 @@ def test_lru_cache_rejects_value_above_its_limit():
     cache.put("b", 2)
     cache.put("b", "x" * MB)
 
-    assert cache.items() == [("a", 1)]
+    assert (cache.get("a"), cache.get("b")) == (1, None)
 
 
 def test_memoised_function_forgets_results_when_full():
@@ -61,12 +61,12 @@ def test_shrink_caches_evicts_from_the_largest(monkeypatch, excess_mb, min_mb, k
     filled = {count: LruCache(20 * MB) for count in (1, 6, 10)}
     for count, cache in filled.items():
         for key in range(count):
-            cache.put(key, None, size_bytes=MB)
+            cache.put(key, key, size_bytes=MB)
 
     shrink_caches(int(excess_mb * MB), int(min_mb * MB))
 
-    assert [len(cache.items()) for cache in filled.values()] == kept
-    assert filled[10].items()[-1] == (9, None)
+    assert [cache.used_bytes // MB for cache in filled.values()] == kept
+    assert filled[10].get(9) == 9
 
 
 def test_shrink_caches_clears_memoised_functions(monkeypatch):

@@ -21,7 +21,6 @@ _SURPLUS: Final = 3
 """A part's sample is this many times as large, because the part may exceed the range."""
 
 _ALL_RANKS: Final = 2**32
-_CUT: Final = b"cut"
 
 _SCHEMA: Final = pa.schema(
     {
@@ -45,30 +44,24 @@ def sample_of(spans: SpanRange, limit: int, snapshot: BackendSnapshot) -> Sample
         return part.table(_statement(snapshot.dialect, size), {}, _SCHEMA)
 
     parts = snapshot.partial_results(spans, ("sample", size), lowest)
-    table = _merged(list(parts), spans, size)
-    if _cut(table, size) < _ALL_RANKS and len(table["trace_id"].unique()) < limit:
+    ids, is_complete = _merged(list(parts), spans, size)
+    if not is_complete and len(ids) < limit:
         exact = snapshot.select_range(spans.first_ns, spans.last_ns, spans.condition)
-        table = _merged([lowest(exact)], spans, size)
-    ids = list(dict.fromkeys(table["trace_id"].to_pylist()))
-    return Sample(ids[:limit], _cut(table, size) == _ALL_RANKS and len(ids) <= limit)
+        ids, is_complete = _merged([lowest(exact)], spans, size)
+    return Sample(ids[:limit], is_complete and len(ids) <= limit)
 
 
-def _cut(table: pa.Table, size: int) -> int:
-    """Return the rank up to which a sample has every trace of its range."""
-    if len(table) >= size:
-        return int(table["sample_rank"][-1].as_py())
-    return int((table.schema.metadata or {}).get(_CUT, _ALL_RANKS))
-
-
-def _merged(parts: list[pa.Table], spans: SpanRange, size: int) -> pa.Table:
+def _merged(parts: list[pa.Table], spans: SpanRange, size: int) -> Sample:
     """Return the traces in the range, up to the rank to which every part is complete."""
-    cut = min((_cut(part, size) for part in parts), default=_ALL_RANKS)
+    full = [part for part in parts if len(part) >= size]
+    cut = min((part["sample_rank"][-1].as_py() for part in full), default=_ALL_RANKS)
     table = pa.concat_tables([_SCHEMA.empty_table(), *parts])
     ranks, first_ns, last_ns = (table[name].to_numpy() for name in _SCHEMA.names[1:])
     is_inside = (first_ns <= spans.last_ns) & (last_ns >= spans.first_ns)
     table = table.filter(is_inside & (ranks <= cut))
     table = table.sort_by([("sample_rank", "ascending"), ("trace_id", "ascending")])
-    return table[:size].replace_schema_metadata({_CUT: str(cut)})
+    ids = list(dict.fromkeys(table["trace_id"][:size].to_pylist()))
+    return Sample(ids, is_complete=not full and len(table) < size)
 
 
 @cache

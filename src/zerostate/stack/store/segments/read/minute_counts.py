@@ -51,12 +51,12 @@ class MinuteCounts:
                 self._on_disk, self._state = _totals(files), (ref(version), [])
             sizes = [each.span_count for each in version.memtables]
             if sizes != self._state[1]:
-                counts, unsealed = Counter(self._on_disk), Counter[int]()
+                counts = Counter(self._on_disk)
                 if any(sizes):
                     unsealed = await asyncio.to_thread(
                         self._in_memory, version.memtables
                     )
-                counts.update(unsealed)
+                    counts.update(unsealed)
                 if self._counts != (changed := dict(counts)):
                     self._counts = changed
                 self._state = ref(version), sizes
