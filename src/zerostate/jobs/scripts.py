@@ -4,6 +4,7 @@ import hashlib
 import logging
 import re
 import sys
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -42,10 +43,13 @@ _COMPILED_PACKAGES: Final = frozenset(
 
 _MISSING_MODULE: Final = re.compile(r"No module named '(\w{1,80})[\w.]*'", re.ASCII)
 
-_MAX_VENDORED_BYTES: Final = 64 << 10
-"""Capacity of `_vendored`, enough for over a hundred scripts."""
+_RETRY_INTERVAL_S: Final = 300.0
+"""Time after which a failed installation is retried, since an outage may have caused it."""
 
-_vendored: Final = LruCache[bytes, bool](_MAX_VENDORED_BYTES)
+_MAX_RETRIES_BYTES: Final = 64 << 10
+"""Capacity of `_retry_at_s`, enough for over a hundred scripts."""
+
+_retry_at_s: Final = LruCache[bytes, float](_MAX_RETRIES_BYTES)
 """Scripts that run without an image, so that a client does not retry pip for each task."""
 
 _log: Final = logging.getLogger(__name__)
@@ -112,23 +116,34 @@ def resolve_script(options: TaskOptions) -> TaskOptions:
 
 def _with_dependencies(task: TaskOptions, argv: list[str]) -> TaskOptions:
     """Return the task with an image, or without one if that fails and its files may suffice."""
-    from zerostate.execution.python.vendored import may_be_vendored
-
     source = _read(task.files[argv[0]])
     key = hashlib.sha256(
         repr((source, task.files, task.requirements)).encode()
     ).digest()
-    if _vendored.get(key):
+    if time.monotonic() < (_retry_at_s.get(key) or 0):
         return task
     try:
         return _with_image(task, argv, source)
     except (InputFileError, OutputError) as exc:
         other_files = task.files.keys() - {argv[0]}
-        if task.requirements is not None or not may_be_vendored(source, other_files):
+        if task.requirements is not None or _needs_dependencies(source, other_files):
             raise
-        _log.warning("%s runs with only the packages in its files: %s", argv[0], exc)
-        _vendored.put(key, True)
+        _log.warning("%s runs without its inline dependencies: %s", argv[0], exc)
+        _retry_at_s.put(key, time.monotonic() + _RETRY_INTERVAL_S)
         return task
+
+
+def _needs_dependencies(source: bytes, files: set[str]) -> bool:
+    """Return whether a script cannot even start without its inline dependencies."""
+    from zerostate.execution.python.vendored import missing_imports
+
+    # An undeclared module may be a job's input, or in the sandbox's standard library.
+    # The text is searched because it may be invalid, and PyYAML is imported as yaml.
+    metadata = source.partition(b"# /// script")[2].partition(b"# ///")[0].lower()
+    return any(
+        name in _COMPILED_PACKAGES or name.lower().encode() in metadata
+        for name in missing_imports(source, files)
+    )
 
 
 def _with_image(task: TaskOptions, argv: list[str], source: bytes) -> TaskOptions:

@@ -1,9 +1,10 @@
-"""Detection of scripts whose packages are among their input files."""
+"""Detection of imports that a script's own files cannot satisfy."""
 
 import ast
 import sys
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import takewhile
 from pathlib import PurePosixPath
 from typing import Final
 
@@ -11,33 +12,36 @@ _ARCHIVES: Final = frozenset({".zip", ".whl", ".egg", ".pyz"})
 _MODULES: Final = frozenset({".py", ".pyc"})
 
 
-def may_be_vendored(source: bytes, files: Iterable[str]) -> bool:
-    """Return whether a script's other files contain code, and lack none of its imports.
+def missing_imports(source: bytes, files: Iterable[str]) -> set[str]:
+    """Return the modules that a script imports before its own code runs, and `files` lack.
 
-    A module counts in any directory, and an archive may contain any module, because the
-    script can extend `sys.path`. The names of the dependencies would not do: PyYAML is
-    imported as ``yaml``.
+    Any code of its own could exit, or provide a module. A module counts in any directory,
+    and an archive may contain any module, because the task can set ``PYTHONPATH``.
     """
     supplied: set[str] = set()
     for path in map(PurePosixPath, files):
         if path.suffix in _ARCHIVES:
-            return True
+            return set()
         if path.suffix in _MODULES:
             supplied.update(path.with_suffix("").parts)
-    required = _unconditional_imports(source) - sys.stdlib_module_names
-    return bool(supplied) and required <= supplied
+    packages = (name.partition(".")[0] for name in _leading_imports(source))
+    external = (name for name in packages if name not in sys.stdlib_module_names)
+    return set(takewhile(lambda name: name not in supplied, external))
 
 
-def _unconditional_imports(source: bytes) -> set[str]:
+def _leading_imports(source: bytes) -> Iterator[str]:
     try:
         with warnings.catch_warnings(action="ignore"):
             statements = ast.parse(source).body
     except (SyntaxError, ValueError, RecursionError):
-        return set()  # the sandbox's Python may be newer than this one
-    names: list[str] = []
+        return  # the sandbox's Python may be newer than this one
     for statement in statements:
-        if isinstance(statement, ast.Import):
-            names += [alias.name for alias in statement.names]
-        elif isinstance(statement, ast.ImportFrom) and statement.module:
-            names.append(statement.module)
-    return {name.partition(".")[0] for name in names}
+        match statement:
+            case ast.Import(names=aliases):
+                yield from (alias.name for alias in aliases)
+            case ast.ImportFrom(module=str(name)):
+                yield name
+            case ast.Expr(value=ast.Constant()):
+                continue  # a docstring
+            case _:
+                return

@@ -141,9 +141,15 @@ def yaml_script(source, file, **fields):
         ("import yaml", "packages.zip"),
         ("try: import numpy\nexcept ImportError: import yaml", "yaml.py"),
         ("import yaml\ntype Row = dict", "yaml.py"),
+        ("try: import yaml\nexcept ImportError: yaml = None", "rows.csv"),
+        ("def main(): import yaml", "rows.csv"),
+        ("import json", "rows.csv"),
+        ("import solution", "rows.csv"),
+        ("import shutil\nshutil.unpack_archive('a.tar')\nimport yaml", "a.tar"),
+        ("import bootstrap, yaml", "bootstrap.py"),
     ],
 )
-def test_script_with_vendored_packages_survives_failed_install(
+def test_script_that_may_not_need_dependencies_survives_failed_install(
     failed_installs, caplog, source, file
 ):
     script = yaml_script(source, file)
@@ -158,14 +164,24 @@ def test_script_with_vendored_packages_survives_failed_install(
 @pytest.mark.parametrize(
     ("source", "file", "requirements"),
     [
-        ("def main(): import yaml", "yaml/rows.csv", None),
-        ("import report, yaml", "report.py", None),
+        ("'A docstring.'\nimport os\nimport yaml", "yaml/rows.csv", None),
+        ("import yaml, report", "report.py", None),
         ("from numpy import array", "yaml.py", None),
         ("import yaml", "yaml.py", Path("My a=b.py")),
     ],
 )
-def test_failed_install_is_error_unless_inline_packages_are_vendored(
+def test_failed_install_is_error_if_script_needs_its_dependencies(
     source, file, requirements
 ):
     with pytest.raises(InputFileError, match="no pure-Python wheel"):
         resolve_script(yaml_script(source, file, requirements=requirements))
+
+
+def test_failed_install_is_retried_after_an_interval(failed_installs, monkeypatch):
+    monkeypatch.setattr(scripts, "_RETRY_INTERVAL_S", 0)
+    script = yaml_script("def main(): import yaml", "rows.csv")
+
+    resolve_script(script)
+    resolve_script(script)
+
+    assert len(failed_installs) == 2
