@@ -134,6 +134,20 @@ def test_lasting_delay_of_all_executors_does_not_hide_a_slow_one():
     assert "bob was slow for 62 s" in summary
 
 
+def test_lasting_delay_at_a_relay_does_not_hide_an_empty_account():
+    network = Network()
+    for at in range(_END_S):
+        call_s = 2 if at >= _FAULT_S.start - 4 else 0.02
+        network.task(("bob", "carol")[at % 2], at, call_s=call_s, relay="hub")
+    for at in _FAULT_S:
+        network.span("task.run", at, 0.01, failure=("insufficient_balance", "no"))
+
+    delay, failure = sorted(_summaries(network))
+
+    assert delay.startswith("The relay")
+    assert failure.startswith("alice was out of funds")
+
+
 def test_slow_executor_is_reported_beside_a_far_slower_one():
     network = Network()
     for at in range(_END_S):
