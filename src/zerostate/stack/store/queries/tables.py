@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from threading import Lock
+from threading import Condition, Lock
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 
 import pyarrow as pa
@@ -19,6 +19,10 @@ Cursor: TypeAlias = "duckdb.DuckDBPyConnection"
 MAX_CURSORS: Final = 1_000
 """The queries after which a database is opened anew. Until it is closed, DuckDB 2.0 retains
 about a kilobyte for each Arrow table that a query has read."""
+
+DRAIN_TIMEOUT_S: Final = 0.5
+"""How long new queries wait for an overdue reopening, which running queries prevent. Most
+take less, and a longer one must not hold up the others."""
 
 
 @final
@@ -39,7 +43,7 @@ class Database:
         self._connection: Cursor | None = None
         self._used_cursors = self._open_cursors = 0
         self._is_closed = False
-        self._lock = Lock()
+        self._changed = Condition(Lock())
 
     @contextmanager
     def cursor(self) -> Iterator[Cursor]:
@@ -48,7 +52,8 @@ class Database:
         Raises:
             StoreUnavailableError: The database is closed, or cannot be opened now.
         """
-        with self._lock:
+        with self._changed:
+            self._changed.wait_for(self._admits_queries, DRAIN_TIMEOUT_S)
             if self._is_closed:
                 raise StoreUnavailableError("the store is closed")
             self._connection = self._connection or self._connect()
@@ -59,18 +64,28 @@ class Database:
             with closing(cursor):
                 yield cursor
         finally:
-            with self._lock:
+            with self._changed:
                 self._open_cursors -= 1
-                is_due = self._used_cursors >= MAX_CURSORS and not self._open_cursors
-                if is_due:
-                    self._connection.close()
-                    self._connection, self._used_cursors = None, 0
+                self._disconnect_if_due()
 
     def close(self) -> None:
-        with self._lock:
+        """Reject new queries, and close the database once the running ones have ended."""
+        with self._changed:
             self._is_closed = True
-            if self._connection:
-                self._connection.close()
+            self._disconnect_if_due()
+
+    def _admits_queries(self) -> bool:
+        """Return False once for each further `MAX_CURSORS` queries without an idle moment."""
+        periods, remainder = divmod(self._used_cursors, MAX_CURSORS)
+        return self._is_closed or periods <= 1 or remainder > 0
+
+    def _disconnect_if_due(self) -> None:
+        is_due = self._is_closed or self._used_cursors >= MAX_CURSORS
+        # DuckDB raises an error if it is closed while a cursor is busy.
+        if is_due and self._connection and not self._open_cursors:
+            self._connection.close()
+            self._connection, self._used_cursors = None, 0
+        self._changed.notify_all()
 
     def _connect(self) -> Cursor:
         try:
