@@ -1,5 +1,7 @@
 """Exceptions in log records reach error groups and TraceQL on every backend."""
 
+from unittest.mock import AsyncMock
+
 import httpx
 import pytest
 from starlette.applications import Starlette
@@ -8,6 +10,7 @@ from kit.stack.logs import exception_record, log_request, text_record
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.diagnosis import error_search
+from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.otlp import Event
 from zerostate.stack.store import SeriesQuery, TraceQuery
 from zerostate.stack.store.logged_exceptions import MAX_RECORDS, with_logged_exceptions
@@ -87,6 +90,32 @@ def test_error_groups_count_logged_exceptions(with_store, monkeypatch):
             TraceQuery(traceql=parse(listed[1]["traceql"]).root)
         )
         assert {trace.trace_id for trace in found} == set(map(trace_id, (7, 13, 20)))
+
+    with_store(scenario)
+
+
+@pytest.mark.parametrize("with_store", ["clickhouse"], indirect=True)
+def test_error_groups_read_only_the_logs_of_traces_with_exceptions(
+    with_store, monkeypatch
+):
+    async def scenario(store):
+        spans = [span(n, n, "POST /pay", start_ms=n, error=True) for n in range(1, 9)]
+        await store.write(batch(of_service("shop", *spans)))
+        records = (
+            logged("KeyError", "refund", 3, 3),
+            text_record("no exception", T0_NS, trace_id=trace_id(4)),
+        )
+        await store.log_writer.write_protobuf(log_request(*records))
+        find = AsyncMock(wraps=store.logs.find)
+        monkeypatch.setattr(store.logs, "find", find)
+
+        window = await Window.load(store.reader, (T0_NS, END_NS))
+        failures = await error_search.FailureSearch(store.reader, store.logs).search(
+            window
+        )
+
+        assert len(failures.rows) == 8
+        assert [call.args[0].trace_id for call in find.mock_calls] == [trace_id(3)]
 
     with_store(scenario)
 

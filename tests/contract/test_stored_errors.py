@@ -168,10 +168,10 @@ def test_bug_in_one_diagnosis_does_not_hide_others(
 ):
     original = getattr(owner, method)
 
-    def fail_on_poison(*arguments):
+    def fail_on_poison(*arguments, **options):
         if "poison" in repr(arguments):
             raise ValueError("a bug")
-        return original(*arguments)
+        return original(*arguments, **options)
 
     async def scenario(stack):
         await stack.write(_failed(1), _failed(2, 5, "poison"))

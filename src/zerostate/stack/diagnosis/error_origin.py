@@ -112,7 +112,9 @@ class ErrorDiagnoser:
             raise TraceNotFoundError("No traces found")
         return await self._diagnose(trace_id, outlines, self._logs)
 
-    async def diagnose_loaded(self, trace: Trace) -> TraceError | None:
+    async def diagnose_loaded(
+        self, trace: Trace, *, reads_logs: bool = True
+    ) -> TraceError | None:
         """Like `diagnose`, but omit the log query if a leaf span with an exception failed."""
         outlines = [
             outline_of(row, "true" if exception_events(row.span) else "false")
@@ -124,7 +126,7 @@ class ErrorDiagnoser:
             and origin.value == "true"
             and all(span.parent_id != origin.span_id for span in spans)
         )
-        logs = None if is_conclusive else self._logs
+        logs = self._logs if reads_logs and not is_conclusive else None
         return await self._diagnose(trace.trace_id, outlines, logs, trace.spans)
 
     async def _outlines(self, trace_id: bytes, of: Expression) -> Sequence[SpanOutline]:

@@ -261,6 +261,7 @@ class FailureSearch:
                     await asyncio.to_thread(
                         diagnoser.addresses.observe, traces.values()
                     )
+                unlogged = await self._logged.unlogged(list(traces))
                 causes = {}
                 for key in batch:
                     unloadable = suppress(TraceNotFoundError, TooManySpansError)
@@ -270,7 +271,9 @@ class FailureSearch:
                         attempt(keep=False),
                     ):
                         causes[key] = await (
-                            diagnoser.diagnose_loaded(traces[key])
+                            diagnoser.diagnose_loaded(
+                                traces[key], reads_logs=key not in unlogged
+                            )
                             if key in traces
                             else diagnoser.diagnose(key)
                         )

@@ -24,6 +24,7 @@ from zerostate.stack.store.aggregates.exception_shapes import (
     MAX_TEXT_CHARS,
     SCHEMA,
     TEXT_IGNORED,
+    ExceptionLookup,
     ExceptionShapes,
 )
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
@@ -68,6 +69,14 @@ class LoggedErrors:
             table = await logs.exception_shapes(query)
             return Listing(table, len(table) >= MAX_RECORDS)
         return Listing(SCHEMA.empty_table(), is_truncated=True)
+
+    async def unlogged(self, trace_ids: Sequence[bytes]) -> set[bytes]:
+        """Return the traces that are known to have no logged exception."""
+        logs = cast("object", self._logs)
+        if isinstance(logs, ExceptionLookup):
+            with suppress(QueryDeadlineError):
+                return set(trace_ids) - await logs.traces_with_exceptions(trace_ids)
+        return set()
 
     async def diagnose(
         self, table: pa.Table, rows: Sequence[int], known: Mapping[int, Failure]

@@ -361,8 +361,8 @@ def test_diagnosis_that_races_with_a_deletion_is_not_reused(tmp_path, monkeypatc
     async def run():
         async with _stack(tmp_path, FakeClock()) as (store, app):
 
-            async def diagnose_then_delete(diagnoser, trace):
-                cause = await diagnose(diagnoser, trace)
+            async def diagnose_then_delete(diagnoser, trace, **options):
+                cause = await diagnose(diagnoser, trace, **options)
                 keys = (await store.eraser.find_logs(LogQuery(), 9)).counts
                 await _erase(store, Deletion(logs=KeySet(keys)))
                 store.reader.invalidate()

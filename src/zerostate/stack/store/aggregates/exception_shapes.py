@@ -3,6 +3,7 @@
 The levels are those of `failure_shapes`, and are comparable only within one backend.
 """
 
+from collections.abc import Sequence
 from typing import Final, Protocol, runtime_checkable
 
 import pyarrow as pa
@@ -49,3 +50,11 @@ class ExceptionShapes(Protocol):
         Raises:
             QueryDeadlineError: The query timed out.
         """
+
+
+@runtime_checkable
+class ExceptionLookup(Protocol):
+    """The part of a remote `LogReader` that saves a round trip for each trace."""
+
+    async def traces_with_exceptions(self, trace_ids: Sequence[bytes]) -> set[bytes]:
+        """Return those of at most 5,000 traces that have a logged exception."""

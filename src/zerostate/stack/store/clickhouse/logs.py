@@ -130,6 +130,9 @@ class LogsTable:
     async def exception_shapes(self, query: LogQuery) -> pa.Table:
         return await asyncio.to_thread(self._exception_shapes, query)
 
+    async def traces_with_exceptions(self, trace_ids: Sequence[bytes]) -> set[bytes]:
+        return await asyncio.to_thread(self._traces_with_exceptions, trace_ids)
+
     async def services(self) -> tuple[str, ...]:
         rows = await asyncio.to_thread(
             self._rows, f"DISTINCT ServiceName FROM {self._table}"
@@ -140,7 +143,19 @@ class LogsTable:
         """Return the SQL condition for the records that match `query`. Blocks."""
         return _condition(query, self._columns())
 
+    def _traces_with_exceptions(self, trace_ids: Sequence[bytes]) -> set[bytes]:
+        if not (trace_ids and self._columns()):
+            return set()
+        of_traces = exp.column("TraceId").isin(*(each.hex() for each in trace_ids))
+        rows = self._rows(
+            f"DISTINCT TraceId FROM {self._table} WHERE {of_traces.sql('clickhouse')} "
+            f"AND {self.condition(LogQuery(has_exception=True))}"
+        )
+        return {bytes.fromhex(hex_id) for (hex_id,) in rows}
+
     def _find(self, query: LogQuery) -> LogPage:
+        if not self._columns():
+            return LogPage(())
         time_ns, skip = query.after or (None, 0)
         if time_ns is not None:
             if query.oldest_first:
