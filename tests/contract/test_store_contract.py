@@ -30,7 +30,8 @@ _OPTED_OUT = {
 def query_backend(request, backend, query_store):
     """Return `query_store`, marking the test as xfail if the backend opts out of it."""
     name, _ = backend
-    test = request.node.name.replace(f"{name}-", "").replace(f"[{name}]", "")
+    variant = request.node.callspec.params["backend"]
+    test = request.node.name.replace(f"{variant}-", "").replace(f"[{variant}]", "")
     if reason := _OPTED_OUT.get(name, {}).get(test):
         request.applymarker(pytest.mark.xfail(reason=reason, strict=True))
     return query_store
