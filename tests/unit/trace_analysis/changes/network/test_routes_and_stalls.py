@@ -171,6 +171,18 @@ def test_relay_has_its_name_in_the_roster_and_lists_whom_it_cut_off(name, shown)
     ]
 
 
+def test_relay_does_not_cut_off_an_executor_that_has_since_connected_directly():
+    network = Network()
+    for at in range(_FAULT_S.start):
+        network.task("bob", at, relay="hub")
+        network.task(
+            "carol", at, **({"relay": "hub"} if at < _FAULT_S.start - 40 else {})
+        )
+    network.check("hub", _FAULT_S[::2], ("peer_unreachable", "it is gone"))
+
+    assert _summaries(network)[0].endswith("this cut off bob.")
+
+
 def test_accepted_failures_of_checks_open_no_further_incident():
     network = Network()
     network.task("bob", 1)
