@@ -1,6 +1,7 @@
 """Generator of the configuration, CLI, environment, Python API and HTTP API references.
 
-It also generates the web UI's types from the response types of the HTTP API.
+It also generates the table of thresholds, and the web UI's types from the response types
+of the HTTP API.
 
 python tools/generate_references.py            write the files
 python tools/generate_references.py --check    exit 1 if one of them is stale
@@ -27,6 +28,7 @@ from generate_semconv import ROOT, table, write_or_check
 from http_reference import http_page, openapi, schemas
 from python_reference import Definition, members, public_names, signature, summary
 from response_types import declarations
+from threshold_reference import INTRODUCTION, threshold_rows
 
 from zerostate.cli.main import app
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
@@ -73,7 +75,9 @@ def render() -> dict[Path, str]:
         DOCS / "reference" / "environment.md": ("Environment variables", env_page()),
         DOCS / "reference" / "api.md": ("Python API", api_page()),
         DOCS / "reference" / "http-api.md": ("HTTP API", http_page()),
+        DOCS / "internals" / "thresholds.md": ("Thresholds", thresholds_page()),
     }
+    introductions = SOURCE["introductions"] | {"thresholds": INTRODUCTION}
     files = {
         DOCS / "reference" / "openapi.json": json.dumps(openapi(), indent=1) + "\n",
         UI / "responses.d.ts": declarations(schemas()),
@@ -82,9 +86,14 @@ def render() -> dict[Path, str]:
     for path, (title, body) in pages.items():
         generator = os.path.relpath(Path(__file__).resolve(), path.parent)
         notice = f"[Generated]({generator}) by `make docs`; do not edit."
-        parts = (f"# {title}", SOURCE["introductions"][path.stem], notice, *body)
+        parts = (f"# {title}", introductions[path.stem], notice, *body)
         files[path] = "\n\n".join(part.strip("\n") for part in parts if part) + "\n"
     return files
+
+
+def thresholds_page() -> Iterator[str]:
+    rows = [(constants, markdown(text)) for constants, text in threshold_rows()]
+    yield table(("constants", "purpose"), rows)
 
 
 def config_page() -> Iterator[str]:

@@ -1,4 +1,8 @@
-"""The thresholds that decide whether telemetry has changed, each with its reason."""
+"""The thresholds that decide whether telemetry has changed, each with its reason.
+
+`make docs` copies the values and docstrings to docs/internals/thresholds.md. A docstring
+describes all constants since the previous empty line.
+"""
 
 from typing import Final
 
@@ -14,7 +18,7 @@ WINDOW_STEPS: Final = (1, 2, 3, 4, 5, 6, 8, 12)
 MAX_WINDOW_STEPS: Final = 40
 BASELINE_STEPS: Final = 90
 LOOKBACK_STEPS: Final = MAX_WINDOW_STEPS + BASELINE_STEPS
-"""An alarm depends on no earlier step than this."""
+"""The longest window and its baseline. An alarm depends on no earlier step."""
 
 MIN_BASELINE_STEPS: Final = 5
 """A process that has just started is still warming up, so its first seconds prove nothing."""
@@ -24,15 +28,15 @@ MIN_AFFECTED: Final = 3
 """The fewest observations in a baseline, and the fewest abnormal ones in a window."""
 
 MIN_EVIDENCE: Final = 17.0
-"""The log-likelihood ratio that opens a change; chance reaches it once in 10**8 tests."""
+"""The log-likelihood ratio that opens a change; chance reaches it once in 100 million tests."""
 
 MIN_PERIOD_EVIDENCE: Final = 6.0
 """One test of a given period needs less evidence than a search of all periods."""
 
 MIN_SHARE: Final = 0.05
-"""The share of abnormal observations must rise by this much, and to `MIN_RISK_RATIO` times."""
-
 MIN_RISK_RATIO: Final = 3
+"""The share of abnormal observations must rise by this much, and by this factor."""
+
 CERTAIN_SHARE: Final = 0.5
 """A rise of this much needs no ratio, which a high baseline could not reach."""
 
@@ -54,13 +58,13 @@ MIN_REJECTED_SHARE: Final = 0.1
 """Clients cause most rejections themselves, so a few more of them mean nothing."""
 
 MIN_SECONDS: Final = 5
-"""Abnormal requests must touch this many seconds, because one pause delays many at once."""
+"""Abnormal requests must cover this many seconds, because one pause delays many at once."""
 
 MIN_LASTING_STEPS: Final = 3
 """Coarse steps are for lasting changes, and must not report a burst that fine ones ignore."""
 
 MIN_REQUEST_SLOWDOWN: Final = 1.25
-"""A slow step matters only if it makes its requests this much slower."""
+"""A delay matters only if it makes its requests this much slower."""
 
 NOTICEABLE_S: Final = 0.1
 MIN_LOST_RATIO: Final = 0.05
@@ -71,13 +75,14 @@ MIN_CALL_DELAY_S: Final = 0.005
 
 WARM_UP_S: Final = 60
 MAX_WARM_UP_DELAY_S: Final = 1.0
-"""A new process fills its caches and compiles its code. Users notice a longer delay even so."""
+"""The time in which a new process may be slow while it fills its caches, and the longest
+delay that this excuses."""
 
 LONG_WAIT_S: Final = 5.0
 """If usual requests last this long, they may be long polls or streams."""
 
 HEAVY_TAIL_RATIO: Final = 3
-"""Durations of seconds whose 90th percentile is this far above the median depend on their
+"""Long durations whose 90th percentile is this far above the median depend on their
 input, and consecutive ones are alike. They need this many times the evidence."""
 
 QUIET_S: Final = 30
@@ -87,21 +92,22 @@ PARTIAL_RECOVERY_EVIDENCE: Final = 5.0
 small share of the requests has long pauses by chance, so it needs more."""
 
 ADOPTION_S: Final = DAY_S
-"""A slowdown that lasts this long becomes the baseline. Failures and silences never do."""
+"""A slowdown that lasts this long becomes the baseline. Failures and outages never do."""
 
 MAX_IDLE_S: Final = 300
 """An open change without observations for this long has no data."""
 
 MIN_SILENCE_S: Final = 30
 MIN_MISSED_SECONDS: Final = 20
-"""A gap must lack this many seconds with a request; requests come in bursts."""
+"""The shortest gap, and how many of its seconds would normally have had a request.
+Seconds are counted because requests come in bursts."""
 
 MIN_GAP_RATIO: Final = 3
 """A gap must be this much longer than any in its baseline."""
 
 MIN_PRESENCE_STEPS: Final = 6
 MIN_SERVICE_PRESENCE_S: Final = 300
-"""The traffic before a silence. If only metrics or logs continue, it must have lasted
+"""The traffic that must precede a gap. If only metrics or logs continue, it must have lasted
 longer, because a developer's load test also ends while the program keeps running."""
 
 SIGNS_S: Final = 60, 120
@@ -115,7 +121,7 @@ MAX_REQUEST_S: Final = 300
 """A longer request has no own time, and its calls count as requests themselves."""
 
 EXPORT_DELAY_S: Final = 7
-"""SDKs export every 5 s by default."""
+"""The wait for new spans, which SDKs export every 5 s by default."""
 
 ONSET_S: Final = 20
 """Symptoms of one cause start within this time of each other."""
@@ -135,4 +141,4 @@ EXPLAINED_REQUESTS: Final = 60
 this many requests."""
 
 MIN_FAILED_CHECKS: Final = 5
-"""So many checks of a peer take about 10 s, which the errors of a reconnection do not."""
+"""This many failed checks of a peer take about 10 s, which outlasts a reconnection."""
