@@ -15,22 +15,28 @@ import json
 import os
 import re
 import sys
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from importlib import import_module
 from pathlib import Path
 from pkgutil import resolve_name
-from typing import Any
 
-import typer
 import yaml
+from cli_reference import cli_page, commands
 from generate_semconv import ROOT, table, write_or_check
 from http_reference import http_page, openapi, schemas
-from python_reference import Definition, members, public_names, signature, summary
+from python_reference import (
+    Definition,
+    Function,
+    function_item,
+    markdown,
+    members,
+    public_names,
+    signature,
+    summary,
+)
 from response_types import declarations
 from threshold_reference import INTRODUCTION, threshold_rows
 
-from zerostate.cli.main import app
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 from zerostate.trace_analysis import readable_names
 
@@ -38,12 +44,6 @@ DOCS = ROOT / "docs"
 UI = ROOT / "src" / "zerostate" / "stack" / "ui"
 SOURCE = yaml.safe_load(Path(__file__).with_name("references.yaml").read_text())
 """The parts of the references that cannot be derived from the code."""
-
-MIN_COMMON_USES = 3
-"""An option that this many commands have is described only once."""
-
-Command = Any
-Parameter = Any
 
 
 def name_rules() -> str:
@@ -71,7 +71,10 @@ def render() -> dict[Path, str]:
     """Return the contents of each generated file."""
     pages = {
         DOCS / "reference" / "config.md": ("Configuration reference", config_page()),
-        DOCS / "reference" / "cli.md": ("Command-line reference", cli_page()),
+        DOCS / "reference" / "cli.md": (
+            "Command-line reference",
+            cli_page(SOURCE["command_notes"]),
+        ),
         DOCS / "reference" / "environment.md": ("Environment variables", env_page()),
         DOCS / "reference" / "api.md": ("Python API", api_page()),
         DOCS / "reference" / "http-api.md": ("HTTP API", http_page()),
@@ -97,24 +100,43 @@ def thresholds_page() -> Iterator[str]:
 
 
 def config_page() -> Iterator[str]:
+    described: dict[str, dict[str, tuple[str, ...]]] = {}
     for dotted_name in SOURCE["settings"]:
         module, _, name = dotted_name.rpartition(".")
         cls = resolve_name(f"{module}:{name}")
         tree = ast.parse(inspect.getsource(import_module(cls.__module__)))
         (node,) = (n for n in tree.body if getattr(n, "name", "") == cls.__name__)
         overview = (ast.get_docstring(node) or "").partition("\nRaises:")[0]
-        rows = [
-            (
-                f"`{field}`",
-                f"`{type_name(annotation, tree)}`",
-                default(cls, field),
-                markdown(doc),
-            )
-            for field, annotation, doc in annotated_fields(node)
+        rows = described[name] = {
+            field: setting_row(field, type_name(hint, tree), default(cls, field), doc)
+            for field, hint, doc in annotated_fields(node)
             if not field.startswith("_") and f"{name}.{field}" not in SOURCE["internal"]
-        ]
+        }
         yield from (f"## {name}", f"In `{module}`.", overview.replace("``", "`"))
-        yield table(("setting", "type", "default", "description"), rows)
+        for field, option in SOURCE["setting_options"].get(name, {}).items():
+            rows[field] = *rows[field][:-1], f"See [`{option}`](cli.md#zerostate-up)."
+        for other, fields in SOURCE["same_settings"].get(name, {}).items():
+            for field in fields:
+                if rows.pop(field)[:-1] != described[other][field][:-1]:
+                    sys.exit(
+                        f"tools/references.yaml: {name}.{field} differs in {other}"
+                    )
+            yield f"As in [{other}](#{other.lower()}): {code_list(fields)}."
+        yield table(("setting", "type", "default", "description"), rows.values())
+
+
+def setting_row(name: str, kind: str, shown_default: str, doc: str) -> tuple[str, ...]:
+    if shown_default == "`None`":
+        kind = kind.removesuffix(" | None")
+    return f"`{name}`", f"`{kind}`", shown_default, markdown(doc)
+
+
+def code_list(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
+def settings_link(name: str) -> str:
+    return f"[`{name}`](config.md#{name.lower()})"
 
 
 def annotated_fields(node: ast.ClassDef) -> Iterator[tuple[str, ast.expr, str]]:
@@ -179,90 +201,6 @@ def literal(value: object) -> str:
     return f"{type(value).__name__}()" if is_nested_config else repr(value)
 
 
-def commands(command: Command = None, path: str = "zerostate") -> dict[str, Command]:
-    """Return `command` and its visible subcommands, by full name."""
-    command = command or typer.main.get_command(app)
-    by_path = {path: command}
-    if hasattr(command, "list_commands"):
-        context = typer.Context(command)
-        for name in command.list_commands(context):
-            if not (child := command.get_command(context, name)).hidden:
-                by_path |= commands(child, f"{path} {name}")
-    return by_path
-
-
-def cli_page() -> Iterator[str]:
-    by_path = commands()
-    summaries = [
-        (f"[`{path}`](#{path.replace(' ', '-')})", paragraphs(command)[0])
-        for path, command in by_path.items()
-        if path.count(" ") == 1
-    ]
-    yield table(("command", "purpose"), summaries)
-    head = "option", "variable", "default", "description"
-    rows_of = {
-        path: [parameter_row(each) for each in command.params if not each.hidden]
-        for path, command in by_path.items()
-    }
-    common = common_options(row for rows in rows_of.values() for row in rows)
-    yield from ("## Common options", table(head, common))
-    for path, command in by_path.items():
-        yield f"{'###' if path.count(' ') > 1 else '##'} {path}"
-        summary_text, *details = paragraphs(command)
-        if summary_text.startswith("Alias of"):
-            yield summary_text
-            continue
-        # The first table has the purpose of a group, and its subcommands follow.
-        if path.count(" ") != 1 or not hasattr(command, "list_commands"):
-            yield from (usage(path, command), summary_text)
-        yield from (*details, SOURCE["command_notes"].get(path, ""))
-        if own := [row for row in rows_of[path] if row not in common]:
-            yield table(head, own)
-        if shared := [row[0] for row in rows_of[path] if row in common]:
-            yield f"[Common options](#common-options): {', '.join(shared)}"
-
-
-def usage(path: str, command: Command) -> str:
-    """Format a command's usage line, or return "" if the command has no arguments."""
-    pieces = command.collect_usage_pieces(typer.Context(command))
-    text = " ".join(pieces).replace("{", "").replace("}", "").replace("......", "...")
-    return "" if text == "[OPTIONS]" else f"`{path} {text}`"
-
-
-def common_options(rows: Iterable[tuple[str, ...]]) -> list[tuple[str, ...]]:
-    """Return the frequent rows. Of those with the same syntax, only one can be common."""
-    by_syntax: dict[str, tuple[str, ...]] = {}
-    for row, count in Counter(rows).most_common():
-        if count >= MIN_COMMON_USES and row[0].startswith("`-"):
-            by_syntax.setdefault(row[0], row)
-    return sorted(by_syntax.values())
-
-
-def paragraphs(command: Command) -> list[str]:
-    text = "\n\n".join(filter(None, (command.help, command.epilog)))
-    return [markdown(paragraph) for paragraph in text.split("\n\n")]
-
-
-def parameter_row(parameter: Parameter) -> tuple[str, ...]:
-    metavar = parameter.metavar or parameter.name.upper()
-    if parameter.param_type_name == "argument":
-        syntax = metavar
-    else:
-        flags = ", ".join([*parameter.opts, *parameter.secondary_opts])
-        syntax = flags if parameter.is_flag else f"{flags} {metavar}"
-    # The help text gives the defaults that are computed at run time.
-    description, _, computed = markdown(parameter.help or "").partition(" Default: ")
-    value = parameter.default
-    if parameter.required:
-        shown = "required"
-    elif computed or value is False or value in (None, "", (), []):
-        shown = computed.removesuffix(".")
-    else:
-        shown = f"`{getattr(value, 'value', value)}`"
-    variable = f"`{parameter.envvar}`" if parameter.envvar else ""
-    return f"`{syntax}`", variable, shown, description
-
-
 def env_page() -> Iterator[str]:
     """Yield the tables of variables; exit if a variable has no description."""
     options = [each.envvar for each in commands()["zerostate up"].params if each.envvar]
@@ -275,11 +213,19 @@ def env_page() -> Iterator[str]:
         sys.exit(f"tools/references.yaml: no description for {sorted(missing)}")
     yield "## Tracing stack"
     yield SOURCE["introductions"]["stack_variables"]
-    yield ", ".join(f"`{name}`" for name in options)
+    yield code_list(options)
     for title, variables in sections.items():
-        rows = [(spellings(name), *cells) for name, cells in variables.items()]
+        rows = []
+        by_class: dict[str, list[str]] = {}
+        for name, entry in variables.items():
+            if isinstance(entry, str):
+                by_class.setdefault(entry, []).append(name)
+            else:
+                rows.append((spellings(name), *entry))
         yield f"## {title}"
         yield table(("variable", "default", "description"), rows)
+        for cls, names in by_class.items():
+            yield f"{settings_link(cls)} describes {code_list(names)}."
 
 
 def spellings(name: str) -> str:
@@ -322,31 +268,38 @@ def api_entries(module: str, described: dict[Definition, str]) -> Iterator[str]:
     for earlier, shared in repeated.items():
         link = f"[`{earlier}`](#{earlier.replace('.', '')})"
         yield f"These names are described under {link}: {', '.join(shared)}."
-    for name, node in names.items():
-        if node is None or node in described:
-            continue
-        described[node] = module
-        yield f"#### `{name}`"
-        if signature(node) != f"class {name}":
-            yield f"`{signature(node)}`"
-        if name in settings:
-            yield f"See its [settings](config.md#{name.lower()})."
-            continue
-        yield markdown(summary(node))
-        if isinstance(node, ast.ClassDef):
-            yield "\n".join(
-                f"- `{declaration}`{text and ': '}{markdown(text)}"
-                for declaration, text in members(node)
-            )
-    if others := [f"`{name}`" for name, node in names.items() if node is None]:
-        yield from ("#### Constants and types", ", ".join(others))
+    new = {name: node for name, node in names.items() if node and node not in described}
+    described.update(dict.fromkeys(new.values(), module))
+    if links := [settings_link(name) for name in new if name in settings]:
+        yield f"Settings: {', '.join(links)}."
+    if others := [name for name, node in names.items() if node is None]:
+        yield f"Constants and types: {code_list(others)}."
+    plumbing = SOURCE["plumbing"].get(module, [])
+    functions = [
+        function_item(node)
+        for name, node in new.items()
+        if isinstance(node, Function) and name not in plumbing
+    ]
+    if functions:
+        yield from ("Functions:", "\n".join(functions))
+    yield plumbing_note(plumbing)
+    for name, node in new.items():
+        if isinstance(node, ast.ClassDef) and name not in settings:
+            yield from class_entry(name, node)
 
 
-def markdown(text: str) -> str:
-    """Convert a docstring or help text to one line of Markdown."""
-    text = " ".join(text.replace("``", "`").split())
-    # Outside code spans, these characters would be markup.
-    return re.sub(r"(`[^`]*`)|([*<])", lambda match: match[1] or rf"\{match[2]}", text)
+def class_entry(name: str, node: ast.ClassDef) -> Iterator[str]:
+    yield f"#### `{name}`"
+    if signature(node) != f"class {name}":
+        yield f"`{signature(node)}`"
+    yield markdown(summary(node))
+    plumbing = SOURCE["plumbing"].get(name, [])
+    yield "\n".join(members(node, plumbing + SOURCE["inherited_methods"].get(name, [])))
+    yield plumbing_note(plumbing)
+
+
+def plumbing_note(names: list[str]) -> str:
+    return f"For ZeroState's own use: {code_list(names)}." if names else ""
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@ conventions: |
 
   On loopback, no token is needed by default. With `--host`, send `Authorization: Bearer TOKEN`; see
   [Access](../operate/access.md). `/v1/*` and `/api/zs/import` require the write permission,
-  `/api/zs/delete` and the paths below it the delete permission,
+  `/api/zs/delete` and the paths below it the delete permission, `POST` requests under `/api/zs/triage` the triage permission,
   and the other routes of the UI port the read permission. The UI port rejects cross-origin requests.
 
   ## Errors
@@ -74,12 +74,12 @@ parameters:
   duration: time from the start until the silence expires, such as `2h`; at most `365d`
   comment: the reason; with `labels`, at most 2,000 characters
   deletion_id: the `id` of a deletion
-  query.namespaces: "`true` qualifies service names that collide with their namespace"
+  query.namespaces: "`true` returns colliding service names as `namespace/name`"
   tag: attribute name
   maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`
   wait: "`false` returns the [stored results](#shared-responses) at once"
   preview: with `wait=false`, `true` lets the findings of a large range omit slow versions and attribute values; the response then has `preview`
-  incidents: "`true` links findings to the incidents that explain them"
+  incidents: "`true` adds `incidentId` to the findings that an incident explains"
   start: start of the time range
   end: end of the time range
   since: length of the time range without `start`, such as `15m`
@@ -149,7 +149,8 @@ fields:
   errorRatio: "`errors` divided by `calls`"
   estimated: "`true` if the figures are extrapolated from sampled spans"
   environments: the deployment environments that have spans, regardless of the filter
-  ErrorGroupHistory.environments: the first and the last occurrence in each environment that had the error
+  ErrorGroupHistory.environments: those that had the error
+  MetricList.environments: those that have metrics
   RedMetrics.total: sum of the durations in µs
   Point.start: Unix time in µs, rounded down to a minute
   TimeRange.start: Unix time in µs, rounded down to a minute
@@ -241,7 +242,7 @@ fields:
   TaskSummary.durationNano: null while the task is running
   TaskSummary.elapsedNano: set instead of the duration if the task has heartbeats
   TaskSummary.price: null without a signed receipt
-  progress: the current phase, or the one in which the task stopped
+  TaskSummary.progress: the current phase, or the one in which the task stopped
   TaskProgress.elapsedNano: time in this phase
   sharesTrace: "`true` if the trace has other tasks"
   isPhase: "`true` for an execution phase on the executor"
@@ -270,13 +271,13 @@ sections:
   Native API:
     /api/zs/about:
       returns: About
-      summary: Version, ports, settings, disk usage, and the reason why spans cannot be stored, if any.
+      summary: The stack's status. `problem` explains why spans cannot be stored.
     /api/zs/ledger:
       returns: LedgerCounts
-      summary: Counts of received, stored, queued and dropped spans, in total and per pipeline and exporter.
+      summary: Counts of spans by outcome.
     /api/zs/dropped-spans:
       returns: DroppedSpans
-      summary: Recently dropped `spans`, each with the `component` and `reason`.
+      summary: Recently dropped spans.
     /api/zs/import:
       returns: Imported
       summary: Stores a trace file of up to 64 MiB after decompression. The response lists up to 100 `traceIds`.
@@ -298,7 +299,7 @@ sections:
       returns: DeletionStatus
     /api/zs/spans:
       returns: Spans
-      summary: Matching spans as OTLP JSON, paginated. With `query.namespaces=true`, `services` has the service of each span, as `namespace/name` where names collide.
+      summary: Matching spans as OTLP JSON, paginated. With `query.namespaces=true`, `services` has the service of each span.
       query: start end since query.serviceName query.operationName query.attributes query.traceql query.durationMin query.durationMax query.startTimeMin query.startTimeMax query.overlap query.searchDepth query.order query.pageToken query.namespaces
     /api/zs/running:
       summary: Running spans, longest first, or abandoned spans, latest first, with the number of matches in each state.
@@ -306,7 +307,7 @@ sections:
       returns: RunningList
     /api/zs/traces/{trace_id}/outline:
       returns: Outline
-      summary: The spans of a trace without attributes, as one array per field. `states` marks unfinished spans by index, and `unshared` lists the missing parents that a peer does not share.
+      summary: The spans of a trace without attributes, as one array per field. `unshared` lists the missing parents that a peer does not share.
     /api/zs/traces/{trace_id}/conversation:
       returns: Conversation
       summary: The GenAI `calls` of a trace, or of its span `spanId`, with the `input` and `output` messages from attributes, events and log records. It is `truncated` beyond 10,000 log records.
@@ -315,7 +316,7 @@ sections:
       summary: The spans with this ID as OTLP JSON.
     /api/zs/traces/{trace_id}/spans/{span_id}/profile:
       returns: SpanProfile
-      summary: The stack samples of a span, as its hottest `lines`, a `flameGraph` and, while it runs, its `position`. 404 if it has none.
+      summary: The stack samples of a span, with its hottest `lines`. 404 if it has none.
     /api/zs/traces/{trace_id}/error-origin:
       summary: The `origin` of a trace's error, or null.
       returns: Diagnosis
@@ -342,16 +343,16 @@ sections:
       query: wait
       returns: Transitions
     /api/zs/triage/incidents/{incident_id}/acknowledge:
-      summary: Sets the `acknowledgement` of an open incident to the requesting user or token, and returns the incident. 400 if it has ended. Needs the triage permission.
+      summary: Sets the `acknowledgement` of an open incident to the requesting user or token. 400 if it has ended.
       returns: Incident
     /api/zs/triage/incidents/{incident_id}/unacknowledge:
-      summary: Withdraws the `acknowledgement` of an open incident, and returns the incident. 400 if it has ended. Needs the triage permission.
+      summary: Withdraws the `acknowledgement` of an open incident. 400 if it has ended.
       returns: Incident
     /api/zs/triage/incidents/{incident_id}/accept:
-      summary: Ends an open incident by accepting its behaviour as normal, and returns it. This cannot be undone. 400 if it has ended. Needs the triage permission.
+      summary: Ends an open incident by accepting its behaviour as normal. This cannot be undone. 400 if it has ended.
       returns: Incident
     /api/zs/findings:
-      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `incidents=true`, a finding that an incident explains has its `incidentId`.
+      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time.
       query: start end since service environment preview incidents maxAge wait
       returns: RankedFindings
     /api/zs/queries:
@@ -359,7 +360,7 @@ sections:
       query: start end since service environment database wait
       returns: RankedQueries
     /api/zs/errors:
-      summary: Failed traces and logged exceptions in `groups` by root cause. `precision` is `exact`, `estimated` or `lower_bound`; unless `complete`, groups may be missing.
+      summary: Failed traces and logged exceptions in `groups` by error origin. Unless `complete`, groups may be missing.
       query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge wait
       returns: ErrorGroups
     /api/zs/errors/{group_id}/history:
@@ -367,7 +368,7 @@ sections:
       query: wait
       returns: ErrorGroupHistory
     /api/zs/triage/errors/{group_id}:
-      summary: Sets the status of an error group. An open group must have occurred in the time range. Needs the triage permission.
+      summary: Sets the status of an error group. An open group must have occurred in the time range.
       query: status! start end since environment
       returns: ErrorGroupState
     /api/zs/traces/{trace_id}/mentions:
@@ -402,7 +403,7 @@ sections:
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
       query: service! start end since environment step operation kind
     /api/zs/compare:
-      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the resources in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
+      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the subsystems in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd
       returns: Comparison
     /api/zs/self-time:
@@ -410,7 +411,7 @@ sections:
       summary: The `mean` self time in µs of up to 30 `sampledSpans`, drawn from the whole range. For any query but a single span filter, they are spread over the newest 1,000 matches.
       query: start end since q
     /api/zs/logs:
-      summary: Matching `logs` as OTLP JSON records, each with its `service`, `resource` and `scope`; paginated.
+      summary: Matching `logs` as OTLP JSON records; paginated.
       query: start end since service environment words severity attributes traceId spanId order limit@logs pageToken
       returns: Logs
     /api/zs/logs/volume:
@@ -439,11 +440,11 @@ sections:
       summary: The active `silences`, and the `pending` ones if there are any. A deletion empties their `labels` and `comment`; they keep working.
       returns: SilenceList
     /api/zs/triage/silences/add:
-      summary: Adds a silence, which holds back notifications. Needs the triage permission.
+      summary: Adds a silence, which mutes notifications.
       query: labels! duration! start@silence comment
       returns: Silence
     /api/zs/triage/silences/{silence_id}/expire:
-      summary: Ends an active or pending silence, and returns the others. Needs the triage permission.
+      summary: Ends an active or pending silence, and returns the others.
       returns: SilenceList
     /api/zs/alerts/check:
       summary: Backtests a rules file against stored spans. Each of `rules` has an `error` or the periods in which it would have `fired`.
@@ -475,7 +476,7 @@ sections:
       query: start end since
     /api/zs/jobs/{trace_id}:
       returns: Job
-      summary: One job, with its `executors`, its `tasks`, and its time by `phases` and as a `summary`.
+      summary: One job.
       query: job
     /api/zs/network:
       returns: Network
@@ -507,7 +508,7 @@ sections:
     /api/v3/operations: Operations of `service`, with their span kinds.
     /api/v3/traces: Trace search, in OTLP JSON.
     /api/v3/traces/{trace_id}: One trace in OTLP JSON. `running=true` includes its unfinished spans.
-    /api/v3/trace-summaries: Trace search that returns one summary per trace. With `query.namespaces=true`, colliding service names appear as `namespace/name`. `query.titles=true` adds a `title` with the route as its `name`, the `service` that has the route if it is not the root's, the `status`, and whether the request `failed`.
+    /api/v3/trace-summaries: Trace search that returns one summary per trace. It accepts `query.namespaces`, and `query.titles=true` adds the `title` of the [outline](#get-apizstracestrace_idoutline).
   Tempo API:
     /tempo/ready: {summary: Readiness check., media: text/plain}
     /tempo/api/echo: {summary: Connection test., media: text/plain}
@@ -523,7 +524,7 @@ sections:
     /tempo/api/metrics/query: TraceQL metrics as one value per series.
   Monitoring:
     /metrics: {summary: Span metrics and the stack's own metrics for Prometheus., media: text/plain}
-    /healthz: 503 if spans cannot be stored, otherwise 200 with `status` `ok` or `degraded`. The UI port also reports the [evaluation of incidents](storage.md#monitoring-the-evaluation). With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
+    /healthz: Like `/readyz`, and a 200 has the `status` `ok` or `degraded`. The UI port also reports the [evaluation of incidents](storage.md#monitoring-the-evaluation).
     /readyz: 503 if spans cannot be stored, otherwise 200. With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
   OTLP/HTTP:
     /v1/traces:
@@ -534,7 +535,11 @@ sections:
     /v1/metrics: {summary: Stores metrics., body: *otlp}
 
 introductions:
-  Native API: Served on the UI port. The web UI and the CLI use these routes.
+  Native API: |
+    Served on the UI port. The web UI and the CLI use these routes.
+
+    Each route lists the fields of its response, or links to a [type](#response-types) that several responses share.
+    A field is a string unless it has a type, which applies to all fields on its line. Nested lists are the fields of objects.
   Jaeger API: Served on the UI port. See [Search API](query-apis.md#search-api) for parameters.
   Tempo API: Served on the UI port. See [Tempo API](query-apis.md#tempo-api).
   Monitoring: See [Monitoring](../operate/deploy.md#monitor-it).

@@ -1,5 +1,6 @@
 """The HTTP API reference and its OpenAPI description, for generate_references.py."""
 
+import json
 import re
 import sys
 from collections import Counter
@@ -33,7 +34,7 @@ from zerostate.stack.ui import ui_routes
 
 SOURCE = yaml.safe_load(Path(__file__).with_name("http_api.yaml").read_text())
 SERVERS = {"UI": "http://127.0.0.1:16686", "OTLP/HTTP": "http://127.0.0.1:4318"}
-MIN_COMMON_USES = 3
+MIN_COMMON_USES = 2
 """A parameter that this many routes have is described only once."""
 
 ERROR = {
@@ -208,7 +209,8 @@ def http_page() -> Iterator[str]:
     )
     yield "## Response types"
     for name in schemas():
-        yield from type_section(name)
+        if name not in inlined_types():
+            yield from (f"### {name}", "\n".join(field_lines(name)))
 
 
 @cache
@@ -234,8 +236,7 @@ def common_parameters() -> dict[str, str]:
 
 def route_section(path: str, entry: Json) -> Iterator[str]:
     yield f"### `{entry['method']} {path}`"
-    returns = f" Returns {type_text(returned(entry))}." if "returns" in entry else ""
-    yield entry["summary"] + returns
+    yield entry["summary"]
     own, shared = [], []
     for item in parameters(path, entry):
         name = f"`{item['name']}`" + (" (required)" if item["required"] else "")
@@ -248,25 +249,66 @@ def route_section(path: str, entry: Json) -> Iterator[str]:
         yield table(("parameter", "description"), own)
     if shared:
         yield f"[Common parameters](#common-parameters): {', '.join(shared)}"
+    name = entry["returns"]
+    if name in inlined_types():
+        yield from ("Returns:", "\n".join(field_lines(name)))
+    else:
+        yield f"Returns {type_text(returned(entry))}."
 
 
-def type_section(name: str) -> Iterator[str]:
-    described = schemas()[name]
-    lines = []
+def referenced_types(value: Json) -> list[str]:
+    return re.findall(r"#/components/schemas/(\w+)", json.dumps(value))
+
+
+@cache
+def inlined_types() -> set[str]:
+    """Return the types that are described in the only place that uses them."""
+    places = [
+        referenced_types(returned(entry))
+        for entry in endpoints().values()
+        if "returns" in entry
+    ]
+    for name, schema in schemas().items():
+        places += [[base] for base in bases_of(name)]
+        places += [referenced_types(schema["properties"][f]) for f in own_fields(name)]
+    uses = Counter(name for place in places for name in place)
+    # The members of a union need their names to be told apart.
+    return {place[0] for place in places if len(place) == 1 and uses[place[0]] == 1}
+
+
+def field_lines(name: str) -> Iterator[str]:
+    """Yield the fields of a type as a list. Fields that differ only in name share a line."""
+    for base in bases_of(name):
+        if base in inlined_types():
+            yield from field_lines(base)
+        else:
+            yield f"- the fields of {type_link(base)}"
+    schema = schemas()[name]
+    groups: dict[tuple[str, ...], list[str]] = {}
     for field in own_fields(name):
-        value = described["properties"][field]
-        optional = "" if field in described["required"] else ", optional"
-        description = f": {value['description']}" if "description" in value else ""
-        lines.append(f"- `{field}` ({type_text(value)}{optional}){description}")
-    yield f"### {name}"
-    if bases := " and ".join(map(type_link, bases_of(name))):
-        yield f"The fields of {bases}" + (", and:" if lines else ".")
-    yield "\n".join(lines)
+        value = schema["properties"][field]
+        details = field_details(value, is_required=field in schema["required"])
+        nested = [each for each in referenced_types(value) if each in inlined_types()]
+        groups.setdefault((details, *nested), []).append(f"`{field}`")
+    for (details, *nested), fields in groups.items():
+        yield f"- {', '.join(fields)}{details}"
+        for inner in nested:
+            yield from (f"  {line}" for line in field_lines(inner))
+
+
+def field_details(value: Json, *, is_required: bool) -> str:
+    """Format the type and the description that follow the name of a field."""
+    notes = [] if type_text(value) == "string" else [type_text(value)]
+    if not is_required:
+        notes.append("optional")
+    text = f" ({', '.join(notes)})" if notes else ""
+    return f"{text}: {value['description']}" if "description" in value else text
 
 
 def type_text(value: Json) -> str:  # noqa: PLR0911  # one case per kind of schema
     if "enum" in value:
-        return " or ".join(f"`{option}`" for option in value["enum"])
+        *others, last = (f"`{option}`" for option in value["enum"])
+        return f"{', '.join(others)} or {last}" if others else last
     if "prefixItems" in value:
         return f"({', '.join(map(type_text, value['prefixItems']))})"
     if "items" in value:
@@ -276,7 +318,8 @@ def type_text(value: Json) -> str:  # noqa: PLR0911  # one case per kind of sche
     if value.get("additionalProperties"):
         return f"map of {type_text(value['additionalProperties'])}"
     if "$ref" in value:
-        return type_link(value["$ref"].rpartition("/")[2])
+        (name,) = referenced_types(value)
+        return "object" if name in inlined_types() else type_link(name)
     return str(value.get("type", "any"))
 
 

@@ -5,12 +5,16 @@ between Python versions.
 """
 
 import ast
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from functools import cache
 from importlib import import_module
 from inspect import ismodule
 
 from generate_semconv import ROOT
+
+from zerostate.semconv import spans
+from zerostate.semconv.model import SpanSpec
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 Definition = Function | ast.ClassDef
@@ -43,12 +47,19 @@ def summary(node: Definition) -> str:
     return (ast.get_docstring(node) or "").partition("\n\n")[0]
 
 
+def markdown(text: str) -> str:
+    """Convert a docstring or help text to one line of Markdown."""
+    text = " ".join(text.replace("``", "`").split())
+    # Outside code spans, these characters would be markup.
+    return re.sub(r"(`[^`]*`)|([*<])", lambda match: match[1] or rf"\{match[2]}", text)
+
+
 def signature(node: Definition) -> str:
     """Format a function's signature, or a class with its constructor or its bases."""
     if isinstance(node, ast.ClassDef):
         if constructor := _methods(node).get("__init__"):
             return f"class {node.name}({_parameters(constructor)})"
-        bases = ", ".join(map(ast.unparse, node.bases))
+        bases = ", ".join(base for base in _bases(node) if not base.startswith("_"))
         return f"class {node.name}({bases})" if bases else f"class {node.name}"
     decorators = [ast.unparse(decorator) for decorator in node.decorator_list]
     returns = ast.unparse(node.returns) if node.returns else "None"
@@ -61,19 +72,48 @@ def signature(node: Definition) -> str:
     ]
     if isinstance(node, ast.AsyncFunctionDef):
         words.append("async")
-    return " ".join([*words, f"{node.name}({_parameters(node)}) -> {returns}"])
+    words.append(f"{node.name}({_parameters(node)})")
+    if returns != "None" and started_span(node) is None:
+        words.append(f"-> {returns}")
+    return " ".join(words)
 
 
-def members(node: ast.ClassDef) -> Iterator[tuple[str, str]]:
-    """Yield the declaration and the summary of each public field and method of a class."""
+def started_span(node: Function) -> SpanSpec | None:
+    """Return the registered span of a layer tracer's method, if it has exactly one."""
+    names = set(re.findall(r"\bspans\.([A-Z][A-Z0-9_]+)\b", ast.unparse(node)))
+    is_tracer = node.name.startswith("trace_") and len(names) == 1
+    return getattr(spans, names.pop()) if is_tracer else None
+
+
+def members(node: ast.ClassDef, omitted: Sequence[str]) -> Iterator[str]:
+    """Yield a list item for each public field and method of a class."""
     for item in node.body:
         match item:
+            case ast.Assign([ast.Name(name)], ast.Constant(value)) if (
+                "StrEnum" in _bases(node) and value == name.lower()
+            ):
+                yield f"- `{name}`"
             case ast.AnnAssign(ast.Name(name)) | ast.Assign([ast.Name(name)]):
                 if not name.startswith("_"):
-                    yield ast.unparse(item), ""
+                    yield f"- `{ast.unparse(item)}`"
     for name, method in _methods(node).items():
-        if not name.startswith("_"):
-            yield signature(method), summary(method)
+        if not name.startswith("_") and name not in omitted:
+            yield function_item(method)
+
+
+def function_item(node: Function) -> str:
+    """Format a function as a list item. The span reference describes what a tracer records."""
+    text = markdown(summary(node))
+    if span := started_span(node):
+        anchor = re.sub(r"\W", "", span.name)
+        kind = span.kind.lower()
+        anchor += "" if kind == "internal" else f"-{kind}"
+        text = f"[`{span.name}`](span-reference.md#{anchor})"
+    return f"- `{signature(node)}`{text and ': '}{text}"
+
+
+def _bases(node: ast.ClassDef) -> list[str]:
+    return [ast.unparse(base) for base in node.bases]
 
 
 def _methods(node: ast.ClassDef) -> dict[str, Function]:

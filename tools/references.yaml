@@ -2,7 +2,7 @@
 # public_surface.py), so use released import paths.
 introductions:
   config: |
-    Every settings class, with the types and defaults of its fields.
+    Every settings class, with the types and defaults of its fields. A field whose default is `None` also accepts it.
   cli: |
     Every command and option of `zerostate`. `zerostate COMMAND --help` prints the same text.
     An option takes precedence over its [environment variable](environment.md).
@@ -21,6 +21,9 @@ introductions:
   api: |
     The signatures of the modules that are supported for use in your own code. For the complete
     docstrings, with arguments and exceptions, use `help()` or `python -m pydoc MODULE`.
+
+    A function without a return type returns `None`, except that a `trace_*` method returns a context manager that
+    yields the linked span. The value of a `StrEnum` member is its name in lower case.
 
     Any other name that a release exported or documented keeps working under its released
     import path, but is not meant for new code. Everything else is internal and may change.
@@ -51,8 +54,62 @@ settings:
 # Fields that only the command line sets.
 internal: [StackConfig.chosen, StackConfig.retention]
 
-# Section -> variable -> [default, description]. The variables of `zerostate up` are
-# taken from its options.
+# Class -> the class that describes them -> fields. Their types and defaults must be equal.
+same_settings:
+  P2PConfig:
+    NodeConfig: [mdns, group, bootstrap, relays, relay_service, max_connections, health_interval_s, dht]
+  ExecutionConfig:
+    NodeConfig: [max_input_bytes]
+  WatchtowerConfig:
+    PaymentConfig: [passphrase_file]
+    NodeConfig: [otlp_endpoint, tracing]
+
+# Fields that an option of `zerostate up` describes.
+setting_options:
+  StackConfig:
+    otlp_http_port: --otlp-http
+    otlp_grpc_port: --otlp-grpc
+    ui_port: --ui
+    cors_origins: --cors-origin
+    read_only: --read-only
+    alerts: --alerts
+    pipelines: --config
+    requires_tokens: --require-tokens
+    open_otlp: --open-otlp
+    health_socket: --health-socket
+    public_url: --public-url
+    trusted_proxies: --trusted-proxy
+    user_header: --user-header
+    triage_users: --triage-user
+    audit_log: --audit-log
+
+# Methods that only implement an interface, which the page describes once.
+inherited_methods:
+  ConsoleTarget: &target [component_type, server, open]
+  FileTarget: *target
+  HttpTarget: *target
+  AlwaysOff: &sampler [intent, decide]
+  AlwaysOn: *sampler
+  Annotated: *sampler
+  Ceiling: *sampler
+  ConsistentProbability: *sampler
+  ParentBased: *sampler
+  Rules: *sampler
+  SystemClock: [wall_ns, monotonic_ns]
+
+# Functions and methods that exist for ZeroState's own code. The page only names them.
+plumbing:
+  SpanLedger: [truncated, watch, account, dropped, take, encoded, not_encoded, close, after_fork]
+  P2PTracer: [record_dht, record_health, record_repeat, record_peers]
+  PeerNode: [serve_group, open_group_stream]
+  PaymentTracer: [traceparent_of, told_within, aside, record_nonce, record_close, record_settlement, record_sent,
+    record_confirmed, record_state, record_verdict]
+  ExecutionTracer: [start_program_phase, fail_program_phase]
+  zerostate.execution.tracing: [record_manifest, record_code, record_busy_time, record_exit, record_near_limit,
+    record_stderr, record_live_stderr, record_usage, record_outcome, record_receipt]
+
+# Section -> variable -> the settings class that describes it, or [default, description].
+# The variables of `zerostate up` are taken from its options.
 variables:
   Commands and peers:
     ZEROSTATE_URL: ["`http://127.0.0.1:16686`", "URL of the stack that query commands use (`--url`)."]
@@ -83,21 +140,21 @@ variables:
     OTEL_EXPORTER_OTLP_CERTIFICATE: ["system trust store", "PEM file with the CA certificates for verifying the receiver. Query commands also use it to verify the stack."]
     OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE: ["", "PEM file with the client certificate for mutual TLS."]
     OTEL_EXPORTER_OTLP_CLIENT_KEY: ["", "PEM file with the private key of the client certificate."]
-    OTEL_BSP_MAX_QUEUE_SIZE: ["`2048`", "Maximum number of queued spans; further spans are dropped and counted."]
-    OTEL_BSP_MAX_EXPORT_BATCH_SIZE: ["`512`", "Maximum number of spans per export."]
-    OTEL_BSP_SCHEDULE_DELAY: ["`5000`", "Maximum delay before a partial batch is exported, in milliseconds."]
-    OTEL_BSP_EXPORT_TIMEOUT: ["", "Timeout of one export attempt, in milliseconds, if shorter than `OTEL_EXPORTER_OTLP_TIMEOUT`."]
-    ZEROSTATE_RUNNING_SPANS: ["", "`true` reports running spans to every OTLP destination, `false` to none. By default they are reported only to a ZeroState stack."]
-    ZEROSTATE_STACK_SAMPLING: ["`false`", "Sample the stacks of spans that run for more than 50 ms. `zerostate run` defaults to `true`."]
-    ZEROSTATE_POOL_PROPAGATION: ["`true`", "Jobs in thread and process pools continue the trace of their submitter."]
-    ZEROSTATE_SPOOL_DIR: ["", "Directory that buffers undelivered batches across outages and restarts."]
+    OTEL_BSP_MAX_QUEUE_SIZE: BatchConfig
+    OTEL_BSP_MAX_EXPORT_BATCH_SIZE: BatchConfig
+    OTEL_BSP_SCHEDULE_DELAY: BatchConfig
+    OTEL_BSP_EXPORT_TIMEOUT: TelemetryConfig
+    ZEROSTATE_RUNNING_SPANS: TelemetryConfig
+    ZEROSTATE_STACK_SAMPLING: TelemetryConfig
+    ZEROSTATE_POOL_PROPAGATION: TelemetryConfig
+    ZEROSTATE_SPOOL_DIR: TelemetryConfig
   "Tracing library: span limits":
     OTEL_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Default for the three attribute count limits below."]
-    OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Maximum attributes per span."]
-    OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Maximum attributes per event."]
-    OTEL_LINK_ATTRIBUTE_COUNT_LIMIT: ["`128`", "Maximum attributes per link."]
-    OTEL_SPAN_EVENT_COUNT_LIMIT: ["`128`", "Maximum events per span."]
-    OTEL_SPAN_LINK_COUNT_LIMIT: ["`128`", "Maximum links per span."]
+    OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT: SpanLimits
+    OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT: SpanLimits
+    OTEL_LINK_ATTRIBUTE_COUNT_LIMIT: SpanLimits
+    OTEL_SPAN_EVENT_COUNT_LIMIT: SpanLimits
+    OTEL_SPAN_LINK_COUNT_LIMIT: SpanLimits
     OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT: ["", "Maximum characters in a string attribute. If unset, only the sanitiser's `max_value_chars` applies."]
     OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT: ["", "Overrides the previous limit for span attributes."]
   Under zerostate run:
@@ -112,6 +169,8 @@ variables:
     OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED: ["`false`", "`true` attaches the SDK's handler to the root logger."]
 
 examples:
+  zerostate.execution.tracing: |
+    Pass the outcome of `trace_rerun` to `record_rerun`.
   zerostate: |
     [Create spans](../instrument/spans.md) has examples for this module and the next two.
   zerostate.telemetry.environment: |
@@ -119,9 +178,11 @@ examples:
   zerostate.telemetry.logs: |
     [Send logs](../instrument/logs.md#write-json-logs-with-trace-ids) has an example.
   zerostate.telemetry.export: |
-    [Export spans](../instrument/export.md#send-to-several-destinations) has examples.
+    [Export spans](../instrument/export.md#send-to-several-destinations) has examples. Every target has the methods of
+    [`GrpcTarget`](#grpctarget), except `is_encrypted`.
   zerostate.telemetry.sampling: |
-    [Sample traces](../instrument/sampling.md#choose-by-name-or-attribute) has an example.
+    [Sample traces](../instrument/sampling.md#choose-by-name-or-attribute) has an example. Every built-in sampler has the methods of
+    [`ComposableSampler`](#composablesampler).
   zerostate.telemetry.sanitising: |
     ```python
     from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser

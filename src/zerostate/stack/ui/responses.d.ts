@@ -320,7 +320,7 @@ export interface ErrorGroup {
 }
 
 export interface ErrorGroupHistory {
-  /** the first and the last occurrence in each environment that had the error */
+  /** those that had the error */
   environments: EnvironmentHistory[];
   complete: boolean;
 }
@@ -358,7 +358,6 @@ export interface ErrorSample {
 export interface EvaluationState {
   current: boolean;
   ageSeconds: number;
-  /** the current phase, or the one in which the task stopped */
   progress?: number;
   storedBytes: number;
 }
@@ -809,7 +808,7 @@ export interface MetricGroup {
 export interface MetricList {
   metrics: Metric[];
   services: string[];
-  /** the deployment environments that have spans, regardless of the filter */
+  /** those that have metrics */
   environments: string[];
   runtime: RuntimeChart[];
   truncated: boolean;
