@@ -17,7 +17,7 @@ class Network(Recording):
 
     def span(self, name, at_s, time_s, *, by="alice", to=None, failure=None, **fields):
         resource = {"peer.id": peer_id(by), "service.instance.id": peer_id(by)}
-        if by != "alice":
+        if fields.pop("is_returned", by != "alice"):
             resource["zerostate.reported.by"] = peer_id(by)
         facts = dict(fields.pop("facts", ())) | ({"peer.id": peer_id(to)} if to else {})
         if failure:

@@ -278,15 +278,18 @@ def _has_failed(timeline: Timeline, hop: str, symptom: Symptom) -> bool:
 
 
 def behind_relay(timeline: Timeline, relay: str, at_s: float) -> set[str]:
-    """Return the executors whose last task shortly before a time went through a relay."""
+    """Return the executors that a requester last reached through a relay, before a time."""
     rows = _calls(timeline, (at_s - BASELINE_S, at_s), operation=tasks.TASK)
-    is_relayed: dict[str, bool] = {}
+    # Each requester has its own route: a relay reaches its executors directly.
+    is_relayed: dict[tuple[str, str], bool] = {}
     # Not all calls of a task record a route, so those through the relay come last.
     uses_relay = np.array([e.relay == relay for e in timeline.series])[rows["series"]]
     for at in np.lexsort((uses_relay, rows["request_start_s"])).tolist():
+        # A failed call may have had no route at all.
         if uses_relay[at] or not rows["failed"][at]:
-            is_relayed[timeline.series[rows["series"][at]].server] = uses_relay[at]
-    return {server for server, is_behind in is_relayed.items() if is_behind}
+            series = timeline.series[rows["series"][at]]
+            is_relayed[series.service, series.server] = uses_relay[at]
+    return {server for (_, server), is_behind in is_relayed.items() if is_behind}
 
 
 def is_stall(symptom: Symptom) -> bool:

@@ -14,6 +14,7 @@ from unit.trace_analysis.changes.network.test_peer_incidents import (
     _steady,
     _summaries,
 )
+from zerostate.stack.otlp import SpanKind
 
 _LOSS = "packet_loss", "it resent packets"
 
@@ -179,6 +180,40 @@ def test_relay_does_not_cut_off_an_executor_that_has_since_connected_directly():
             "carol", at, **({"relay": "hub"} if at < _FAULT_S.start - 40 else {})
         )
     network.check("hub", _FAULT_S[::2], ("peer_unreachable", "it is gone"))
+
+    assert _summaries(network)[0].endswith("this cut off bob.")
+
+
+def _relay_outage():
+    network = Network()
+    for at in range(_FAULT_S.start - 2):
+        network.task("bob", at, relay="hub")
+    network.check("hub", _FAULT_S[::2], ("peer_unreachable", "it is gone"))
+    return network
+
+
+def _request_without_relay(network, task, at_s, **fields):
+    name, kind = "p2p.message.task_request", SpanKind.CLIENT
+    network.span(name, at_s, 0.02, to="bob", parent=task, kind=kind, **fields)
+
+
+@pytest.mark.parametrize("is_retried", [False, True])
+def test_failed_request_without_route_is_not_a_direct_connection(is_retried):
+    network, at_s = _relay_outage(), _FAULT_S.start - 1
+    failure = "peer_unreachable", "no route"
+    task = network.span("task.run", at_s, 0.5, failure=None if is_retried else failure)
+    _request_without_relay(network, task, at_s, failure=failure)
+    if is_retried:
+        name, kind = "p2p.message.task_request", SpanKind.CLIENT
+        network.span(name, at_s + 0.1, 0.02, to="carol", parent=task, kind=kind)
+
+    assert _summaries(network)[0].endswith("this cut off bob.")
+
+
+def test_relay_cuts_off_an_executor_that_another_requester_reaches_directly():
+    network, at_s = _relay_outage(), _FAULT_S.start - 1
+    task = network.span("task.run", at_s, 0.5, by="dave", is_returned=False)
+    _request_without_relay(network, task, at_s, by="dave", is_returned=False)
 
     assert _summaries(network)[0].endswith("this cut off bob.")
 
