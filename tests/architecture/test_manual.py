@@ -1,5 +1,6 @@
 """The structure of the manual: its sections, its length and its index."""
 
+import re
 from pathlib import Path
 
 from architecture.markdown import links
@@ -13,7 +14,18 @@ OTHER_SECTIONS = {"reference", "internals", "benchmarks.md"}
 MAX_GUIDE_WORDS = 25_000
 """Limit for all guides together, including their code, as `wc -w` counts."""
 
+MAX_MANUAL_WORDS = 140_000
+"""Limit for all pages, including the index and the generated references."""
+
 MAX_README_WORDS = 700
+
+OTHER_OPTIONS = {
+    "--preload",  # gunicorn
+    "--enable-feature",  # Prometheus
+    "--web",  # Prometheus, whose options have dots
+    "--no-shards",  # the module that prints the ClickHouse schema
+}
+"""The options that guides mention, but that do not belong to `zerostate` or its plugin."""
 
 
 def pages() -> list[Path]:
@@ -33,6 +45,29 @@ def test_guides_stay_within_their_word_limit() -> None:
     words = sum(len(page.read_text().split()) for page in guides)
 
     assert words <= MAX_GUIDE_WORDS, "Move rules and limits to docs/reference."
+
+
+def test_manual_stays_within_its_word_limit() -> None:
+    words = sum(len(page.read_text().split()) for page in (INDEX, *pages()))
+
+    assert words <= MAX_MANUAL_WORDS, "State each fact once, and link to it."
+
+
+def test_options_in_the_prose_of_guides_are_in_the_reference() -> None:
+    option = re.compile(r"--[a-z][\w-]*")
+    known = set(OTHER_OPTIONS)
+    for name in ("cli.md", "run.md", "pytest.md"):
+        known.update(option.findall((DOCS / "reference" / name).read_text()))
+
+    unknown = [
+        (page.name, code)
+        for page in pages()
+        if section(page) in GUIDE_SECTIONS
+        for code in re.findall(r"`((?:--|zerostate )[^`\n]*)`", page.read_text())
+        if not known.issuperset(option.findall(code))
+    ]
+
+    assert unknown == []
 
 
 def test_readme_stays_within_its_word_limit() -> None:

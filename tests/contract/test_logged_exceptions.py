@@ -8,8 +8,10 @@ from starlette.applications import Starlette
 
 from kit.stack.logs import exception_record, log_request, text_record
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
+from zerostate.errors import QueryDeadlineError
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.diagnosis import error_search
+from zerostate.stack.diagnosis.logged_errors import LoggedErrors
 from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.otlp import Event
 from zerostate.stack.store import SeriesQuery, TraceQuery
@@ -116,6 +118,20 @@ def test_error_groups_read_only_the_logs_of_traces_with_exceptions(
 
         assert len(failures.rows) == 8
         assert [call.args[0].trace_id for call in find.mock_calls] == [trace_id(3)]
+
+    with_store(scenario)
+
+
+@pytest.mark.parametrize("with_store", ["clickhouse"], indirect=True)
+def test_timed_out_lookup_of_exceptions_rules_out_no_trace(with_store, monkeypatch):
+    async def scenario(store):
+        logged_errors, ids = LoggedErrors(store.logs), [trace_id(1)]
+        assert await logged_errors.unlogged(ids) == set(ids)
+
+        lookup = AsyncMock(side_effect=QueryDeadlineError("the query timed out"))
+        monkeypatch.setattr(store.logs, "traces_with_exceptions", lookup)
+
+        assert await logged_errors.unlogged(ids) == set()
 
     with_store(scenario)
 
