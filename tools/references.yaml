@@ -6,6 +6,7 @@ introductions:
   cli: |
     Every command and option of `zerostate`. `zerostate COMMAND --help` prints the same text.
     An option takes precedence over its [environment variable](environment.md).
+    In general, exit code 1 means a failed operation, 2 invalid input, and 3 a problem with the environment, such as storage.
   http-api: |
     Every route of the UI port (16686 by default) and the OTLP/HTTP port (4318).
     [openapi.json](openapi.json) describes the API routes in OpenAPI 3.1.

@@ -256,8 +256,8 @@ def backup(
     modifying it. If traces are in ClickHouse, only incidents, tokens and the alert and
     triage state are copied.
 
-    Exit code: 0 complete, 3 incomplete because of damaged files. The intact data is
-    still copied.
+    Exit code: 0 complete, 3 failed or incomplete. If files are damaged, the intact
+    data is still copied.
     """
     from zerostate.stack.access.tokens import TOKENS_FILE
     from zerostate.stack.alerts.state_backup import copy_alert_state
