@@ -294,7 +294,7 @@ def up(
     query APIs. Port 0 selects a free port. Press Ctrl-C to stop.
 
     The --keep* and --max-* options are saved in the data directory and apply to later
-    starts; the value "default" resets one.
+    starts; the value "default" resets one. With --store, only --keep-incidents is saved.
     """
     given = dict(locals())  # `context.params` has strings instead of paths.
     from zerostate.stack.config.options import StackOptions

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from zerostate._base.files import replace_atomically
+from zerostate._base.platform.files import make_private_directory
 from zerostate.errors import StoreError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.retention import store_bounds
@@ -25,6 +26,12 @@ RETENTION_FILE: Final = "retention.json"
 _EXTENDED: Final = ("keep_incidents",)
 """Options that are saved apart, because release 0.3.0 fails on unknown ones in `options`."""
 
+_FOR_ANY_STORE: Final = ("keep_incidents",)
+"""Options that are also saved with ``--store``, because their data stays in the directory.
+
+The other saved options belong to local storage, which the directory may still hold.
+"""
+
 _MB: Final = 10**6
 _DAY_S: Final = 86_400
 
@@ -37,16 +44,22 @@ _log: Final = logging.getLogger(__name__)
 def with_saved_retention(config: StackConfig) -> StackConfig:
     """Return `config` with unset retention options filled in from the saved ones."""
     data_dir, explicit = config.data_dir, config.retention
-    if explicit is None or config.store:
+    if explicit is None:
         return config
     saved = _read(data_dir / RETENTION_FILE)
-    if saved is None:
+    if config.store:
+        saved = _for_any_store(saved or {})
+    elif saved is None:
         saved = {} if config.read_only else _inferred(data_dir, explicit)
     options = {name: text for name, text in {**saved, **explicit}.items() if text}
     # The default depends on the disk, and a backup may be opened on a smaller one.
     default_mb = max(1, store_bounds(data_dir).max_bytes // _MB)
     options.setdefault("max_disk", f"{default_mb}MB")
     return replace(config, retention=options, bounds=store_bounds(data_dir, **options))
+
+
+def _for_any_store(options: Mapping[str, str]) -> dict[str, str]:
+    return {name: options[name] for name in _FOR_ANY_STORE if name in options}
 
 
 def describe_retention(config: StackConfig) -> str:
@@ -63,17 +76,25 @@ def _option(name: str) -> str:
 
 
 def save_retention(config: StackConfig) -> None:
-    """Save the retention options in the locked data directory. Failures are only logged."""
+    """Save the retention options in the data directory. Failures are only logged."""
     path, options = config.data_dir / RETENTION_FILE, config.retention
-    if options is None or config.store or config.read_only:
+    if options is None or config.read_only:
         return
-    if _read(path, warn=False) == options:
+    saved = _read(path, warn=False)
+    if config.store:
+        if _for_any_store(options) == _for_any_store(saved or {}):
+            return
+        local = _inferred(config.data_dir, {}) if saved is None else saved
+        kept = {name: local[name] for name in local if name not in _FOR_ANY_STORE}
+        options = kept | _for_any_store(options)
+    elif saved == options:
         return
     basic = {name: text for name, text in options.items() if name not in _EXTENDED}
     document = {"options": basic, "crc32": _checksum(basic)}
     if extended := {name: options[name] for name in _EXTENDED if name in options}:
         document |= {"extended": extended, "extended_crc32": _checksum(extended)}
     try:
+        make_private_directory(config.data_dir)
         replace_atomically(path, f"{json.dumps(document)}\n".encode())
     except OSError as error:
         _log.warning(

@@ -11,13 +11,16 @@ from zerostate.errors import ConfigError
 from zerostate.stack.app.saved_retention import save_retention, with_saved_retention
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.config.settings import StackConfig, explicit_retention
+from zerostate.stack.config.store_address import StoreAddress
 from zerostate.testing import FakeClock
 
 DAY_S = 86_400
+CLICKHOUSE = StoreAddress.parse("clickhouse://127.0.0.1/traces")
 
 
-def start(path, **options):
-    config = StackConfig(data_dir=path, retention=explicit_retention(**options))
+def start(path, store=None, **options):
+    retention = explicit_retention(**options)
+    config = StackConfig(data_dir=path, store=store, retention=retention)
     config = with_saved_retention(config)
     save_retention(config)
     return config.bounds
@@ -43,6 +46,23 @@ def test_keep_incidents_is_saved_outside_the_options_that_release_0_3_reads(tmp_
     assert start(tmp_path).keep_incidents_s == 90 * DAY_S
     start(tmp_path, keep_incidents="default")
     assert start(tmp_path).keep_incidents_s is None
+
+
+def test_keep_incidents_persists_with_clickhouse(tmp_path):
+    data = tmp_path / "new"
+    start(data, CLICKHOUSE, keep_incidents="90d")
+
+    assert start(data, CLICKHOUSE).keep_incidents_s == 90 * DAY_S
+    start(data, CLICKHOUSE, keep_incidents="default")
+    assert start(data, CLICKHOUSE).keep_incidents_s is None
+
+
+def test_clickhouse_neither_uses_nor_changes_the_limits_of_local_storage(tmp_path):
+    start(tmp_path, keep="30d")
+    start(tmp_path, CLICKHOUSE, keep="1d", keep_incidents="90d")
+
+    assert start(tmp_path, CLICKHOUSE).keep_s == StoreBounds().keep_s
+    assert start(tmp_path).keep_s == 30 * DAY_S
 
 
 def test_invalid_keep_incidents_is_rejected(tmp_path):
