@@ -34,7 +34,8 @@ class ErrorNews:
     """Tracks each appearance of a group, by hashes and times.
 
     It is pending for `HOLD_NS`, and then resolved: with `Alert.fired_ns` if it needs no
-    further notification, or without if an incident explained it, until it recurs.
+    further notification, or without if an incident explained it or it exceeded the rate
+    limit, until it recurs.
     """
 
     def __init__(
@@ -79,15 +80,19 @@ class ErrorNews:
 
     async def _report_due(self, after: dict[str, Alert], check: Check) -> None:
         windows: dict[tuple[str, int], dict[str, ErrorGroup]] = {}
-        now_ns, draft = check.now_ns, replace(check, queue=[])
+        drafts: list[tuple[str, Notification]] = []
         for key, alert in after.items():
-            is_due = now_ns - alert.since_ns >= HOLD_NS
+            is_due = check.now_ns - alert.since_ns >= HOLD_NS
             if alert.state is State.PENDING and is_due and len(windows) < _MAX_WINDOWS:
+                draft = replace(check, queue=[])
                 after[key] = await self._report(key, alert, draft, windows)
+                drafts += [(key, notification) for notification in draft.queue]
         # Admit them last, so that a check that fails does not use up the limit.
-        for notification in draft.queue:
+        for key, notification in drafts:
             if self._announcer.admit(notification.labels, check):
                 check.queue.append(notification)
+            elif not self._announcer.is_silenced(notification.labels):
+                after[key] = replace(after[key], fired_ns=0)
 
     async def erase(self, before: Alerts, check: Check) -> Alerts:  # noqa: ARG002  # a `Topic`
         return {

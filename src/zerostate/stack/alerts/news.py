@@ -90,8 +90,8 @@ class Announcer:
             kind = "incidents" if name == INCIDENT else "error groups"
             summary = (
                 f"More than {MAX_PER_PERIOD} {kind}{in_environment(environment)} within "
-                f"{PERIOD_NS // NS_PER_S // 60} minutes. The others are not reported "
-                "individually."
+                f"{PERIOD_NS // NS_PER_S // 60} minutes. The others are reported later "
+                "if they continue."
             )
             path = page_path(
                 "/" if name == INCIDENT else "/errors",

@@ -132,6 +132,21 @@ def test_burst_of_error_groups_is_limited(tmp_path):
     asyncio.run(run())
 
 
+def test_error_group_beyond_the_limit_is_reported_once_if_it_recurs(tmp_path):
+    async def run():
+        async with notifier(tmp_path, f"{WEBHOOK}notify: [errors]") as stack:
+            await stack.tick()
+            await _fail(stack, *(f"{c}Error" for c in "ABCDEFGHIJ"))
+            await _fail(stack, "LateError")
+            assert _names(stack)[MAX_PER_PERIOD:] == [("firing", LIMIT)]
+            await stack.tick(600)
+            for _ in range(2):
+                await _fail(stack, "AError", "LateError")
+                assert _names(stack)[MAX_PER_PERIOD + 1 :] == [("firing", ERROR_GROUP)]
+
+    asyncio.run(run())
+
+
 def test_silenced_incident_is_reported_if_it_outlasts_the_silence(tmp_path):
     async def run():
         async with notifier(tmp_path, _INCIDENTS) as stack:
