@@ -5,7 +5,7 @@ import re
 import httpx
 import pytest
 import trio
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 from kit.page.access import accessible
 from kit.page.spans import LONG_NAME, MARKUP_NAME, RIGHT_TO_LEFT, send
@@ -181,3 +181,20 @@ def test_job_and_task_pages_lead_with_standard_error(
     failures.get_by_role("link", name="11.csv").click()
     expect(page.get_by_test_id("failure")).to_be_visible()
     expect(page.locator("section.card").first).to_contain_text(f"{MARKUP_NAME} 11")
+
+
+@pytest.mark.parametrize(("view", "trace"), [("job", 0x10D1), ("task", 0x10D2)])
+def test_page_opened_before_its_spans_arrive_refreshes(
+    browser: Browser, ui: str, stack: StackProcess, view: str, trace: int
+) -> None:
+    job, task = (attr.JOB_ID, f"job-{trace}"), (attr.TASK_ID, f"task-{trace:032}")
+    spans = [
+        span(trace, 1, "job.run", attributes=(job,)),
+        span(trace, 2, "task.run", parent=1, attributes=(job, task)),
+    ]
+    # Unmonitored page: the browser logs the 404 response to its console.
+    with browser.new_page() as page:
+        page.goto(f"{ui}/{view}/{trace_id(trace).hex()}")
+        expect(page.get_by_test_id("notice-empty")).to_contain_text("not found")
+        send(stack, of_service("alice", *spans))
+        expect(page.get_by_role("link", name="View trace")).to_be_visible()

@@ -13,7 +13,7 @@ import { routePath } from "../base/prefix.js";
 import { getJob, getVerdict, taskUrl } from "./api.js";
 import { JOB_STATES, dataTable, stateMark } from "./jobs.js";
 import { JUDGEMENTS, groupDigits } from "./labels.js";
-import { keepFresh, stderrFigure } from "./progress.js";
+import { keepFresh, showOnArrival, stderrFigure } from "./progress.js";
 import { phasesCard } from "./timeline.js";
 
 const PAGE_SIZE = 50;
@@ -41,7 +41,15 @@ export async function show(page) {
     job = await load();
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error;
-    page.view.replaceChildren(notice("empty", "Job not found", h("p", {}, `Server response: ${error.message}.`), h("p", {}, h("a", { href: "/tasks", "data-nav": true }, "All jobs and tasks"))));
+    page.view.replaceChildren(
+      notice(
+        "empty",
+        "Job not found",
+        h("p", {}, `Server response: ${error.message}.`),
+        showOnArrival(page, load, show),
+        h("p", {}, h("a", { href: "/tasks", "data-nav": true }, "All jobs and tasks")),
+      ),
+    );
     return;
   }
   if (page.signal.aborted) return;

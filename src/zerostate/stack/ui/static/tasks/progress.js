@@ -72,3 +72,22 @@ export function keepFresh(page, refresh) {
   void poll(page.signal, refresh, (error) => status.replaceChildren(error ? `Refresh failed: ${error.message}` : ""));
   return status;
 }
+
+/**
+ * Show the page again once `load` succeeds, and return a hint about that. A command prints
+ * its link before the spans have been exported.
+ *
+ * @param {Page} page
+ * @param {() => Promise<unknown>} load
+ * @param {(page: Page) => Promise<void>} show
+ */
+export function showOnArrival(page, load, show) {
+  const refresh = async () => {
+    await load();
+    if (!page.signal.aborted) await show(page);
+    return false;
+  };
+  // Failures are expected until then, and the page already shows the first one.
+  void poll(page.signal, refresh, () => {});
+  return h("p", {}, "Its spans have not arrived yet or have expired. This page refreshes when they arrive.");
+}

@@ -14,7 +14,7 @@ import { getTask, jobUrl } from "./api.js";
 import { guildCard, messagesCard, phasesCard, stagesCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
 import { JUDGEMENTS, STATES, figureLabel, figureValue, groupDigits, splitFigures } from "./labels.js";
-import { keepFresh, progressCard, stderrFigure } from "./progress.js";
+import { keepFresh, progressCard, showOnArrival, stderrFigure } from "./progress.js";
 
 /** Longer values are truncated; the tooltip has the full value. */
 const MAX_VALUE_CHARS = 26;
@@ -22,12 +22,12 @@ const MAX_VALUE_CHARS = 26;
 /** @param {Page} page */
 export async function show(page) {
   const traceId = decodeURIComponent(routePath(page.url).split("/")[2] ?? "");
-  const taskId = page.url.searchParams.get("task");
+  const load = () => getTask(traceId, page.signal, page.url.searchParams.get("task"));
   setTitle("Task");
   page.view.replaceChildren(h("p", { class: "loading" }, "Loading task…"));
   let task;
   try {
-    task = await getTask(traceId, page.signal, taskId);
+    task = await load();
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error;
     page.view.replaceChildren(
@@ -35,6 +35,7 @@ export async function show(page) {
         "empty",
         "Task not found",
         h("p", {}, `Server response: ${error.message}.`),
+        showOnArrival(page, load, show),
         h("p", {}, h("a", { href: "/tasks", "data-nav": true }, "All tasks"), " · ", h("a", { href: `/trace/${encodeURIComponent(traceId)}`, "data-nav": true }, "Open as trace")),
       ),
     );
@@ -47,7 +48,7 @@ export async function show(page) {
   if (task.state !== "running") return;
   page.view.append(
     keepFresh(page, async () => {
-      const latest = await getTask(traceId, page.signal, taskId);
+      const latest = await load();
       let isCurrent = true;
       for (const [index, next] of sections(latest).entries()) {
         refreshElement(shown[index], next);
