@@ -61,7 +61,7 @@ def silence(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Hold back notifications for some time. Needs the triage permission."""
+    """Mute notifications for some time. Needs the triage permission."""
     from zerostate.cli.stack.alerts import add_silence
 
     return run_async(

@@ -116,7 +116,7 @@ def errors(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """List failures by root cause, or resolve and ignore them.
+    """List failures by root exception, or resolve and ignore them.
 
     A failed trace counts once, however many spans propagate its error. An ID may be
     abbreviated. --resolve, --ignore and --reopen can be repeated.
@@ -193,7 +193,7 @@ def incidents(
         list[str] | None, option("ID", "Withdraw an acknowledgement.")
     ] = None,
     silence: Annotated[
-        list[str] | None, option("ID", "Hold back the notifications of an incident.")
+        list[str] | None, option("ID", "Mute the notifications of an incident.")
     ] = None,
     duration: Annotated[str, option("--for TIME", "Length of a silence.")] = "2h",
     accept: Annotated[

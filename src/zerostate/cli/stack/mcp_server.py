@@ -239,7 +239,7 @@ class TraceTools:
         sort: str = "impact",
         group: str = "",
     ) -> str:
-        """List failures grouped by their root cause, with counts, stack frames and a sample trace.
+        """List failures grouped by root exception, with counts, stack frames and a sample trace.
 
         A failed trace counts once, however many spans propagate its error.
         since: lookback period, such as 15m or 7d. service, environment: empty for all.

@@ -70,6 +70,6 @@ export function silencesCard(page, onChange) {
     });
   });
   void attempt(refresh);
-  const hint = h("p", { class: "hint" }, "A silence holds back the notifications that have all of its labels, from its start until it expires.");
+  const hint = h("p", { class: "hint" }, "A silence mutes the notifications that have all of its labels, from its start until it expires.");
   return { element: h("section", { class: "card rule", "data-testid": "silences" }, h("h2", {}, "Silences"), hint, list, form, message), refresh };
 }
