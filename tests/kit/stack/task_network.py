@@ -31,9 +31,14 @@ class Network(Recording):
         return new
 
     def task(self, executor, at_s, *, call_s=0.02, run_s=0.01, fuel=10**6, **fields):
-        """Record a task. `failure` is that of its result, and `relay` forwards its calls."""
+        """Record a task. `failure` is that of its result, and `relay` forwards its calls.
+
+        Without `fuel`, the execution is cancelled. With `top`, it is a further one of that task.
+        """
         failure, relay = fields.get("failure"), fields.get("relay")
-        top = self.span("task.run", at_s, call_s + run_s + 0.1, failure=failure)
+        top = fields.get("top") or self.span(
+            "task.run", at_s, call_s + run_s + 0.1, failure=failure
+        )
         request = self.span(
             "p2p.message.task_request",
             at_s,
@@ -54,7 +59,10 @@ class Network(Recording):
             ("wasm.execute", {}),
             ("resources.measure", {"wasm.fuel.used": fuel}),
         ):
-            self.span(f"execution.{name}", at_s, run_s, parent=run, facts=facts, **own)
+            if None not in facts.values():
+                self.span(
+                    f"execution.{name}", at_s, run_s, parent=run, facts=facts, **own
+                )
         return run
 
     def check(self, peer, times_s, failure=None, **fields):

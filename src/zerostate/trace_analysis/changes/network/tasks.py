@@ -2,7 +2,8 @@
 
 A task is a request of its requester, whose calls go to executors and to the chain. The
 requester times those itself, so they do not depend on what an executor exports or claims.
-An executor's spans contribute only the speed of its executions, and concern nobody else.
+An executor's spans contribute only the speed of its executions, and the fuel of those that
+they have overtaken.
 """
 
 import math
@@ -92,7 +93,7 @@ def charges_with_tasks(spans: Spans) -> Charges:
     ]
     rows["shape"][is_network] += len(spans.shapes)
     executions = np.flatnonzero(is_network & (names == EXECUTION))
-    operations, times_s = _executions(spans, names, executions)
+    operations, times_s = _executions(spans, names, above, executions)
     for operation in set(operations):
         rows["shape"][executions[operations == operation]] = len(shapes)
         shapes.append(
@@ -128,8 +129,13 @@ def _role(shape: Shape) -> Shape | None:
     return call._replace(is_blocking=not is_timed, relay=shape.relay, network=facts)
 
 
-def _executions(spans: Spans, names: Array, at: Array) -> tuple[Array, Array]:
-    """Return the operation of each execution, and its time per unit of work or else NaN."""
+def _executions(
+    spans: Spans, names: Array, above: Array, at: Array
+) -> tuple[Array, Array]:
+    """Return the operation of each execution, and its time per unit of work or else NaN.
+
+    `above` leads from an execution to the requester's call, and from that to its task.
+    """
     rows = spans.rows
 
     def children(name: str) -> Array:
@@ -143,7 +149,14 @@ def _executions(spans: Spans, names: Array, at: Array) -> tuple[Array, Array]:
     fuel = np.array(
         [float(e.fuel) if e and e.fuel.isdecimal() else np.nan for e in facts(MEASURE)]
     )
-    is_large, runs = fuel >= _MIN_FUEL, children(EXECUTE)
+    runs, calls = children(EXECUTE), above[at]
+    fuel = _with_fuel_of_backups(
+        fuel,
+        tasks=np.where(names[above[calls]] == TASK, above[calls], at),
+        asked_s=rows["start_s"][calls],
+        times_s=rows["time_s"][runs],
+    )
+    is_large = fuel >= _MIN_FUEL
     is_known = (runs >= 0) & ~np.isnan(fuel) & ~rows["failed"][at]
     times_s = rows["time_s"][runs] / np.where(is_large, fuel / _GIGAFUEL, 1)
     operations = [
@@ -151,6 +164,20 @@ def _executions(spans: Spans, names: Array, at: Array) -> tuple[Array, Array]:
         for each, used in zip(facts(VALIDATE), fuel.tolist(), strict=True)
     ]
     return np.array(operations, object), np.where(is_known, times_s, np.nan)
+
+
+def _with_fuel_of_backups(
+    fuel: Array, *, tasks: Array, asked_s: Array, times_s: Array
+) -> Array:
+    """Give each overtaken execution the fuel that its backup execution needed.
+
+    It was cancelled before it could report any, so backups would otherwise hide the slowest
+    executors. Its time is a lower limit, which is evidence only if it exceeds the backup's.
+    """
+    is_measured = ~np.isnan(fuel)
+    winners = find(np.where(is_measured, tasks, -1), tasks)
+    is_slower = (asked_s < asked_s[winners]) & (times_s > times_s[winners])
+    return np.where(~is_measured & (winners >= 0) & is_slower, fuel[winners], fuel)
 
 
 def _size_class(fuel: float) -> str:

@@ -149,6 +149,22 @@ def test_lasting_delay_at_a_relay_does_not_hide_an_empty_account():
     assert failure.startswith("alice was out of funds")
 
 
+@pytest.mark.parametrize("fuel", [10**6, 10**9])
+@pytest.mark.parametrize(("delay_s", "slow"), [(0, ["bob"]), (5, [])])
+def test_cancelled_execution_is_slow_if_a_backup_overtook_it(fuel, delay_s, slow):
+    network = Network()
+    for at in range(0, _END_S, 2):
+        if at in _FAULT_S:
+            top = network.span("task.run", at, 11)
+            network.task("bob", at + delay_s, run_s=6, fuel=None, top=top)
+            network.task("carol", at + 4, run_s=2, fuel=fuel, top=top)
+        else:
+            for executor in ("bob", "carol"):
+                network.task(executor, at, run_s=2, fuel=fuel)
+
+    assert [each.partition(" was slow")[0] for each in _summaries(network)] == slow
+
+
 def test_slow_executor_is_reported_beside_a_far_slower_one():
     network = Network()
     for at in range(_END_S):
