@@ -41,3 +41,5 @@ def test_reason_is_shown_as_text_and_links_to_the_affected_traces(
             reason.get_by_role("link", name="View traces").click()
 
             expect(phone.locator(".results-head")).to_contain_text("40 traces")
+        # The page's remaining requests would fail when the stack stops.
+        phone.goto("about:blank")
