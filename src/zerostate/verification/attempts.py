@@ -47,8 +47,9 @@ def last_attempt(trace: Trace, evidence: Evidence) -> tuple[Trace, Evidence]:
 
     Only what the trace shows to be superseded is dropped: unsuccessful ``task.result``
     spans before the last, the execution spans and receipts of their executors, and the
-    creation and execution spans of earlier guilds. A span or receipt that names an
-    unknown executor or guild is retained, and so compared.
+    creation and execution spans of earlier guilds. The same applies to executions that
+    the requester never awaited. Any other span or receipt that names an unknown executor
+    or guild is retained, and so compared.
     """
     results = result_spans(trace)
     superseded = [span for span in results[:-1] if is_unsuccessful(span)]
@@ -58,9 +59,11 @@ def last_attempt(trace: Trace, evidence: Evidence) -> tuple[Trace, Evidence]:
     has_ended = any(
         s.name == spans.TASK_RUN.name and is_finished(s) for s in trace.spans
     )
-    if not has_ended:
-        superseded += filter(_is_lost, results[-1:])
-        executors |= {_peer_of(span) for span in filter(_is_lost, results[-1:])}
+    if results and _is_lost(results[-1]) and not has_ended:
+        superseded.append(results[-1])
+        executors.add(_peer_of(results[-1]))
+    elif results and attr.PEER_ID in results[-1].attributes:
+        executors |= _unawaited_executors(trace, results, evidence)
     receipts = tuple(
         proven
         for proven in evidence.receipts
@@ -85,6 +88,32 @@ def last_attempt(trace: Trace, evidence: Evidence) -> tuple[Trace, Evidence]:
     return Trace(trace.trace_id, tuple(remaining)), evidence
 
 
+def _unawaited_executors(
+    trace: Trace, results: list[TraceSpan], evidence: Evidence
+) -> set[str]:
+    """Return the peers that executed the task, but had no part in its outcome.
+
+    A backup has no ``task.result`` if it loses, or the requester is killed, while it is
+    being assigned. Its executor still exports its spans to a shared stack. A peer that
+    signed or reports a receipt that was accepted or paid is never among these.
+    """
+    used = set(filter(None, map(_receipt_of, results)))
+    for state in evidence.states:
+        used.update(payment.receipt_sha256 for payment in state.update.payments)
+    involved = {_peer_of(span) for span in results}
+    involved.update(
+        proven.receipt.executor for proven in evidence.receipts if proven.sha256 in used
+    )
+    executors = set()
+    for span in trace.spans:
+        peer_id = span.resource.get(attr.PEER_ID)
+        if span.name.startswith(_EXECUTION_PREFIX) and isinstance(peer_id, str):
+            executors.add(peer_id)
+            if _receipt_of(span) in used:
+                involved.add(peer_id)
+    return executors - involved
+
+
 def _earlier_guilds(trace: Trace, evidence: Evidence, *, has_ended: bool) -> set[str]:
     """Return the created guilds, except the receipt's or else the last one that had the task."""
     created, executed = (
@@ -107,6 +136,11 @@ def _is_lost(span: TraceSpan) -> bool:
 
 def _peer_of(span: TraceSpan) -> str:
     return str(span.attributes.get(attr.PEER_ID))
+
+
+def _receipt_of(span: TraceSpan) -> str | None:
+    sha256 = span.attributes.get(attr.RECEIPT_SHA256)
+    return sha256 if isinstance(sha256, str) else None
 
 
 def _guild_of(span: TraceSpan) -> str:

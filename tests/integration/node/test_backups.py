@@ -12,6 +12,7 @@ from zerostate.execution.rerun import RerunVerdict
 from zerostate.node.task import results, spot_checks
 from zerostate.node.task.completion import TaskCompletion
 from zerostate.node.task.executor_pool import ExecutorPool
+from zerostate.node.task.executor_selection import ExecutorSelector
 
 run_job = test_fault_schedules.run_job
 
@@ -129,6 +130,27 @@ def test_result_of_a_loser_that_missed_its_cancellation_is_written_off(
     ledgers = [world.peers[name].process.layers.earnings for name in ("bob", "carol")]
     assert sum(ledger.all_unpaid().unwanted for ledger in ledgers) == 1
     assert debts(world) == []
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_task_is_verified_if_its_backup_was_never_awaited(
+    race, worlds, monkeypatch, crashes
+):
+    find_backup = ExecutorSelector.find_backup
+
+    async def return_late(selector, task, among):
+        if backup := await find_backup(selector, task, among):
+            await trio.sleep(2)
+            if crashes and worlds:
+                worlds.pop().peers["alice"].kill(3)
+        return backup
+
+    monkeypatch.setattr(ExecutorSelector, "find_backup", return_late)
+    monkeypatch.setattr(FaultWorld, "has_shared_stack", True)
+
+    world, job, executors = race(0, 0.5)
+
+    assert (payee_in(job), debts(world)) == (executors[0], [])
 
 
 @pytest.mark.parametrize("backup_delay_s", [0, FOREVER_S])

@@ -196,6 +196,22 @@ def test_only_spans_returned_by_the_executor_are_compared(
     assert rerun_recording.verify(*returned).result.verdict == verdict
 
 
+def test_accepted_receipt_is_compared_whichever_peer_the_spans_name(rerun_recording):
+    other = IDENTITIES["member"].peer_id
+    groups = tuple(
+        replace(group, resource=Resource(((attr.PEER_ID, other),)))
+        if dict(group.resource.attributes)[attr.PEER_ID] == EXECUTOR
+        else group
+        for group in rerun_recording.groups
+    )
+
+    for recording in (
+        replace(rerun_recording, groups=groups),
+        rerun_recording.claiming("task.result", peer__id=other),
+    ):
+        assert verdict_of(recording)[0] == "differs"
+
+
 async def test_tasks_that_share_a_trace_are_verified_separately(tmp_path):
     headers = {"traceparent": f"00-{'1' * 32}-{'2' * 16}-01"}
     async with open_world(tmp_path) as world:

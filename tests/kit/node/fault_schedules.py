@@ -81,12 +81,15 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class FaultWorld(trio.abc.Instrument):
-    """The requester alice, who alone exports spans, and the executors bob and carol.
+    """The requester alice, who exports spans, and the executors bob and carol.
 
     Attributes:
-        exported: The OTLP requests that alice has sent.
+        exported: The OTLP requests that the stack has received.
+        has_shared_stack: Whether the executors export their spans instead of returning them.
         summary: The summary of the job's last run.
     """
+
+    has_shared_stack = False
 
     def __init__(self, directory, faults, monkeypatch):
         self.directory, self.faults = directory, list(faults)
@@ -114,6 +117,8 @@ class FaultWorld(trio.abc.Instrument):
         self._loop = VirtualLoop(self.clock)
         alice = Peer("alice", self, exported=self.exported)
         executor = {"capabilities": ("wasm",), "bootstrap": (alice.address,)}
+        if self.has_shared_stack:
+            executor |= {"exported": self.exported, "share_spans": "none"}
         self.peers = {
             "alice": alice,
             "bob": Peer("bob", self, workers=2, **executor),
@@ -130,7 +135,8 @@ class FaultWorld(trio.abc.Instrument):
                         pass
                     trio.lowlevel.remove_instrument(self)
                     await self._settle()
-                alice.process.force_flush()
+                for peer in self.peers.values():
+                    peer.process.force_flush()
         finally:
             self._loop.close()
 

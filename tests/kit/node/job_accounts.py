@@ -70,11 +70,12 @@ def assert_accounts_agree(stack, summary, labels, requester_dir, executor_dirs):
         task_id: verify_task_traces(StoredTaskTraces(task))
         for task_id, task in split_tasks(trace).items()
     }
-    assert [verdicts[task_id].reasons for task_id in paid] == [()] * len(paid)
+    reasons = {key: verdicts[key].reasons for key in paid if verdicts[key].reasons}
+    assert not reasons, reasons
     proven = {key: v.payment.update.amount for key, v in verdicts.items() if v.payment}
     assert proven == paid
     overall = verify_task_traces(StoredTaskTraces(trace))
-    assert (overall.verdict, overall.reasons) == ("verified", ())
+    assert (overall.verdict, overall.reasons) == ("verified", ()), overall.reasons
     for task_id in paid:
         task = stack.get(f"/api/zs/tasks/{trace_id}", params={"task": task_id}).json()
         assert (task["state"], task["judgement"]) == ("paid", "confirmed")
