@@ -265,3 +265,29 @@ def test_evaluation_explains_odd_traces_after_a_healthy_baseline(
     )
 
     event(f"has an incident: {bool(body['incidents'])}")
+
+
+def test_evaluation_explains_an_error_without_a_code_in_a_task():
+    peer = (("peer.id", "id-a"),)
+    task = _Node(
+        "a",
+        peer,
+        "zerostate.node",
+        "task.run",
+        2,
+        (),
+        None,
+        (),
+        0,
+        20 * MS_NS,
+        None,
+        (),
+        "",
+    )
+    call = task._replace(resource=(), scope="tests", name="GET /a", kind=3, parent=0)
+    traces = [(task, call)] * _BASELINE_TRACES
+    traces += [(task, call._replace(error="boom"))] * _CHANGED_TRACES
+
+    body = _evaluate((2 * len(traces), _batch(traces, 2)))
+
+    assert "boom" in body["incidents"][0]["summary"]

@@ -226,7 +226,12 @@ def failure_of(timeline: Timeline, rows: Array, code: str = "") -> Failure | Non
         return None
     codes = [each.partition(": ")[0] for each in errors]
     code = code or max(dict.fromkeys(codes), key=codes.count)
-    own = [each.partition(": ")[2] for each in errors if each.startswith(f"{code}: ")]
+    # An error of another instrumentation has no code before its message.
+    own = [
+        each.removeprefix(f"{code}: ")
+        for each in errors
+        if each.partition(": ")[0] == code
+    ]
     message = max(dict.fromkeys(own), key=own.count)
     for peer_id, name in timeline.peers.items():
         message = message.replace(peer_id, name)
