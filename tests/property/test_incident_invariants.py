@@ -186,6 +186,7 @@ def _assert_holds_lapse(body, now_s):
 
 
 @_seeded()
+@example(seed=507)
 def test_hold_is_not_active_after_it_lapses(seed):
     async def inspect(stack, body):
         _assert_holds_lapse(body, stack.clock.now_s)

@@ -1,6 +1,7 @@
 """Incidents: the episodes of one fault, brought up to date with the progress of their changes."""
 
 import hashlib
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -288,15 +289,23 @@ class Incident:
     def is_open(self) -> bool:
         return bool(self._open)
 
-    def status(self, now_s: float) -> Status:
+    @property
+    def ongoing_until_s(self) -> float:
+        """The time after which the incident has no data, unless more arrives."""
+        until_s = -math.inf
         for change in self._open:
             seen_s, idle_s = change.progress.seen_s, IDLE_GAPS * change.usual_gap_s
             if change.track.series.signal in _CALLS:
                 seen_s = max(seen_s, change.progress.end_s)
             if change.track.effect is Effect.SILENT:
                 seen_s, idle_s = self.witnessed_s, 0
-            if now_s - seen_s <= max(thresholds.MAX_IDLE_S, idle_s, 2 * change.step_s):
-                return Status.ONGOING
+            idle_s = max(thresholds.MAX_IDLE_S, idle_s, 2 * change.step_s)
+            until_s = max(until_s, seen_s + idle_s)
+        return until_s
+
+    def status(self, now_s: float) -> Status:
+        if now_s <= self.ongoing_until_s:
+            return Status.ONGOING
         is_unconfirmed = not self.is_bypassed or any(
             each.track.series.signal not in _CALLS for each in self._open
         )

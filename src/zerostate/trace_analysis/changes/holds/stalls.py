@@ -71,7 +71,9 @@ def _scattered(incident: Incident) -> Hold | None:
     if not (0 < affected <= MIN_BASELINE and (is_slight or is_scattered)):
         return None
     reason = _SCATTERED(count=affected, total=total, limit=MIN_BASELINE)
-    return Hold("brief_stall", reason, incident.end_s + EXPLAINED_S, is_listed=True)
+    # Only further requests can decide it, and those of a quiet service are far apart.
+    until_s = max(incident.end_s + EXPLAINED_S, incident.ongoing_until_s)
+    return Hold("brief_stall", reason, until_s, is_listed=True)
 
 
 def _is_mild(incident: Incident) -> bool:
