@@ -85,8 +85,10 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         },
     }
     if incident.hold:
-        is_active = status is Status.ONGOING
-        period_s = incident.start_s, None if is_active else incident.end_s
+        is_ongoing = status is Status.ONGOING
+        period_s = incident.start_s, None if is_ongoing else incident.end_s
+        # A stall that ended in time stays ongoing until later requests confirm its end.
+        is_active = is_ongoing and now_s <= incident.hold.until_s
         track = main.track._replace(series=chart.series, effect=main.effect)
         body["hold"] = hold_json(incident.hold, track, period_s, is_active, incident.id)
     return body

@@ -328,6 +328,18 @@ def test_notification_of_a_stall_is_held_up_to_the_usual_length():
     assert _stalls((300, 45)) == [None]
 
 
+@pytest.mark.parametrize(("now_s", "is_active"), [(325, True), (345, False)])
+def test_hold_of_an_ongoing_stall_is_active_only_until_its_limit(now_s, is_active):
+    spans = Recording()
+    for at in range(now_s):
+        spans.add("web GET", at, 0.3 if 300 <= at < 322 else 0.01)
+
+    [incident] = spans.incidents(now_s)
+
+    assert (incident["status"], incident["hold"]["active"]) == ("ongoing", is_active)
+    assert incident["hold"]["endTimeUnixNano"] is None
+
+
 def test_stalls_in_quick_succession_add_up():
     assert _stalls(*((300 + 200 * n, 25) for n in range(2))) == ["brief_stall"]
     assert _stalls(*((300 + 200 * n, 25) for n in range(5))) == [None]
