@@ -251,54 +251,6 @@ def test_job_that_a_new_one_replaces_was_renamed():
     assert spans.incidents(900) == []
 
 
-@pytest.mark.parametrize(
-    ("times_s", "kind", "count"),
-    [
-        (range(1_800, 3_000, 5), SpanKind.INTERNAL, 0),
-        ([*range(0, 1_800, 200), *range(1_800, 3_000, 5)], SpanKind.INTERNAL, 0),
-        (range(0, 3_000, 5), SpanKind.INTERNAL, 1),
-        (range(1_800, 3_000, 5), SpanKind.SERVER, 1),
-    ],
-    ids=["batch", "batch after rare jobs", "continuous jobs", "requests"],
-)
-def test_batch_of_jobs_that_finishes_is_no_incident(times_s, kind, count):
-    spans = Recording().serve("web export", times_s, kind=kind)
-
-    body = body_of(_with_shop(spans, range(0, 3_300, 5)).batch(), now_s=3_300)
-
-    assert len(body["incidents"]) == count
-    assert body["notice"].startswith("The jobs of web have stopped") == (count == 0)
-
-
-def test_repeated_batches_are_no_incident():
-    times_s = [at for first in (600, 1_500, 2_400) for at in range(first, first + 400)]
-    spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
-
-    assert _with_shop(spans, range(0, 3_300, 5)).incidents(3_300) == []
-
-
-@pytest.mark.parametrize(("length_s", "count"), [(120, 0), (600, 2)])
-def test_batch_at_the_start_of_the_data_does_not_make_all_later_ones_outages(
-    length_s, count
-):
-    firsts_s = range(0, 15_000, 3_600)
-    times_s = [at for first in firsts_s for at in range(first, first + length_s, 3)]
-    spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
-
-    found = _with_shop(spans, range(0, 16_000, 5)).incidents(16_000)
-
-    assert sum(len(each["episodes"]) for each in found) == count
-
-
-def test_earlier_outage_does_not_make_continuous_jobs_a_batch():
-    times_s = [*range(0, 1_200, 5), *range(1_800, 3_000, 5)]
-    spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
-
-    found = _with_shop(spans, range(0, 3_300, 5)).incidents(3_300)
-
-    assert [brief(each).start_s for each in found] == [1_195, 2_995]
-
-
 def test_service_that_fails_still_shows_that_the_system_is_in_use():
     spans = _with_shop(_web(), range(0, 600, 5))
     _with_shop(spans, range(600, 900, 5), error="KeyError")

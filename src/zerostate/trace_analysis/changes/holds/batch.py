@@ -8,7 +8,8 @@ from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.detector.gaps import RECENT_STEPS
 from zerostate.trace_analysis.changes.detector.records import Hold
 from zerostate.trace_analysis.changes.facts import define
-from zerostate.trace_analysis.changes.holds.situation import Situation
+from zerostate.trace_analysis.changes.holds.pauses import LEARNED_S
+from zerostate.trace_analysis.changes.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.changes.measure.summaries import (
     Flag,
     has_flag,
@@ -26,6 +27,9 @@ _REASON: Final = define(
 _MAX_BATCH_S: Final = 3 * 3_600
 """Jobs that have run without a pause for longer than this are a service, not a batch."""
 
+_MAX_SIMILAR_RATIO: Final = 2
+"""Two runs are similar if neither is more than this many times as long as the other."""
+
 
 def judge(situation: Situation) -> Hold | None:
     change = situation.change
@@ -38,9 +42,34 @@ def judge(situation: Situation) -> Hold | None:
         or not _follows_pause(
             situation, is_polling=has_flag(last, Flag.IS_ORPHAN | Flag.IS_POLL).any()
         )
+        or _usually_runs_longer(situation)
     ):
         return None
     return Hold(RULE, _REASON(limit_s=_MAX_BATCH_S), change.alarm_s, is_final=True)
+
+
+def _usually_runs_longer(situation: Situation) -> bool:
+    """Return whether earlier days show a service, which has never finished this soon."""
+    change = situation.change
+    cells = situation.requests(change.start_s - LEARNED_S, change.start_s + 1)
+    if not len(cells):
+        return False
+    lasts_s = np.maximum.accumulate(last_starts_s(cells))
+    gaps_s = cells["start_s"][1:] - lasts_s[:-1]
+    is_pause = gaps_s >= max(PAST_STEP_S, change.wait_s)
+    firsts_s = cells["start_s"][np.append(True, is_pause)]
+    runs_s = lasts_s[np.append(is_pause, True)] - firsts_s
+    earlier_s, length_s = runs_s[:-1], runs_s[-1]
+    if length_s > _MAX_BATCH_S:
+        return True  # The pause was only a brief interruption, such as a restart.
+    is_long = earlier_s > _MAX_BATCH_S
+    is_similar = (earlier_s * _MAX_SIMILAR_RATIO >= length_s) & (
+        earlier_s <= length_s * _MAX_SIMILAR_RATIO
+    )
+    return bool(
+        earlier_s[is_long].sum() > earlier_s[~is_long].sum()
+        and not (is_similar & ~is_long).any()
+    )
 
 
 def _follows_pause(situation: Situation, *, is_polling: object) -> bool:

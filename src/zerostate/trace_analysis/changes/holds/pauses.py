@@ -25,7 +25,7 @@ _SESSIONS: Final = define(
 MIN_NIGHT_S: Final = 4 * 3_600
 """A longer pause is a night or a weekend, which says nothing about the pauses of a day."""
 
-_LEARNED_S: Final = 4 * DAY_S
+LEARNED_S: Final = 4 * DAY_S
 """The time from which pauses are learned. On a Monday, it includes two working days."""
 
 _MIN_PAUSED_SHARE: Final = 0.15
@@ -47,7 +47,7 @@ class Habit(NamedTuple):
 def habit_of(situation: Situation) -> Habit:
     """Return the usual pauses of a service, or none if it normally runs without any."""
     change = situation.change
-    first_s = change.start_s - _LEARNED_S
+    first_s = change.start_s - LEARNED_S
     cells = situation.requests(first_s, change.start_s + 1)
     if change.track.series.operation or not len(cells) or situation.has_lost_probes:
         return Habit()
