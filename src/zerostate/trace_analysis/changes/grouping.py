@@ -26,7 +26,7 @@ from zerostate.trace_analysis.changes.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_GAP_RATIO,
-    MIN_SILENCE_S,
+    MIN_GAP_S,
     ONSET_S,
     QUIET_S,
     STALL_S,
@@ -309,7 +309,7 @@ def _explains_silence(
     has_ended = not any(each.is_open for each in cause.symptoms)
     if has_ended and group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group):
         return False
-    if group.server in waiting and cause.loss.delay_s >= MIN_SILENCE_S:
+    if group.server in waiting and cause.loss.delay_s >= MIN_GAP_S:
         return True  # All its workers wait.
     # Requests that are only slow would still make their calls.
     is_with_onset = group.start_s - cause.start_s <= ONSET_S

@@ -97,7 +97,7 @@ ADOPTION_S: Final = DAY_S
 MAX_IDLE_S: Final = 300
 """An open change without observations for this long has no data."""
 
-MIN_SILENCE_S: Final = 30
+MIN_GAP_S: Final = 30
 MIN_MISSED_SECONDS: Final = 20
 """The shortest gap, and how many of its seconds would normally have had a request.
 Seconds are counted because requests come in bursts."""

@@ -135,7 +135,7 @@ def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | N
 def _longest_usual_s(gaps_s: Array, usual_s: float) -> float:
     """Return the longest gap, without one or two outages that were too early or short for an alarm."""
     is_outlier = gaps_s >= max(
-        thresholds.MIN_SILENCE_S, thresholds.MIN_MISSED_SECONDS * usual_s
+        thresholds.MIN_GAP_S, thresholds.MIN_MISSED_SECONDS * usual_s
     )
     is_habit = np.count_nonzero(is_outlier) >= thresholds.MIN_AFFECTED
     return float(gaps_s[is_habit | ~is_outlier].max(initial=0))
@@ -144,7 +144,7 @@ def _longest_usual_s(gaps_s: Array, usual_s: float) -> float:
 def _shortest_wait_s(usual_s: float, step_s: int) -> float:
     """Return the length of an unusual gap. Shorter ones are for the next finer steps."""
     if step_s == STEP_S:
-        return max(thresholds.MIN_SILENCE_S, thresholds.MIN_MISSED_SECONDS * usual_s)
+        return max(thresholds.MIN_GAP_S, thresholds.MIN_MISSED_SECONDS * usual_s)
     finer_s = thresholds.RESOLUTIONS_S[thresholds.RESOLUTIONS_S.index(step_s) - 1]
     return max(thresholds.MAX_WINDOW_STEPS * finer_s, _MIN_QUIET_MISSED * usual_s)
 

@@ -31,7 +31,7 @@ def advance(changes: Sequence[Change], period: Period) -> list[Change]:
     own, finer = _by_track(changes), _by_track(period.finer)
     for track in dict.fromkeys([*own, *period.traffic.watched()]):
         found = own.get(track, [])
-        with period.problems.isolate("the detection of a silence"):
+        with period.problems.isolate("the detection of missing requests"):
             found = _scan(track, found, finer.get(track, []), period)
         result += found
     return result
@@ -82,7 +82,7 @@ def _long_gaps(
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
     nexts_s = np.append(cells["start_s"][1:], period.until_s)
     gaps_s = nexts_s - lasts_s
-    is_long = gaps_s >= max(thresholds.MIN_SILENCE_S, 2 * period.step_s)
+    is_long = gaps_s >= max(thresholds.MIN_GAP_S, 2 * period.step_s)
     if not (is_long := is_long & (nexts_s >= period.since_s)).any():
         return
     may_be_unusual = may_be_missed_run if track.series.operation else may_be_silence
