@@ -182,6 +182,19 @@ def test_numeric_id_is_named_as_a_value_despite_an_outlier():
     }
 
 
+def test_fault_of_three_tenants_names_them_all():
+    def fields(at):
+        tenant = "abcdef"[at % 6]
+        return {"facts": {"tenant": tenant}} | slow(at in FAULT and tenant in "bdf")
+
+    reason = examine(requests(fields)).reasons["attribute"]
+
+    claim, _, proof = reason.partition(" (")
+    values = claim.removeprefix("The affected requests have tenant = ")
+    assert sorted(values.replace(" or", ",").split(", ")) == ["b", "d", "f"]
+    assert f"({proof}" == _HALVES
+
+
 def test_counter_is_not_named_as_a_size():
     spans = requests(lambda at: {"facts": {"sequence": at**4}} | slow(at in FAULT))
 
