@@ -18,6 +18,7 @@ END_TIMEOUT_S: Final = 30
 RESPONSE_TIMEOUT_S: Final = 60
 """Generous, for loaded machines."""
 
+_READY: Final = b"Everything is ready"
 _METRIC: Final = re.compile(r"(otelcol_\w+?)(?:_total)?\{(.*)\} (\S+)")
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 
@@ -60,18 +61,16 @@ class CollectorProcess:
     def start(self) -> None:
         """Start the Collector and wait until it is ready."""
         with self.log.open("ab") as log:
+            offset_bytes = log.tell()
             self._process = subprocess.Popen(
                 [self._program, "--config", self._file], stdout=log, stderr=log
             )
         deadline = time.monotonic() + START_TIMEOUT_S
-        # The metrics endpoint responds once all components have started.
+        # The metrics endpoint already responds while the components are starting.
         while time.monotonic() < deadline and self._process.poll() is None:
-            try:
-                httpx.get(self._metrics, trust_env=False)
-            except httpx.TransportError:
-                time.sleep(0.05)  # polls another process
-            else:
+            if _READY in self.log.read_bytes()[offset_bytes:]:
                 return
+            time.sleep(0.05)  # polls another process
         pytest.fail(f"the Collector did not start:\n{self.log.read_text()[-2000:]}")
 
     def end(self) -> None:
