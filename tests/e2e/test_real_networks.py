@@ -117,7 +117,9 @@ def test_running_and_queued_tasks_outlast_a_partition(internet):
         return json.loads(alice.run(*words, check=False).stdout)
 
     assert result(long)["receipt"]["outcome"] == "deadline"
-    assert result(queued)["payment"]["verified"]
+    report = result(queued)
+    assert report["payment"], (report, alice.log.read_text(), bob.log.read_text())
+    assert report["payment"]["verified"]
     assert bob.log.read_text().count("accepted task") == 2
 
 

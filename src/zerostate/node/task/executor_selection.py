@@ -173,9 +173,7 @@ class ExecutorSelector:
             progress=task.progress,
             is_first=is_first or task.ballot is not None,
             is_pooled=self._pool(task) is not None,
-            # A node that has never used an executor is more likely to be misconfigured.
-            waits_for_absent=task.submission.waits_for_absent
-            or len(self._parts.history) > 0,
+            waits_for_absent=partial(self._waits_for_absent, task),
             grace_s=task.grace_s,
             trace_wait=partial(self._tracer.trace_queue, task.report.task_id),
         ) as entry:
@@ -213,6 +211,11 @@ class ExecutorSelector:
             )
             pool.finish(task.report.task_id, executor, has_failed=has_failed)
         self.queue.call()
+
+    def _waits_for_absent(self, task: Task) -> bool:
+        # A node that has never used an executor is more likely to be misconfigured. Its
+        # first task may finish while this one is queued, so the result can change.
+        return task.submission.waits_for_absent or len(self._parts.history) > 0
 
     def _on_free_worker(self, task_id: TaskId) -> None:
         self.queue.call_for(task_id)

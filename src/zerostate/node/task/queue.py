@@ -103,7 +103,7 @@ class QueueEntry:
         self.line: Final = line
         self.deadline_s: Final = deadline_s
         self.is_pooled = False
-        self.waits_for_absent = False
+        self.waits_for_absent: Callable[[], bool] = lambda: False
         self._progress = progress
         self._expects_executor = expects_executor
         self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
@@ -132,14 +132,14 @@ class QueueEntry:
 
     def is_retryable(self, error: ZeroStateError) -> bool:
         """Return whether `error` is transient, so that the task should stay queued."""
-        if self.waits_for_absent and _is_absence(error):
+        if self.waits_for_absent() and _is_absence(error):
             return True
         return _is_transient(error, expects_executor=self._expects_executor())
 
     def is_lease_retryable(self, error: ZeroStateError) -> bool:
         """Like `is_retryable`, for an error of the executor that a job's task leased."""
         is_transient = is_no_response(error) or isinstance(error, _STALE_GUILD)
-        is_transient |= self.waits_for_absent and is_disk_refusal(error)
+        is_transient |= self.waits_for_absent() and is_disk_refusal(error)
         is_in_time = trio.current_time() < self.deadline_s
         return is_in_time and (is_transient or self.is_retryable(error))
 
@@ -221,16 +221,17 @@ class TaskQueue:
         progress: Progress,
         is_first: bool = False,
         is_pooled: bool = False,
-        waits_for_absent: bool = False,
+        waits_for_absent: Callable[[], bool] = lambda: False,
         grace_s: float = 0.0,
         trace_wait: TraceWait = lambda _ahead, _reason: nullcontext(),
     ) -> Iterator[QueueEntry]:
         """Enqueue a task for the duration of the context, which should end on assignment.
 
         `needs` are the required capabilities, and `progress` is notified if the task
-        has to wait. `is_first` inserts it at the head of its line. With `waits_for_absent`,
-        or during `grace_s`, it also waits for absent executors. The span of `trace_wait` lasts from the first
-        wait to the end of the context. `is_pooled` marks the task of a job.
+        has to wait. `is_first` inserts it at the head of its line. While
+        `waits_for_absent` returns true, or during `grace_s`, it also waits for absent
+        executors. The span of `trace_wait` lasts from the first wait to the end of the
+        context. `is_pooled` marks the task of a job.
         """
         grace_until_s = trio.current_time() + grace_s
 

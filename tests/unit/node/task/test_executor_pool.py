@@ -153,6 +153,25 @@ async def test_task_waits_out_an_outage_for_its_queue_timeout(
         assert trio.current_time() >= min(75, queue_s)
 
 
+@pytest.mark.parametrize("job", [None, JobPart("j")])
+async def test_task_that_was_queued_before_the_first_result_waits_out_an_outage(
+    autojump_clock, job
+):
+    async def finish_first_task_and_reconnect():
+        await trio.sleep(1)
+        pool.history.record(id_of("only"), "completed")
+        await trio.sleep(75)
+        await pool.world.peers["a"].connect(pool.world.peers["only"].addresses[0])
+
+    async with open_pool(only=WASM) as pool, trio.open_nursery() as nursery:
+        await pool.world.host("only").vanish()
+        nursery.start_soon(finish_first_task_and_reconnect)
+
+        accepted, _ = await pool.find(job=job, queue_s=200)
+
+    assert accepted.assignment.executor == id_of("only")
+
+
 def finish(pool, accepted, task, *, has_failed):
     with pool.selector.at_work(accepted, task):
         accepted.assignment.has_failed = has_failed
