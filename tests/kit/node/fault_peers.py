@@ -120,7 +120,7 @@ class Process:
 
     def __init__(self, peer):
         self.scope, self.has_died = trio.CancelScope(), trio.Event()
-        self.layers = self.methods = None
+        self.layers = self.methods = self.nursery = None
         self._exported, self._buffer = peer.exported, []
         self.provider = RecorderProvider(
             resource={
@@ -213,6 +213,7 @@ class Peer:
             jobs = JobCommands(
                 layers, tasks, NodeTracer(layers.spans.provider), lambda _: None
             )
+            process.nursery = nursery
             process.layers, process.methods = layers, tasks.methods() | jobs.methods()
             start_clean(nursery, layers.debts.run)
             start_clean(nursery, recovery.run)
@@ -224,7 +225,7 @@ class Peer:
 
     async def call(self, method, params, on_progress):
         """Call a control method, with the errors of `ControlClient.call`."""
-        process, outcome = self.process, []
+        process, outcome, connection = self.process, [], trio.CancelScope()
 
         async def progress(stage, text, data=None):
             if on_progress and not process.has_died.is_set():
@@ -232,7 +233,8 @@ class Peer:
 
         async def serve():
             try:
-                outcome.append(await process.methods[method](params, progress))
+                with connection:
+                    outcome.append(await process.methods[method](params, progress))
             except ZeroStateError as exc:
                 code, data = (
                     getattr(exc, "reported_code", exc.code),
@@ -241,13 +243,16 @@ class Peer:
                 outcome.append(
                     ControlError(code, str(exc), json.loads(json.dumps(data)))
                 )
-            nursery.cancel_scope.cancel()
+            waiting.cancel()
 
         if self.is_up:
-            async with trio.open_nursery() as nursery:
-                start_clean(nursery, serve)
-                await process.has_died.wait()
-                nursery.cancel_scope.cancel()
+            with trio.CancelScope() as waiting:
+                # As in a node, the call shares the nursery of the tasks that it starts.
+                start_clean(process.nursery, serve)
+                try:
+                    await process.has_died.wait()
+                finally:
+                    connection.cancel()
         if not outcome or process.has_died.is_set():
             raise NodeNotRunningError("the node is not running")
         if isinstance(outcome[0], ControlError):
