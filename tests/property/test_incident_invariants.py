@@ -183,9 +183,6 @@ def _assert_holds_lapse(body, now_s):
     for hold in body["holds"]:
         assert hold["incident"] in {None, *listed}, hold
         assert not hold["active"] or seconds(hold["untilUnixNano"]) >= now_s, hold
-        # Only a stall is still ongoing after its hold, while its end is being confirmed.
-        if hold["incident"] and not (hold["active"] or hold["endTimeUnixNano"]):
-            assert hold["rule"] == "brief_stall", hold
 
 
 @_seeded()

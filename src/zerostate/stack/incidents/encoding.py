@@ -6,6 +6,7 @@ from zerostate.stack.diagnosis import incident_schemas as schemas
 from zerostate.stack.diagnosis.evidence import reason_json
 from zerostate.trace_analysis.changes.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.changes.episodes import Chart, Example
+from zerostate.trace_analysis.changes.holds import stalls
 from zerostate.trace_analysis.changes.incidents import Incident
 from zerostate.trace_analysis.changes.lifecycle.rounds import Record
 from zerostate.trace_analysis.changes.narration import narrate
@@ -85,12 +86,11 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         },
     }
     if incident.hold:
-        is_ongoing = status is Status.ONGOING
-        period_s = incident.start_s, None if is_ongoing else incident.end_s
-        # A stall that ended in time stays ongoing until later requests confirm its end.
-        is_active = is_ongoing and now_s <= incident.hold.until_s
+        hold = stalls.prolonged(incident.hold, incident, now_s)
+        is_active = status is Status.ONGOING
+        period_s = incident.start_s, None if is_active else incident.end_s
         track = main.track._replace(series=chart.series, effect=main.effect)
-        body["hold"] = hold_json(incident.hold, track, period_s, is_active, incident.id)
+        body["hold"] = hold_json(hold, track, period_s, is_active, incident.id)
     return body
 
 

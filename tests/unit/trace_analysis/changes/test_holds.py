@@ -328,16 +328,18 @@ def test_notification_of_a_stall_is_held_up_to_the_usual_length():
     assert _stalls((300, 45)) == [None]
 
 
-@pytest.mark.parametrize(("now_s", "is_active"), [(325, True), (345, False)])
-def test_hold_of_an_ongoing_stall_is_active_only_until_its_limit(now_s, is_active):
+@pytest.mark.parametrize(("now_s", "is_prolonged"), [(325, False), (345, True)])
+def test_hold_of_a_stall_lasts_until_its_end_is_confirmed(now_s, is_prolonged):
     spans = Recording()
     for at in range(now_s):
         spans.add("web GET", at, 0.3 if 300 <= at < 322 else 0.01)
 
     [incident] = spans.incidents(now_s)
 
-    assert (incident["status"], incident["hold"]["active"]) == ("ongoing", is_active)
-    assert incident["hold"]["endTimeUnixNano"] is None
+    assert (incident["status"], incident["hold"]["active"]) == ("ongoing", True)
+    until_s = seconds(incident["hold"]["untilUnixNano"])
+    assert until_s > now_s
+    assert (until_s > 400) is is_prolonged
 
 
 def test_stalls_in_quick_succession_add_up():

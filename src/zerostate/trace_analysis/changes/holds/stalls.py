@@ -15,6 +15,8 @@ from zerostate.trace_analysis.changes.thresholds import (
 )
 from zerostate.trace_analysis.changes.tracks import DELAYS
 
+_RULE: Final = "brief_stall"
+
 _REASON: Final = define(
     "held_as_brief_stall",
     "Nothing failed{count:?, and {count} earlier stalls ended by themselves}. A stall"
@@ -60,7 +62,7 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
         return _scattered(incident)
     reason = _REASON(count=len(lengths_s), length_s=limit_s)
     until_s = incident.periods_s[-1][0] + limit_s
-    return Hold("brief_stall", reason, until_s, is_listed=True)
+    return Hold(_RULE, reason, until_s, is_listed=True)
 
 
 def _scattered(incident: Incident) -> Hold | None:
@@ -72,8 +74,14 @@ def _scattered(incident: Incident) -> Hold | None:
         return None
     reason = _SCATTERED(count=affected, total=total, limit=MIN_BASELINE)
     # Only further requests can decide it, and those of a quiet service are far apart.
-    until_s = max(incident.end_s + EXPLAINED_S, incident.ongoing_until_s)
-    return Hold("brief_stall", reason, until_s, is_listed=True)
+    return Hold(_RULE, reason, incident.end_s + EXPLAINED_S, is_listed=True)
+
+
+def prolonged(hold: Hold, incident: Incident, now_s: float) -> Hold:
+    """Extend the hold of a stall that has ended in time, until requests confirm that end."""
+    if hold.rule == _RULE and hold.until_s < now_s <= incident.ongoing_until_s:
+        return hold._replace(until_s=incident.ongoing_until_s)
+    return hold
 
 
 def _is_mild(incident: Incident) -> bool:
