@@ -61,14 +61,17 @@ def test_earlier_outage_does_not_make_continuous_jobs_a_batch():
     assert [brief(each).start_s for each in found] == [1_195, 2_995]
 
 
-def _after_runs(*runs_h):
+def _after_runs(*runs_h, every_s=None):
     """Return the notified outages and whether a batch has ended, 3 h after the last run.
 
-    A run is given by its first and last hour. Hour 0 is 08:00 on a Friday.
+    A run is given by its first and last hour. Hour 0 is 08:00 on a Friday. A further
+    job runs at intervals of `every_s`.
     """
     runs_s = [(int(first * _HOUR_S), int(last * _HOUR_S)) for first, last in runs_h]
     times_s = [at for run in runs_s for at in range(*run, 15)]
     now_s = runs_s[-1][1] + 3 * _HOUR_S
+    if every_s:
+        times_s = sorted([*times_s, *range(runs_s[0][0] + 7, now_s, every_s)])
     spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
     _with_shop(spans, range(runs_s[0][0] - _HOUR_S, now_s, 60))
     body = body_of(spans.batch(end_s=now_s), now_s=now_s)
@@ -102,9 +105,34 @@ def test_continuous_worker_is_reported_if_it_dies_after_a_long_outage():
     [
         [(-47, -44.5), (-23, -20.5)],
         [(-47, -39), (-30, -29.25), (-23, -15)],
-        [(-71, -68.5), (-47, -44.5), (-23, -19)],
+        [(-23, -13)],
+        [(-71, -67.5), (-59, -55.5), (-47, -44.25), (-35, -32.25), (-23, -20.25)],
     ],
-    ids=["longer batches", "has finished this soon", "one long batch"],
+    ids=["longer batches", "has finished this soon", "backfill", "mostly batches"],
 )
 def test_run_may_be_a_batch_if_earlier_ones_were(earlier_h):
     assert _after_runs(*earlier_h, (1, 2)) == ([], True)
+
+
+def test_run_that_the_learned_days_cut_short_is_no_batch():
+    days_h = [(24 * day + 1, 24 * day + 5) for day in range(-4, 0)]
+
+    assert _after_runs(*days_h, (1, 3)) == (["web"], False)
+
+
+def test_periodic_job_does_not_join_batches_into_one_run():
+    runs_h = [(-23, -22.5), (1, 1.5)]
+
+    assert _after_runs(*runs_h, every_s=300)[0] == []
+
+
+@pytest.mark.parametrize(("first_s", "count"), [(-13 * _HOUR_S, 1), (-_HOUR_S, 0)])
+def test_restart_of_all_services_does_not_make_a_worker_a_batch(first_s, count):
+    def running_s(end_s, every_s):
+        return [*range(first_s, 200, every_s), *range(400, end_s, every_s)]
+
+    spans = Recording().serve("web export", running_s(3_600, 5), kind=SpanKind.INTERNAL)
+
+    found = _with_shop(spans, running_s(4_500, 10)).incidents(4_500)
+
+    assert [brief(each).start_s for each in found] == [3_595] * count

@@ -7,9 +7,11 @@ import numpy as np
 from zerostate.trace_analysis.changes import thresholds
 from zerostate.trace_analysis.changes.detector.gaps import RECENT_STEPS
 from zerostate.trace_analysis.changes.detector.records import Hold
+from zerostate.trace_analysis.changes.detector.traffic import totals
 from zerostate.trace_analysis.changes.facts import define
 from zerostate.trace_analysis.changes.holds.pauses import LEARNED_S
 from zerostate.trace_analysis.changes.holds.situation import PAST_STEP_S, Situation
+from zerostate.trace_analysis.changes.measure.spans import Array
 from zerostate.trace_analysis.changes.measure.summaries import (
     Flag,
     has_flag,
@@ -26,6 +28,13 @@ _REASON: Final = define(
 
 _MAX_BATCH_S: Final = 3 * 3_600
 """Jobs that have run without a pause for longer than this are a service, not a batch."""
+
+_MIN_LONG_RUNS: Final = 2
+_MIN_SOLE_RUN_S: Final = 12 * 3_600
+"""A single long run may have been a backfill, unless it lasted this long."""
+
+_MIN_BUSY_SHARE: Final = 1 / 3
+"""Jobs at a lower share of the last rate, such as a periodic one, do not prolong a run."""
 
 _MAX_SIMILAR_RATIO: Final = 2
 """Two runs are similar if neither is more than this many times as long as the other."""
@@ -50,26 +59,32 @@ def judge(situation: Situation) -> Hold | None:
 
 def _usually_runs_longer(situation: Situation) -> bool:
     """Return whether earlier days show a service, which has never finished this soon."""
-    change = situation.change
-    cells = situation.requests(change.start_s - LEARNED_S, change.start_s + 1)
-    if not len(cells):
+    runs_s = _run_lengths_s(situation)
+    is_long = runs_s > _MAX_BATCH_S
+    long_s = runs_s[is_long]
+    if len(long_s) < _MIN_LONG_RUNS and long_s.sum() < _MIN_SOLE_RUN_S:
         return False
-    lasts_s = np.maximum.accumulate(last_starts_s(cells))
-    gaps_s = cells["start_s"][1:] - lasts_s[:-1]
-    is_pause = gaps_s >= max(PAST_STEP_S, change.wait_s)
-    firsts_s = cells["start_s"][np.append(True, is_pause)]
-    runs_s = lasts_s[np.append(is_pause, True)] - firsts_s
-    earlier_s, length_s = runs_s[:-1], runs_s[-1]
-    if length_s > _MAX_BATCH_S:
+    if is_long[-1]:
         return True  # The pause was only a brief interruption, such as a restart.
-    is_long = earlier_s > _MAX_BATCH_S
-    is_similar = (earlier_s * _MAX_SIMILAR_RATIO >= length_s) & (
-        earlier_s <= length_s * _MAX_SIMILAR_RATIO
+    length_s, short_s = runs_s[-1], runs_s[:-1][~is_long[:-1]]
+    is_similar = (short_s * _MAX_SIMILAR_RATIO >= length_s) & (
+        short_s <= length_s * _MAX_SIMILAR_RATIO
     )
-    return bool(
-        earlier_s[is_long].sum() > earlier_s[~is_long].sum()
-        and not (is_similar & ~is_long).any()
-    )
+    return bool(long_s.sum() > short_s.sum() and not is_similar.any())
+
+
+def _run_lengths_s(situation: Situation) -> Array:
+    """Return the lengths of the recent periods of work, ending with the one that has stopped."""
+    change = situation.change
+    first_s = (change.start_s - LEARNED_S) // PAST_STEP_S * PAST_STEP_S
+    edges_s = np.arange(first_s, change.start_s + PAST_STEP_S + 1, PAST_STEP_S)
+    weights = totals(situation.requests(first_s, change.start_s + 1), edges_s)
+    is_busy = weights >= _MIN_BUSY_SHARE * PAST_STEP_S / change.usual_gap_s
+    is_busy[-1] = True  # The stop cuts this step short.
+    starts, ends = np.flatnonzero(np.diff(np.r_[0, is_busy, 0])).reshape(-1, 2).T
+    lengths_s = (ends - starts) * PAST_STEP_S
+    # A run that began before these steps may have been longer.
+    return np.asarray(lengths_s[(starts > 0) | (lengths_s > _MAX_BATCH_S)])
 
 
 def _follows_pause(situation: Situation, *, is_polling: object) -> bool:
