@@ -196,6 +196,7 @@ def test_hold_is_not_active_after_it_lapses(seed):
 
 @_seeded()
 @example(seed=575_028)
+@example(seed=2_740_515_002)
 def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     rng = random.Random(seed)
     scenario = draw_scenario(rng, DAYS, ["blog", "billing"])
@@ -230,7 +231,8 @@ def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     ]
     last_s = max(lapses_s, default=pause.end_s + pause.length_s)
     assert last_s <= outage.start_s + 7 * DAY_S, body["holds"]
-    late_s = last_s + lag_s
+    # During a pause of all other requests, the status is rightly `no_data`.
+    late_s = scenario.next_arrival_s("portal", last_s + lag_s) + 2
     later = _imported(scenario, late_s)
     _assert_holds_lapse(later, round(late_s))
     statuses = {each["status"] for each in _reports(later["incidents"], outage)}

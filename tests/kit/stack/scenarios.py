@@ -105,6 +105,11 @@ class Scenario:
         limit = _MAX_SHOP_REQUESTS if system == "shop" else _MAX_REQUESTS
         return max(own_s, self.length_s / limit)
 
+    def next_arrival_s(self, system, first_s):
+        """Return the time of a system's first request from `first_s` on."""
+        times_s = (at_s for at_s, *_ in self._arrivals(system, math.inf))
+        return next(at_s for at_s in times_s if at_s >= first_s)
+
     def recording(self, end_s=None):
         """Return the requests that start before `end_s`, by default the horizon."""
         spans, end_s = Recording(), end_s or self.length_s
