@@ -175,7 +175,8 @@ def assert_levels(fleet, low, high, statistics):
     )
 
 
-# An example takes too long for shrinking.
+# An example takes too long for shrinking: about 2 s of CPU time with ClickHouse.
+@pytest.mark.timeout(3600)
 @settings(phases=[Phase.generate], report_multiple_bugs=False)
 @given(
     fleet=fleets(),
