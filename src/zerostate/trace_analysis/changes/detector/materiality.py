@@ -20,6 +20,11 @@ _MIN_LOGGED: Final = 10
 """The fewest records of a new error, and the factor by which a known one must multiply.
 Anything less is a matter for the error groups."""
 
+_MIN_TAILLESS_COUNT: Final = 50
+"""A step with this many observations almost surely has one of the slowest tenth."""
+
+_MIN_TAILLESS_SHARE: Final = 1 / 3
+
 
 class Suspicion(NamedTuple):
     """An alarm of a track, with the cells of its window, the abnormal ones and its baseline.
@@ -183,7 +188,21 @@ def _is_within_tail(suspicion: Suspicion) -> bool:
         is_heavy or has_flag(usual, Flag.IS_MODEL).any()
     ):
         return False
+    if _is_episode(usual, high_s / 2, suspicion.step_s):
+        return False
     is_certain = (
         suspicion.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
     )
     return not is_certain or _median(slow, "time_s") < 2 * high_s
+
+
+def _is_episode(cells: Array, limit_s: float, step_s: int) -> bool:
+    """Return whether the times above a limit are absent from many steps, unlike a tail.
+
+    They then belong to an earlier slowdown, which came too soon for an alarm of its own.
+    """
+    _, steps = np.unique(cells["start_s"] // step_s, return_inverse=True)
+    counts = np.bincount(steps, cells["count"])
+    has_tail = np.bincount(steps, cells["time_s"] >= limit_s) > 0
+    is_tailless = ~has_tail & (counts >= _MIN_TAILLESS_COUNT)
+    return bool(counts[is_tailless].sum() >= _MIN_TAILLESS_SHARE * counts.sum())
