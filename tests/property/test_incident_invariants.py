@@ -31,6 +31,7 @@ from kit.stack.scenario_variations import (
     VARIATIONS,
     shifted,
     varied,
+    with_earlier_fault,
     with_fault_yesterday,
     with_open_minor_fault,
     with_simultaneous_fault,
@@ -269,6 +270,19 @@ def test_fault_has_its_own_incident_beside_an_earlier_one(variation, seed):
     incidents = _imported(variant)["incidents"]
 
     assert len(incidents) == 2, briefs(incidents)
+
+
+@pytest.mark.parametrize(
+    ("variation", "seed"),
+    [(with_earlier_fault, 269_964), (with_simultaneous_fault, 719)],
+    ids=["slowdown_in_the_first_baseline", "few_requests_of_the_other_services"],
+)
+def test_fault_is_reported_despite_another(variation, seed):
+    _, variant = varied(seed, variation)
+
+    incidents = _imported(variant)["incidents"]
+
+    assert _reports(incidents, variant.faults[0]), briefs(incidents)
 
 
 def _events_during(scenario):

@@ -1,5 +1,6 @@
 """The callers and neighbours of a service whose requests are missing, and their rates."""
 
+import math
 from collections.abc import Callable, Container
 from typing import Final, final
 
@@ -97,9 +98,12 @@ class Surroundings:
     def continues(
         self, series: Container[Series], *, of_successes: bool = False
     ) -> bool:
-        """Return whether series keep half of their rate during the wait."""
-        rates = self.rates(series, of_successes=of_successes)
-        return bool(2 * rates[1:].min() >= rates[0] > 0)
+        """Return whether series keep half of their rate during the wait, up to chance."""
+        usual, *halves = self.rates(series, of_successes=of_successes)
+        # The rate of a few random arrivals may be a standard deviation lower.
+        deviation = math.sqrt(usual / self._change.wait_s)
+        lowest = min(halves)
+        return bool(usual > 0 and lowest > 0 and lowest >= usual / 2 - deviation)
 
 
 def cells_of(
