@@ -98,12 +98,13 @@ class Surroundings:
     def continues(
         self, series: Container[Series], *, of_successes: bool = False
     ) -> bool:
-        """Return whether series keep half of their rate during the wait, up to chance."""
+        """Return whether series keep half of their rate during the wait."""
         usual, *halves = self.rates(series, of_successes=of_successes)
-        # The rate of a few random arrivals may be a standard deviation lower.
+        # In one half, a few random arrivals may fall short by a standard deviation.
         deviation = math.sqrt(usual / self._change.wait_s)
         lowest = min(halves)
-        return bool(usual > 0 and lowest > 0 and lowest >= usual / 2 - deviation)
+        is_steady = lowest > 0 and lowest >= usual / 2 - deviation
+        return bool(is_steady and sum(halves) >= usual > 0)
 
 
 def cells_of(
