@@ -120,6 +120,15 @@ def test_run_that_the_learned_days_cut_short_is_no_batch():
     assert _after_runs(*days_h, (1, 3)) == (["web"], False)
 
 
+def test_worker_is_reported_if_it_dies_while_it_drains_a_backlog():
+    times_s = [*range(-20 * _HOUR_S, -5 * _HOUR_S, 20), *range(0, 1_800, 5)]
+    spans = Recording().serve("web export", times_s, kind=SpanKind.INTERNAL)
+
+    found = _with_shop(spans, range(-20 * _HOUR_S, 3_600, 20)).incidents(3_600)
+
+    assert brief(found[-1])[:3] == ("web", "ongoing", 1_795)
+
+
 def test_periodic_job_does_not_join_batches_into_one_run():
     runs_h = [(-23, -22.5), (1, 1.5)]
 

@@ -33,7 +33,7 @@ _MIN_LONG_RUNS: Final = 2
 _MIN_SOLE_RUN_S: Final = 12 * 3_600
 """A single long run may have been a backfill, unless it lasted this long."""
 
-_MIN_BUSY_SHARE: Final = 1 / 3
+_MIN_BUSY_SHARE: Final = 0.1
 """Jobs at a lower share of the last rate, such as a periodic one, do not prolong a run."""
 
 _MAX_SIMILAR_RATIO: Final = 2
