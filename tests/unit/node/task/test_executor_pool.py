@@ -118,7 +118,10 @@ async def test_task_fails_without_a_suitable_executor(
 ):
     async with open_pool(other=offer) as pool:
         with pytest.raises(error, match=message):
-            await pool.find()
+            await pool.find(queue_s=600)
+        assert trio.current_time() < 600, (
+            "a new node does not wait for its queue timeout"
+        )
 
 
 async def test_idle_guild_is_dissolved_and_formed_again(autojump_clock):

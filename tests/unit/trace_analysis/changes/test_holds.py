@@ -337,6 +337,7 @@ def test_hold_of_a_stall_lasts_until_its_end_is_confirmed(now_s, is_prolonged):
     [incident] = spans.incidents(now_s)
 
     assert (incident["status"], incident["hold"]["active"]) == ("ongoing", True)
+    assert incident["hold"]["endTimeUnixNano"] is None
     until_s = seconds(incident["hold"]["untilUnixNano"])
     assert until_s > now_s
     assert (until_s > 400) is is_prolonged

@@ -226,6 +226,15 @@ def test_heavy_tail_of_seconds_must_be_doubled(time_s, count):
     assert len(_requests(range(0, 400, 2), time_of).incidents(410)) == count
 
 
+def test_heavy_tail_of_a_busy_endpoint_is_no_earlier_slowdown():
+    spans = Recording()
+    for number in range(6 * 200):
+        at = number / 6
+        spans.add("web GET", at, 3.5 if at >= 120 else 0.3 if number % 8 else 2)
+
+    assert spans.incidents(210) == []
+
+
 def test_enabling_tail_sampling_is_no_incident():
     spans = Recording()
     for at in range(600):
