@@ -188,7 +188,7 @@ def _is_within_tail(suspicion: Suspicion) -> bool:
         is_heavy or has_flag(usual, Flag.IS_MODEL).any()
     ):
         return False
-    if _is_episode(usual, high_s / 2, suspicion.step_s):
+    if _is_concentrated(usual, high_s / 2, suspicion.step_s):
         return False
     is_certain = (
         suspicion.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
@@ -196,7 +196,7 @@ def _is_within_tail(suspicion: Suspicion) -> bool:
     return not is_certain or _median(slow, "time_s") < 2 * high_s
 
 
-def _is_episode(cells: Array, limit_s: float, step_s: int) -> bool:
+def _is_concentrated(cells: Array, limit_s: float, step_s: int) -> bool:
     """Return whether the times above a limit are absent from many steps, unlike a tail.
 
     They then belong to an earlier slowdown, which came too soon for an alarm of its own.
