@@ -10,7 +10,8 @@ file and syncs it. No durable server can be faster or cheaper on this disk.
 
 The warm-up fills almost two memtables. The measurement fills a whole number of
 them, and CPU time is counted until the server is idle, so it includes sealing. The
-senders share the machine with the server, which lowers the throughput of both servers.
+stack evaluates no incidents; see `ingestion_only.py`. The senders share the machine with
+the server, which lowers the throughput of both servers.
 """
 
 import argparse
@@ -169,11 +170,12 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.rows) - set(ROWS):
         parser.error(f"unknown rows: {', '.join(sorted(unknown))}")
-    launchers = {"stack": running_stack}
+    stack = partial(running_stack, evaluates_incidents=False)
+    launchers = {"stack": stack}
     if options.jaeger:
         launchers["Jaeger"] = partial(running_jaeger, options.jaeger)
     if options.plain:
-        launchers["plain"] = partial(running_stack, ZEROSTATE_COMPILED="0")
+        launchers["plain"] = partial(stack, ZEROSTATE_COMPILED="0")
     recording = chosen_recording(options)
     for row in options.rows or DEFAULT_ROWS:
         workload, senders, sender = ROWS[row]

@@ -5,10 +5,8 @@
 
 Each service has a persistent connection and sends a batch every `PERIOD_S` seconds, the SDK
 default. Like an SDK, it retries after a rejection or a disconnect; when the export
-times out,
-its spans count as lost. The query API is polled once a second meanwhile. All services
-run in
-this process, which shares the machine with the stack.
+times out, its spans count as lost. The query API is polled once a second meanwhile. All
+services run in this process, which shares the machine with the stack.
 
 With ``burst``, senders export very large requests at once and retry until all are stored.
 Each row starts a new stack and reports its peak resident memory (``VmHWM``).

@@ -19,6 +19,8 @@ IDLE_S = 0.3
 
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
+INGESTION_ONLY = Path(__file__).with_name("ingestion_only.py")
+
 
 @dataclass(frozen=True)
 class Server:
@@ -47,13 +49,22 @@ def cpu_when_idle_s(pid: int) -> float:
 
 @contextmanager
 def running_stack(
-    checkout: Path | None = None, /, directory: Path | None = None, **variables: str
+    checkout: Path | None = None,
+    /,
+    directory: Path | None = None,
+    *,
+    evaluates_incidents: bool = True,
+    **variables: str,
 ) -> Iterator[Server]:
     """Run a stack with additional environment variables, by default on an empty store.
 
     Another `checkout` runs in its own virtual environment if it has one, or else in this one.
     """
     python = sys.executable
+    # -P keeps the names of the benchmarks from hiding installed modules.
+    program = (
+        ["-m", "zerostate.stack"] if evaluates_incidents else ["-P", INGESTION_ONLY]
+    )
     if checkout:
         variables |= {"PYTHONPATH": str(checkout / "src")}
         if (own := checkout / ".venv/bin/python").exists():
@@ -62,7 +73,7 @@ def running_stack(
         data = directory or empty
         ports = ["--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0", "--ready-json"]
         with subprocess.Popen(
-            [python, "-m", "zerostate.stack", "--data", data, *ports],
+            [python, *program, "--data", data, *ports],
             stdout=subprocess.PIPE,
             text=True,
             env={**os.environ, **variables},

@@ -1,14 +1,12 @@
 """CPU overhead of tail sampling: `python benchmarks/tail_sampling.py`.
 
-Three stacks receive `SPANS_PER_S` in alternation. The first has no sampler, the second
-samples
-failed and slow traces and 10% of the rest, and the third buffers and then samples
-everything.
+Three stacks receive `SPANS_PER_S` in alternation, and evaluate no incidents. The first has
+no sampler, the second samples failed and slow traces and 10% of the rest, and the third
+buffers and then samples everything.
+
 Each trace has 8 spans, and 1 in 64 has an error. CPU time is the stack's, until every
-trace is
-decided and written; ratios are to the first stack in the same round. Finally, a sample
-of the
-failed traces is checked for completeness.
+trace is decided and written; ratios are to the first stack in the same round. Finally, a
+sample of the failed traces is checked for completeness.
 """
 
 import http.client
@@ -24,6 +22,7 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -160,14 +159,15 @@ def peak_mib(pid: int) -> int:
 
 def stacks(resources: ExitStack) -> Iterator[tuple[str, Server]]:
     directory = Path(resources.enter_context(tempfile.TemporaryDirectory()))
-    yield "all stored", resources.enter_context(running_stack())
+    launch = partial(running_stack, evaluates_incidents=False)
+    yield "all stored", resources.enter_context(launch())
     for name, policies in (
         ("some sampled", SELECTIVE_POLICIES),
         ("all sampled", KEEP_ALL_POLICY),
     ):
         path = directory / f"{name}.yaml"
         path.write_text(CONFIGURATION % (WAIT_S, policies))
-        yield name, resources.enter_context(running_stack(ZEROSTATE_CONFIG=str(path)))
+        yield name, resources.enter_context(launch(ZEROSTATE_CONFIG=str(path)))
 
 
 def main() -> None:
