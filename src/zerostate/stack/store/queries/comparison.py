@@ -1,6 +1,6 @@
 """TraceQL's ``compare()``: value frequencies in a selection and its baseline."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
@@ -16,8 +16,15 @@ from zerostate.stack.store.evaluation.series import (
     count_values,
 )
 from zerostate.stack.store.evaluation.structure import TraceTree
-from zerostate.stack.store.model.records import SeriesQuery
+from zerostate.stack.store.model.records import Label, SeriesQuery
 from zerostate.stack.store.model.sampling_weight import weight_of
+from zerostate.stack.store.queries.attribute_rows import (
+    KEY,
+    NUMBER,
+    TEXT,
+    AttributeRows,
+    as_attribute_rows,
+)
 from zerostate.stack.store.queries.backend import (
     SPANS,
     BackendSnapshot,
@@ -35,12 +42,14 @@ from zerostate.stack.store.queries.points import (
     weight_columns,
 )
 from zerostate.stack.store.queries.range_sample import SpanKey
-from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
+from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Scope, Type
 from zerostate.units import NS_PER_US
 
 _SELECTED: Final = exp.column("selected")
 _FIELD: Final = exp.column("field_index")
 _OWN: Final = "own_"
+_COUNT_COLUMNS: Final = 4
+"""The columns of `_top_values` between the field and its value."""
 
 MAX_FEW_SPANS: Final = 10_000
 """Maximum number of spans that are compared in Python. SQL needs several statements,
@@ -50,6 +59,12 @@ _MAX_BATCH_FIELDS: Final = 8
 _MAX_BATCH_VALUES: Final = 500_000
 """Fields share a statement within these limits. A small selection spends most of a statement
 on finding its spans, whereas the distinct values of a large one fill the memory."""
+
+_RARE_SHARE: Final = 0.125
+_MIN_RARE_ATTRIBUTES: Final = 8
+"""A field costs time for every span, whether or not the span has it. If this many attributes
+occur in at most this share of the spans, they are read as rows instead. That costs more
+for each value, but nothing for an absent one."""
 
 _LOAD_SPANS: Final = 500
 """Spans loaded at a time, which may have long values."""
@@ -131,40 +146,114 @@ def compare_points(
 
     The top values are selected in SQL, so that the rest are never transferred.
     """
+    columns = {_SELECTED.name: Column(compare.selection.condition, Type.BOOLEAN)}
+    columns |= weight_columns(query)
+    source = as_attribute_rows(spans)
+    rare = _rare_attributes(source, fields) if source else set()
+    common = [field for field in fields if field not in rare]
+    yield from _compare_fields(spans, compare, common, columns, query)
+    if source and rare:
+        statement = _top_values(compare, query, _counted_rows(compare, query))
+        for keys in _key_batches(source, rare):
+            rows = source.attribute_rows(keys, statement, columns)
+            yield from _attribute_points(rows, query)
+
+
+def _compare_fields(
+    spans: Selection,
+    compare: Compare,
+    fields: Sequence[Attribute | Field],
+    base: Columns,
+    query: SeriesQuery,
+) -> Iterator[Point]:
     field_columns = [
         label_columns(field, number) for number, field in enumerate(fields)
     ]
     # Use the same columns in every statement, so that selections can cache them.
-    columns = {_SELECTED.name: Column(compare.selection.condition, Type.BOOLEAN)}
-    columns |= weight_columns(query)
+    columns = dict(base)
     for group in field_columns:
         columns |= group
     count = sum(row[0] for row in spans.rows(select("count(*)").from_(SPANS), columns))
     size = max(1, min(_MAX_BATCH_FIELDS, _MAX_BATCH_VALUES // max(1, count)))
     for first in range(0, len(fields), size):
         batch = fields[first : first + size]
-        statement = _statement(compare, query, field_columns[first : first + size])
+        counted = _counted(compare, query, field_columns[first : first + size])
         candidates = spans
         if len(batch) == 1 and isinstance(batch[0], Attribute):
             candidates = spans.with_attribute(batch[0])
-        yield from _points(candidates.rows(statement, columns), batch, query)
+        rows = candidates.rows(_top_values(compare, query, counted), columns)
+        yield from _field_points(rows, batch, query)
 
 
-def _points(
+def _rare_attributes(
+    source: AttributeRows, fields: Sequence[Attribute | Field]
+) -> set[Attribute]:
+    """Return the attributes to read as rows."""
+    attributes = [
+        field
+        for field in fields
+        if isinstance(field, Attribute) and field.scope is Scope.SPAN
+    ]
+    if len(attributes) < _MIN_RARE_ATTRIBUTES:
+        return set()
+    counts = source.key_counts
+    rare = {
+        attribute
+        for attribute in attributes
+        if 0 < counts.by_key.get(attribute.name, 0) <= counts.spans * _RARE_SHARE
+    }
+    return rare if len(rare) >= _MIN_RARE_ATTRIBUTES else set()
+
+
+def _key_batches(
+    source: AttributeRows, attributes: Iterable[Attribute]
+) -> Iterator[set[str]]:
+    counts = source.key_counts
+    # A field that every span has needs as much memory.
+    max_values = max(counts.spans, _MAX_BATCH_VALUES)
+    keys: set[str] = set()
+    values = 0
+    for key in sorted(attribute.name for attribute in attributes):
+        if keys and values + counts.by_key[key] > max_values:
+            yield keys
+            keys, values = set(), 0
+        keys.add(key)
+        values += counts.by_key[key]
+    yield keys
+
+
+def _field_points(
     rows: Iterable[tuple[Any, ...]],
     fields: Sequence[Attribute | Field],
     query: SeriesQuery,
 ) -> Iterator[Point]:
-    """Convert the result of `_statement` for `fields`."""
+    """Convert the top values of `_counted`."""
     names = list(map(str, fields))
     widths = (len(label_columns(field, 0)) for field in fields)
     offsets = list(accumulate(widths, initial=0))
-    for start_ns, is_selected, index, total, count, *values in rows:
-        step = (start_ns - query.start_ns) // query.step_ns
-        group = SELECTION if is_selected else BASELINE
-        label = pop_label(fields[index], values[offsets[index] :])
-        yield step, ((META, group), (names[index], label)), float(count)
-        yield step, ((META, group + TOTAL), (names[index], None)), float(total)
+    for index, *row in rows:
+        label = pop_label(fields[index], row[_COUNT_COLUMNS + offsets[index] :])
+        yield from _points(row, names[index], label, query)
+
+
+def _attribute_points(
+    rows: Iterable[tuple[Any, ...]], query: SeriesQuery
+) -> Iterator[Point]:
+    """Convert the top values of `_counted_rows`."""
+    for key, *row in rows:
+        attribute = Attribute(Scope.SPAN, key)
+        label = pop_label(attribute, row[_COUNT_COLUMNS:])
+        yield from _points(row, str(attribute), label, query)
+
+
+def _points(
+    row: Sequence[Any], name: str, label: Label, query: SeriesQuery
+) -> Iterator[Point]:
+    start_ns, is_selected, total, count = row[:_COUNT_COLUMNS]
+    step = (start_ns - query.start_ns) // query.step_ns
+    group = SELECTION if is_selected else BASELINE
+    yield step, ((META, group), (name, label)), float(count)
+    yield step, ((META, group + TOTAL), (name, None)), float(total)
 
 
 def _is_selected(compare: Compare) -> exp.Expr:
@@ -192,26 +281,38 @@ def _counted(
         for index, names in enumerate(field_columns)
         for name in names
     }
+    counted = _count_by(compare, query, _FIELD, own)
+    return counted.join(numbers.subquery("fields"), join_type="cross")
+
+
+def _counted_rows(compare: Compare, query: SeriesQuery) -> exp.Select:
+    """Return the equivalent of `_counted` for `AttributeRows.attribute_rows`."""
+    key = exp.alias_(exp.column(KEY), _FIELD.name)
+    own = {"text": exp.column(TEXT), "number": exp.column(NUMBER)}
+    return _count_by(compare, query, key, own)
+
+
+def _count_by(
+    compare: Compare, query: SeriesQuery, field: exp.Expr, own: Mapping[str, exp.Expr]
+) -> exp.Select:
     return (
         select(
             exp.alias_(step_start(query), "step"),
             _is_selected(compare),
-            _FIELD,
+            field,
             *(exp.alias_(value, _OWN + name) for name, value in own.items()),
             exp.alias_(span_count(query), "spans"),
         )
         .from_(SPANS)
-        .join(numbers.subquery("fields"), join_type="cross")
         .where(exp.or_(*map(not_null, own.values())))
         .group_by(*group_by_ordinals(3 + len(own)))
     )
 
 
-def _statement(
-    compare: Compare, query: SeriesQuery, field_columns: Sequence[Iterable[str]]
-) -> exp.Query:
-    counted = _counted(compare, query, field_columns)
-    values = [exp.column(_OWN + name) for names in field_columns for name in names]
+def _top_values(compare: Compare, query: SeriesQuery, counted: exp.Select) -> exp.Query:
+    values = [
+        exp.column(name) for name in counted.named_selects if name.startswith(_OWN)
+    ]
     step, group, size = map(exp.column, ("step", "chosen", "spans"))
     # Rank by the count over all steps. A single step needs no window sum.
     weight = size if query.step_count == 1 else _sum_over(size, group, _FIELD, *values)
@@ -227,7 +328,7 @@ def _statement(
         order=exp.Order(expressions=[heaviest, *values]),
     )
     return (
-        select("step", "chosen", _FIELD, "total", "spans", *values)
+        select(_FIELD, "step", "chosen", "total", "spans", *values)
         .from_(weighed.subquery("weighed"))
         .qualify(rank <= compare.top)
         # Otherwise each window sum would recompute the counts.

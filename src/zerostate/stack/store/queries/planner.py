@@ -222,10 +222,14 @@ class TraceLevelSelection:
     def rows(
         self, statement: exp.Query, columns: Columns = NO_COLUMNS
     ) -> list[tuple[Any, ...]]:
+        return table_rows(self.selected(columns), statement)
+
+    def selected(self, columns: Columns) -> pa.Table:
+        """Return the `STRUCTURE_COLUMNS` and `columns` of the matching spans."""
         key = tuple(columns.items())
         if key not in self._cache:
             self._cache[key] = self._select(columns)
-        return table_rows(self._cache[key], statement)
+        return self._cache[key]
 
     def present_attributes(
         self, attributes: Iterable[Attribute]

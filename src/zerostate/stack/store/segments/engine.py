@@ -140,11 +140,12 @@ class Engine:
         query: exp.Query,
         deadline_s: float,
         computed: Mapping[str, exp.Expr],
+        *,
+        others: Sequence[Segment] = (),
     ) -> pa.Table:
-        with self._prepare(segments, condition, query, deadline_s, computed, ()) as (
-            cursor,
-            text,
-        ):
+        with self._prepare(
+            segments, condition, query, deadline_s, computed, others
+        ) as (cursor, text):
             return cursor.sql(text).to_arrow_table()
 
     @contextmanager

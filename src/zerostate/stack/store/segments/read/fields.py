@@ -5,7 +5,6 @@ span can also have several events and links, so these values are all treated as 
 lists.
 """
 
-import itertools
 from collections.abc import Callable, Sequence
 from functools import cache
 from json.encoder import encode_basestring
@@ -31,14 +30,25 @@ from zerostate.stack.store.segments.format.columns import (
     attribute_key,
     column_name,
 )
-from zerostate.stack.store.segments.format.json_text import (
-    key_text,
-)
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.format.segment_metadata import (
     Listing,
     SegmentLabels,
+)
+from zerostate.stack.store.segments.read.json_sql import (
+    SCALARS,
+    any_of,
+    as_type,
+    elements,
+    first_item,
+    first_scalar,
+    for_each,
+    is_type,
+    member_if_named,
+    nested_members,
+    or_false,
+    struct_field,
 )
 from zerostate.stack.store.segments.read.resource_lookup import OriginLookups
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
@@ -51,13 +61,6 @@ _SUFFIXES: Final = {
     Type.INTEGER: "i",
     Type.BOOLEAN: "b",
 }
-_JSON_TYPES: Final = {
-    Type.STRING: ("VARCHAR",),
-    Type.NUMBER: ("UBIGINT", "BIGINT", "DOUBLE"),
-    Type.INTEGER: ("UBIGINT", "BIGINT"),
-    Type.BOOLEAN: ("BOOLEAN",),
-}
-_SCALARS: Final = (Type.STRING, Type.NUMBER, Type.BOOLEAN)
 SCOPE_FIELDS: Final = {
     Intrinsic.INSTRUMENTATION_NAME: "name",
     Intrinsic.INSTRUMENTATION_VERSION: "version",
@@ -98,7 +101,7 @@ class SegmentFields:
                 by_name = exp.or_(_has_no_parent(), test(exp.convert(1)))
                 return exp.and_(by_name, test(values))
             is_list = field.intrinsic in _LISTS
-            return _any_of(values, test) if is_list else _or_false(test(values))
+            return any_of(values, test) if is_list else or_false(test(values))
         if field.scope is Scope.ANY:
             own, shared = _scoped(field)
             return (
@@ -106,11 +109,11 @@ class SegmentFields:
                 .when(self.has(own), self.any(own, kind, test))
                 .else_(self.any(shared, kind, test))
             )
-        terms = [_or_false(test(column)) for column in self._typed(field, kind)]
+        terms = [or_false(test(column)) for column in self._typed(field, kind)]
         terms += [
-            _any_of(
+            any_of(
                 values,
-                lambda item: exp.and_(_is_type(item, kind), test(_value(item, kind))),
+                lambda item: exp.and_(is_type(item, kind), test(as_type(item, kind))),
             )
             for values in self._json(field)
         ]
@@ -119,14 +122,14 @@ class SegmentFields:
     def has(self, field: Attribute | Field) -> exp.Expr:
         if isinstance(field, Field):
             return self.any(field, _kind(field), not_null)
-        return exp.or_(*(self.any(field, kind, not_null) for kind in _SCALARS))
+        return exp.or_(*(self.any(field, kind, not_null) for kind in SCALARS))
 
     def first_value(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         if isinstance(field, Field):
             if kind is not _kind(field):
                 return exp.null()
             value = self._intrinsic(field.intrinsic)
-            return _first(value) if field.intrinsic in _LISTS else value
+            return first_item(value) if field.intrinsic in _LISTS else value
         if field.scope is Scope.ANY:
             own, shared = _scoped(field)
             return (
@@ -136,7 +139,7 @@ class SegmentFields:
             )
         candidates = [
             *self._typed(field, kind),
-            *(_first_scalar(values, kind) for values in self._json(field)),
+            *(first_scalar(values, kind) for values in self._json(field)),
         ]
         if len(candidates) > 1:
             return exp.func("coalesce", *candidates)
@@ -145,7 +148,7 @@ class SegmentFields:
     def of_items(self, sql: exp.Expr, scope: Scope, where: exp.Expr) -> exp.Expr:
         column, item = exp.column(f"{scope}s"), exp.to_identifier("item")
         test = substitute(where, {column: exp.Array(expressions=[item])})
-        return substitute(sql, {column: _for_each(item, item, column, test)})
+        return substitute(sql, {column: for_each(item, item, column, test)})
 
     def mentions(self, text: str) -> exp.Expr:
         needle = text.lower()
@@ -167,8 +170,8 @@ class SegmentFields:
         terms.append(_contains(exp.column(OVERFLOW), escaped))
         item = exp.to_identifier("one")
         terms.append(
-            _any_of(
-                _for_each(item, item, exp.column("events")),
+            any_of(
+                for_each(item, item, exp.column("events")),
                 lambda event: exp.or_(
                     _contains(
                         call("struct_extract", event, exp.convert("name")), needle
@@ -180,7 +183,7 @@ class SegmentFields:
                 ),
             )
         )
-        return _or_false(exp.or_(*terms))
+        return or_false(exp.or_(*terms))
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
         return TagFilter(tag).condition(self._segments)
@@ -246,22 +249,22 @@ class SegmentFields:
         if lookup := self._lookups.get(scope):
             if lookup.can_resolve(name) or name == _SERVICE:
                 return []
-            return [_elements(_member_if_named(lookup.column, name, "attributes"))]
+            return [elements(member_if_named(lookup.column, name, "attributes"))]
         match scope:
             case Scope.EVENT if self._may_contain(
                 name, lambda labels: labels.event_keys
             ):
-                return [_nested("events", name)]
+                return [nested_members("events", name)]
             case Scope.LINK if self._may_contain(name, lambda labels: labels.link_keys):
-                return [_nested("links", name)]
+                return [nested_members("links", name)]
             case Scope.SPAN:
                 return self._json_of_span(name)
         return []
 
     def _json_of_span(self, name: str) -> list[exp.Expr]:
-        lists = [_elements(column) for column in self._column(name, "j")]
+        lists = [elements(column) for column in self._column(name, "j")]
         if self._may_contain(name, lambda labels: labels.rest_keys):
-            lists.append(_elements(_member_if_named(OVERFLOW, name)))
+            lists.append(elements(member_if_named(OVERFLOW, name)))
         return lists
 
     def _may_contain(
@@ -278,7 +281,7 @@ def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:
 def _contains(value: exp.Expr, text: str) -> exp.Expr:
     """Return a non-null, case-insensitive test for the lower-case substring `text`."""
     lowered = exp.func("lower", exp.cast(value, "VARCHAR"))
-    return _or_false(call("contains", lowered, exp.convert(text)))
+    return or_false(call("contains", lowered, exp.convert(text)))
 
 
 def _scoped(field: Attribute) -> tuple[Attribute, Attribute]:
@@ -295,16 +298,17 @@ def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
     column, item = exp.column, exp.to_identifier("one")
     start = exp.cast(column("start_ns"), "HUGEINT")
     of_event = {
-        Intrinsic.EVENT_NAME: _field(item, "name"),
-        Intrinsic.EVENT_TIME: exp.cast(_field(item, "time_ns"), "HUGEINT") - start,
+        Intrinsic.EVENT_NAME: struct_field(item, "name"),
+        Intrinsic.EVENT_TIME: exp.cast(struct_field(item, "time_ns"), "HUGEINT")
+        - start,
     }
     of_link = {
-        Intrinsic.LINK_SPAN_ID: _hex(_field(item, "span_id")),
-        Intrinsic.LINK_TRACE_ID: _hex(_field(item, "trace_id")),
+        Intrinsic.LINK_SPAN_ID: _hex(struct_field(item, "span_id")),
+        Intrinsic.LINK_TRACE_ID: _hex(struct_field(item, "trace_id")),
     }
     for name, values in (("events", of_event), ("links", of_link)):
         if intrinsic in values:
-            return _for_each(values[intrinsic], item, column(name))
+            return for_each(values[intrinsic], item, column(name))
     kinds, codes = (exp.convert(max(enum)) for enum in (SpanKind, StatusCode))
     return {
         Intrinsic.DURATION: call("greatest", column("duration_ns"), exp.convert(0)),
@@ -346,95 +350,9 @@ def _text_in_scope(name: str) -> exp.Expr:
     return _or_empty(text)
 
 
-def _member(text: exp.Expr, key: str, *parents: str) -> exp.Expr:
-    """Extract an object member with a JSON Pointer, which can express any key."""
-    key = "$" + key if key.startswith("$") else key
-    escaped = key.replace("~", "~0").replace("/", "~1")
-    return call("json_extract", text, exp.convert("/" + "/".join((*parents, escaped))))
-
-
-def _member_if_named(column: str, key: str, *parents: str) -> exp.Expr:
-    """Like `_member`, with a substring test that avoids parsing the JSON of most rows."""
-    text, name = exp.column(column), exp.convert(f"{key_text(key)}:")
-    return exp.case().when(call("contains", text, name), _member(text, key, *parents))
-
-
-def _nested(column: str, key: str) -> exp.Expr:
-    item = exp.to_identifier("one")
-    each = _elements(_member(_field(item, "attributes"), key))
-    return call("flatten", _for_each(each, item, exp.column(column)))
-
-
-def _elements(value: exp.Expr) -> exp.Expr:
-    """Return the elements of a JSON array, or any other JSON value as a list of one.
-
-    A comprehension gives `value` a name. DuckDB would evaluate each mention of it
-    separately, and retain the parsed documents of each.
-    """
-    item = exp.to_identifier("member")
-    is_array = call("json_type", item).eq("ARRAY")
-    elements = (
-        exp.case()
-        .when(is_array, exp.cast(item.copy(), "JSON[]", dialect="duckdb"))
-        .else_(exp.Array(expressions=[item.copy()]))
-    )
-    single = exp.Array(expressions=[value])
-    return _first(_for_each(elements, item, single, not_null(item)))
-
-
-def _is_type(value: exp.Expr, *kinds: Type) -> exp.Expr:
-    names = itertools.chain(*(_JSON_TYPES.get(kind, ()) for kind in kinds))
-    return call("json_type", value).isin(*names)
-
-
-def _value(value: exp.Expr, kind: Type) -> exp.Expr:
-    if kind is Type.STRING:
-        return call("json_extract_string", value, exp.convert("$"))
-    # DuckDB may also cast values of other types, although the result is unused.
-    kind_name = "BOOLEAN" if kind is Type.BOOLEAN else "DOUBLE"
-    return exp.TryCast(this=value.copy(), to=exp.DataType.build(kind_name))
-
-
-def _any_of(values: exp.Expr, test: Test) -> exp.Expr:
-    item = exp.to_identifier("found")
-    matching = _for_each(exp.convert(1), item, values, test(item))
-    return _or_false(call("len", matching) > 0)
-
-
-def _for_each(
-    value: exp.Expr,
-    item: exp.Identifier,
-    iterable: exp.Expr,
-    test: exp.Expr | None = None,
-) -> exp.Expr:
-    each = exp.Comprehension(
-        this=value, expression=item, iterator=iterable, condition=test
-    )
-    return exp.Array(expressions=[each])
-
-
-def _first_scalar(values: exp.Expr, kind: Type) -> exp.Expr:
-    """Return the first scalar in a list of JSON values, or null if it is of another type."""
-    item = exp.to_identifier("plain")
-    typed = exp.case().when(_is_type(item, kind), _value(item, kind))
-    return _first(_for_each(typed, item, values, _is_type(item, *_SCALARS)))
-
-
-def _first(values: exp.Expr) -> exp.Expr:
-    return call("list_extract", values, exp.convert(1))
-
-
-def _field(struct: exp.Identifier, name: str) -> exp.Expr:
-    return exp.Dot(this=struct.copy(), expression=exp.to_identifier(name))
-
-
 def _hex(value: exp.Expr) -> exp.Expr:
     return exp.func("lower", call("hex", value))
 
 
 def _or_empty(text: exp.Expr) -> exp.Expr:
     return exp.func("coalesce", text, exp.convert(""))
-
-
-def _or_false(condition: exp.Expr) -> exp.Expr:
-    return exp.func("coalesce", condition, exp.false())

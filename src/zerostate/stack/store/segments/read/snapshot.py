@@ -7,13 +7,12 @@ from collections.abc import (
     Hashable,
     Iterable,
     Iterator,
-    Mapping,
     Sequence,
 )
 from dataclasses import dataclass, field, replace
-from functools import cached_property, partial
+from functools import partial
 from itertools import takewhile
-from typing import Any, Final, Self
+from typing import Final, Self
 
 import numpy as np
 import pyarrow as pa
@@ -30,34 +29,26 @@ from zerostate.stack.store.aggregates.span_metrics import (
     OperationMetrics,
 )
 from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize
-from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.evaluation.matching import overlapping
 from zerostate.stack.store.model.records import Operation, Trace, TraceQuery
 from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
-    NO_COLUMNS,
     SPANS,
     BackendSelection,
-    Columns,
     Dialect,
     Measure,
     Summarise,
     TooManySpansError,
-    empty_spans_table,
-    referenced_columns,
-    references_clients,
 )
-from zerostate.stack.store.queries.expressions import compile_column
 from zerostate.stack.store.queries.titles import EntryRow
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
-from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.store.segments.read.newest_traces import SimpleFilter
-from zerostate.stack.store.segments.read.present_attributes import present_attributes
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import SegmentCache
+from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.read.span_lookup import (
     SpanLookup,
@@ -83,103 +74,6 @@ _MIN_SLICE_SPANS: Final = 10_000
 """Smaller segments share a slice, so that a small store is sampled uniformly."""
 
 _RESOURCES: Final = select("resource").distinct().from_(SPANS)
-
-
-@dataclass(frozen=True)
-class SegmentSpans:
-    stored: "Snapshot"
-    segments: tuple[Segment, ...]
-    make_condition: Callable[[], exp.Expr | None]
-    simple: SimpleFilter | None = None
-    """The equivalent of the condition, if it has one."""
-
-    @cached_property
-    def condition(self) -> exp.Expr | None:
-        return self.make_condition()
-
-    def newest_traces(self, limit: int) -> list[tuple[bytes, int]] | None:
-        tables = {}
-        for segment in self.segments:
-            check_deadline(self.stored.deadline_s)
-            if self.simple is None or (table := self.stored.decoded(segment)) is None:
-                return None
-            tables[segment] = table
-        return self.simple.newest(tables, limit) if self.simple and tables else None
-
-    @property
-    def last_start_ns(self) -> int:
-        return max(segment.last_start_ns for segment in self.segments)
-
-    def rows(
-        self, query: exp.Query, columns: Columns = NO_COLUMNS
-    ) -> list[tuple[Any, ...]]:
-        if not self.segments:
-            return []
-        compile_column = self._computed(
-            referenced_columns(columns, query), self.segments
-        )
-        parts = filter(None, [self.condition, *compile_column.values()])
-        others = (
-            self.stored.sharing_traces(self.segments)
-            if references_clients(parts)
-            else ()
-        )
-        return self.stored.engine.rows(
-            self.segments,
-            self.condition,
-            query,
-            self.stored.deadline_s,
-            compile_column,
-            others=others,
-        )
-
-    def present_attributes(
-        self, attributes: Iterable[Attribute]
-    ) -> Iterable[Attribute]:
-        return present_attributes(attributes, self.segments, self._execute)
-
-    def with_attribute(self, attribute: Attribute) -> Self:
-        having = (
-            segment for segment in self.segments if segment.labels.may_have(attribute)
-        )
-        return replace(
-            self, segments=tuple(having), make_condition=lambda: self.condition
-        )
-
-    def _execute(
-        self, query: exp.Query, columns: Mapping[str, exp.Expr]
-    ) -> list[tuple[Any, ...]]:
-        return self.stored.engine.rows(
-            self.segments, self.condition, query, self.stored.deadline_s, columns
-        )
-
-    def table(self, query: exp.Query, columns: Columns, schema: pa.Schema) -> pa.Table:
-        if not self.segments:
-            return schema.empty_table()
-        compile_column = self._computed(columns, self.segments)
-        return self.stored.engine.table(
-            self.segments, self.condition, query, self.stored.deadline_s, compile_column
-        ).cast(schema)
-
-    def complete_traces(self, columns: Columns) -> pa.Table:
-        if not self.segments:
-            return empty_spans_table(columns)
-        others = self.stored.sharing_traces(self.segments)
-        return self.stored.engine.complete_traces(
-            self.segments,
-            others,
-            self.condition or exp.true(),
-            self.stored.deadline_s,
-            self._computed(columns, (*self.segments, *others)),
-        )
-
-    def _computed(
-        self, columns: Columns, segments: tuple[Segment, ...]
-    ) -> dict[str, exp.Expr]:
-        fields = SegmentFields(segments, self.stored.engine.files)
-        return {
-            name: compile_column(column, fields) for name, column in columns.items()
-        }
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,8 @@ from zerostate.stack.store.segments.read.segment_cache import (
     matching_indices,
     segment_columns,
 )
-from zerostate.stack.store.segments.read.snapshot import SegmentSpans, Snapshot
+from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
+from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.rollups.span_columns import (
     encoded,

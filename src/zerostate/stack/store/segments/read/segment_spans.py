@@ -1,0 +1,180 @@
+"""A lazily evaluated selection of the spans in some segments."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any, Final, Protocol, Self
+
+import pyarrow as pa
+from sqlglot import exp
+
+from zerostate.stack.store.context.cancellation import check_deadline
+from zerostate.stack.store.queries.attribute_rows import KeyCounts
+from zerostate.stack.store.queries.backend import (
+    NO_COLUMNS,
+    Columns,
+    empty_spans_table,
+    referenced_columns,
+    references_clients,
+)
+from zerostate.stack.store.queries.expressions import compile_column
+from zerostate.stack.store.segments.engine import Engine
+from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.read.fields import SegmentFields
+from zerostate.stack.store.segments.read.newest_traces import SimpleFilter
+from zerostate.stack.store.segments.read.rollup_cache import RollupCache
+from zerostate.stack.store.segments.read.span_attributes import (
+    ATTRIBUTE_TABLE,
+    count_keys,
+    member_columns,
+    unpivoted,
+)
+from zerostate.stack.traceql.syntax import Attribute, Scope
+
+_FEW_ATTRIBUTES: Final = 20
+"""Maximum number of attributes to query individually, without a prefilter."""
+
+
+class Stored(Protocol):
+    """The part of `snapshot.Snapshot` that its selections use."""
+
+    @property
+    def engine(self) -> Engine: ...
+
+    @property
+    def rollups(self) -> RollupCache: ...
+
+    @property
+    def segments(self) -> tuple[Segment, ...]: ...
+
+    @property
+    def deadline_s(self) -> float: ...
+
+    def decoded(self, segment: Segment) -> pa.Table | None: ...
+
+    def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]: ...
+
+
+@dataclass(frozen=True)
+class SegmentSpans:
+    stored: Stored
+    segments: tuple[Segment, ...]
+    make_condition: Callable[[], exp.Expr | None]
+    simple: SimpleFilter | None = None
+    """The equivalent of the condition, if it has one."""
+
+    @cached_property
+    def condition(self) -> exp.Expr | None:
+        return self.make_condition()
+
+    def newest_traces(self, limit: int) -> list[tuple[bytes, int]] | None:
+        tables = {}
+        for segment in self.segments:
+            check_deadline(self.stored.deadline_s)
+            if self.simple is None or (table := self.stored.decoded(segment)) is None:
+                return None
+            tables[segment] = table
+        return self.simple.newest(tables, limit) if self.simple and tables else None
+
+    @property
+    def last_start_ns(self) -> int:
+        return max(segment.last_start_ns for segment in self.segments)
+
+    def rows(
+        self, query: exp.Query, columns: Columns = NO_COLUMNS
+    ) -> list[tuple[Any, ...]]:
+        if not self.segments:
+            return []
+        computed = self._computed(referenced_columns(columns, query), self.segments)
+        return self._execute(query, computed)
+
+    def attribute_rows(
+        self, keys: Collection[str], query: exp.Query, columns: Columns
+    ) -> list[tuple[Any, ...]]:
+        computed = self._computed(referenced_columns(columns, query), self.segments)
+        computed |= member_columns(self.segments, keys)
+        return self._execute(unpivoted(query, keys), computed)
+
+    def attribute_table(self, keys: Collection[str]) -> pa.Table:
+        return self.stored.engine.table(
+            self.segments,
+            self.condition,
+            unpivoted(ATTRIBUTE_TABLE, keys),
+            self.stored.deadline_s,
+            member_columns(self.segments, keys),
+            others=self._with_clients({}),
+        )
+
+    @cached_property
+    def key_counts(self) -> KeyCounts:
+        if not self.segments:
+            return KeyCounts(0, {})
+        return count_keys(self.segments, self._execute)
+
+    def _execute(
+        self, query: exp.Query, computed: Mapping[str, exp.Expr]
+    ) -> list[tuple[Any, ...]]:
+        return self.stored.engine.rows(
+            self.segments,
+            self.condition,
+            query,
+            self.stored.deadline_s,
+            computed,
+            others=self._with_clients(computed),
+        )
+
+    def _with_clients(self, computed: Mapping[str, exp.Expr]) -> tuple[Segment, ...]:
+        """Return the other segments that the table `CLIENTS` needs, if it is referenced."""
+        parts = filter(None, [self.condition, *computed.values()])
+        if references_clients(parts):
+            return self.stored.sharing_traces(self.segments)
+        return ()
+
+    def present_attributes(
+        self, attributes: Iterable[Attribute]
+    ) -> Iterable[Attribute]:
+        candidates = list(attributes)
+        if len(candidates) <= _FEW_ATTRIBUTES:
+            return candidates
+        return [
+            attribute
+            for attribute in candidates
+            if attribute.scope is not Scope.SPAN
+            or self.key_counts.by_key.get(attribute.name)
+        ]
+
+    def with_attribute(self, attribute: Attribute) -> Self:
+        having = (
+            segment for segment in self.segments if segment.labels.may_have(attribute)
+        )
+        return replace(
+            self, segments=tuple(having), make_condition=lambda: self.condition
+        )
+
+    def table(self, query: exp.Query, columns: Columns, schema: pa.Schema) -> pa.Table:
+        if not self.segments:
+            return schema.empty_table()
+        compile_column = self._computed(columns, self.segments)
+        return self.stored.engine.table(
+            self.segments, self.condition, query, self.stored.deadline_s, compile_column
+        ).cast(schema)
+
+    def complete_traces(self, columns: Columns) -> pa.Table:
+        if not self.segments:
+            return empty_spans_table(columns)
+        others = self.stored.sharing_traces(self.segments)
+        return self.stored.engine.complete_traces(
+            self.segments,
+            others,
+            self.condition or exp.true(),
+            self.stored.deadline_s,
+            self._computed(columns, (*self.segments, *others)),
+        )
+
+    def _computed(
+        self, columns: Columns, segments: tuple[Segment, ...]
+    ) -> dict[str, exp.Expr]:
+        fields = SegmentFields(segments, self.stored.engine.files)
+        return {
+            name: compile_column(column, fields) for name, column in columns.items()
+        }
