@@ -1,6 +1,7 @@
 """Differential tests of ``compare()`` with attributes as rows, against the reference."""
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -14,7 +15,9 @@ from zerostate.stack.otlp import SpanKind, ValueMap
 from zerostate.stack.store import DurableStore, MemoryStore, SeriesQuery
 from zerostate.stack.store.evaluation.series import MAX_LABEL_CHARS
 from zerostate.stack.store.queries import comparison
+from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.segments.engine import Engine
+from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 from zerostate.stack.traceql import parse
 
 KEYS = ["k", "K", "k/l", "k.l", "$k", "$$k", 'q"q', "it's", "é~", "a\\b", "*", ""]
@@ -65,13 +68,14 @@ def in_sql():
         yield
 
 
-def compared(requests, spans="{ }", steps=1):
+def compared(requests, spans="{ }", steps=1, arguments="100", **options):
     """Return the series of the embedded store and of the reference."""
     query = SeriesQuery(
-        metrics=parse(f"{spans} | compare({{ status = error }}, 100)").root,
+        metrics=parse(f"{spans} | compare({{ status = error }}, {arguments})").root,
         start_ns=T0_NS,
         end_ns=T0_NS + 10 * MS_NS,
         step_ns=10 * MS_NS // steps,
+        **options,
     )
 
     async def series_of(store):
@@ -93,12 +97,12 @@ def compared(requests, spans="{ }", steps=1):
         return asyncio.run(run(directory))
 
 
-def compared_as_rows(requests, spans="{ }", steps=1, max_values=10**6):
+def compared_as_rows(requests, spans="{ }", steps=1, max_values=10**6, **options):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(comparison, "_MIN_RARE_ATTRIBUTES", 1)
         patch.setattr(comparison, "_RARE_SHARE", float("inf"))
         patch.setattr(comparison, "_MAX_BATCH_VALUES", max_values)
-        return compared(requests, spans, steps)
+        return compared(requests, spans, steps, **options)
 
 
 @given(
@@ -142,17 +146,94 @@ def test_first_of_duplicate_keys_counts(filling):
     assert ("span.k", "second") not in {value for _, value in actual}
 
 
-def test_copies_of_a_span_count_once_after_a_structural_query():
+@pytest.mark.parametrize("values", [("s", 1), (1, 2.5), ("s", True)])
+def test_duplicate_key_with_several_types_prefers_text_and_then_integers(values):
+    stored = span(1, 1, attributes=tuple(("k", value) for value in values))
+
+    actual, expected = compared_as_rows([batch(of_service("a", stored))])
+
+    assert actual == expected
+
+
+@pytest.mark.parametrize("filling", [(), COMMON], ids=["dedicated", "overflow"])
+def test_long_values_with_the_same_start_share_a_label(filling):
+    start = "x" * MAX_LABEL_CHARS
+    stored = [
+        *(span(1, n, attributes=(*filling, ("k", f"{start}{n}"))) for n in (1, 2)),
+        span(1, 3, attributes=filling),
+    ]
+
+    actual, expected = compared_as_rows([batch(of_service("a", *stored))])
+
+    assert actual == expected
+
+
+@pytest.mark.parametrize("spans", ["{ }", "{ } | count() > 0"])
+def test_weights_limit_and_time_range_apply_to_rows(spans):
+    stored = [
+        replace(
+            span(1, n, start_ms=n, error=True, attributes=(("k", value),)),
+            trace_state="ot=th:8",
+        )
+        for n, value in enumerate("aaabbbc", 1)
+    ]
+    arguments = f"1, {T0_NS + 3 * MS_NS}, {T0_NS + 8 * MS_NS}"
+
+    actual, _ = compared_as_rows(
+        [batch(of_service("a", *stored))], spans, arguments=arguments, extrapolate=True
+    )
+
+    counts = {
+        (group, value): points
+        for ((_, group), (name, value)), points in actual.items()
+        if name == "span.k"
+    }
+    assert counts == {
+        ("baseline", "a"): (4,),
+        ("baseline_total", None): (4,),
+        ("selection", "b"): (6,),
+        ("selection_total", None): (10,),
+    }
+
+
+@pytest.mark.parametrize("values", ["xy", "yx"])
+def test_last_finished_copy_of_a_span_counts_after_a_structural_query(values):
     def sent(duration_ms, value):
         child = span(
             1, 2, parent=1, duration_ms=duration_ms, attributes=(("k", value),)
         )
-        others = (span(1, number) for number in (1, 3, 4))
-        return batch(of_service("a", child, *others))
+        # Other spans fill the segment, which separates the copies.
+        others = (span(ord(value), number) for number in (1, 2, 3))
+        return batch(of_service("a", span(1, 1), child, *others))
 
     actual, expected = compared_as_rows(
-        [sent(0, "running"), sent(5, "done"), sent(5, "done")], "{ } > { }"
+        [sent(5, values[0]), sent(5, values[1]), sent(0, "r")], "{ } > { }"
     )
+
+    assert actual == expected
+
+
+def test_spans_that_share_an_id_keep_their_own_attributes():
+    stored = [
+        span(1, 1, kind=kind, attributes=(("k", kind.name),))
+        for kind in (SpanKind.CLIENT, SpanKind.SERVER)
+    ]
+
+    actual, expected = compared_as_rows(
+        [batch(of_service("a", *stored))], "{ } | count() > 0"
+    )
+
+    assert actual == expected
+
+
+def test_rows_that_exceed_the_memory_limit_are_read_as_fields(monkeypatch):
+    def out_of_memory(*_):
+        raise TooManySpansError("query exceeded the memory limit")
+
+    monkeypatch.setattr(SegmentSpans, "attribute_rows", out_of_memory)
+    stored = [span(1, n, attributes=((f"k{n}", n),)) for n in (1, 2, 3)]
+
+    actual, expected = compared_as_rows([batch(of_service("a", *stored))])
 
     assert actual == expected
 

@@ -30,6 +30,7 @@ from zerostate.stack.store.queries.backend import (
     BackendSnapshot,
     Columns,
     Selection,
+    TooManySpansError,
 )
 from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.points import (
@@ -48,7 +49,7 @@ from zerostate.units import NS_PER_US
 _SELECTED: Final = exp.column("selected")
 _FIELD: Final = exp.column("field_index")
 _OWN: Final = "own_"
-_COUNT_COLUMNS: Final = 4
+_COUNTS: Final = ("step", "chosen", "total", "spans")
 """The columns of `_top_values` between the field and its value."""
 
 MAX_FEW_SPANS: Final = 10_000
@@ -155,8 +156,14 @@ def compare_points(
     if source and rare:
         statement = _top_values(compare, query, _counted_rows(compare, query))
         for keys in _key_batches(source, rare):
-            rows = source.attribute_rows(keys, statement, columns)
-            yield from _attribute_points(rows, query)
+            try:
+                rows = source.attribute_rows(keys, statement, columns)
+            except TooManySpansError:
+                # Rows copy whole values, so long ones take less memory as fields.
+                batch = [Attribute(Scope.SPAN, key) for key in sorted(keys)]
+                yield from _compare_fields(spans, compare, batch, columns, query)
+            else:
+                yield from _attribute_points(rows, query)
 
 
 def _compare_fields(
@@ -232,7 +239,7 @@ def _field_points(
     widths = (len(label_columns(field, 0)) for field in fields)
     offsets = list(accumulate(widths, initial=0))
     for index, *row in rows:
-        label = pop_label(fields[index], row[_COUNT_COLUMNS + offsets[index] :])
+        label = pop_label(fields[index], row[len(_COUNTS) + offsets[index] :])
         yield from _points(row, names[index], label, query)
 
 
@@ -242,14 +249,14 @@ def _attribute_points(
     """Convert the top values of `_counted_rows`."""
     for key, *row in rows:
         attribute = Attribute(Scope.SPAN, key)
-        label = pop_label(attribute, row[_COUNT_COLUMNS:])
+        label = pop_label(attribute, row[len(_COUNTS) :])
         yield from _points(row, str(attribute), label, query)
 
 
 def _points(
     row: Sequence[Any], name: str, label: Label, query: SeriesQuery
 ) -> Iterator[Point]:
-    start_ns, is_selected, total, count = row[:_COUNT_COLUMNS]
+    start_ns, is_selected, total, count = row[: len(_COUNTS)]
     step = (start_ns - query.start_ns) // query.step_ns
     group = SELECTION if is_selected else BASELINE
     yield step, ((META, group), (name, label)), float(count)
@@ -328,7 +335,7 @@ def _top_values(compare: Compare, query: SeriesQuery, counted: exp.Select) -> ex
         order=exp.Order(expressions=[heaviest, *values]),
     )
     return (
-        select(_FIELD, "step", "chosen", "total", "spans", *values)
+        select(_FIELD, *_COUNTS, *values)
         .from_(weighed.subquery("weighed"))
         .qualify(rank <= compare.top)
         # Otherwise each window sum would recompute the counts.

@@ -102,7 +102,7 @@ class SegmentSpans:
             unpivoted(ATTRIBUTE_TABLE, keys),
             self.stored.deadline_s,
             member_columns(self.segments, keys),
-            others=self._with_clients({}),
+            others=self._client_segments(),
         )
 
     @cached_property
@@ -120,12 +120,12 @@ class SegmentSpans:
             query,
             self.stored.deadline_s,
             computed,
-            others=self._with_clients(computed),
+            others=self._client_segments(*computed.values()),
         )
 
-    def _with_clients(self, computed: Mapping[str, exp.Expr]) -> tuple[Segment, ...]:
+    def _client_segments(self, *columns: exp.Expr) -> tuple[Segment, ...]:
         """Return the other segments that the table `CLIENTS` needs, if it is referenced."""
-        parts = filter(None, [self.condition, *computed.values()])
+        parts = filter(None, [self.condition, *columns])
         if references_clients(parts):
             return self.stored.sharing_traces(self.segments)
         return ()

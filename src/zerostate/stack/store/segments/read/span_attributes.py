@@ -45,9 +45,17 @@ _OVERFLOW_KEYS: Final = (
 )
 
 ATTRIBUTE_TABLE: Final = (
-    select(*SPAN_COLUMNS, KEY, TEXT, NUMBER).distinct(*SPAN_COLUMNS, KEY).from_(SPANS)
+    select(*SPAN_COLUMNS, KEY, TEXT, NUMBER)
+    .distinct(*SPAN_COLUMNS, KEY)
+    .from_(select("*", "row_number() OVER () AS arrival").from_(SPANS).subquery())
+    .order_by("arrival DESC")
 )
-"""The statement of `BackendAttributeRows.attribute_table`."""
+"""The statement of `BackendAttributeRows.attribute_table`. Of the copies of a span, the
+last counts, as in `span_ids.duplicate_rows`."""
+
+_PRECEDENCE: Final = "sbidj"
+"""The order of the type suffixes, for a duplicate key whose values have several types. The
+columns do not record which came first, and labels prefer text."""
 
 _KEYS: Final = exp.column("member_keys")
 _VALUES: Final = exp.column("member_values")
@@ -99,6 +107,7 @@ def member_columns(
     names = [
         name for name in _dedicated_columns(segments) if attribute_key(name) in keys
     ]
+    names.sort(key=lambda name: _PRECEDENCE.index(name[-1]))
     if names:
         objects.insert(0, _json_object(names))
     key_lists = (call("json_keys", each) for each in objects)
@@ -155,7 +164,7 @@ def _json_object(columns: Sequence[str]) -> exp.Expr:
         if name.endswith(":d"):
             value = exp.case().when(call("isfinite", value), value)
         if name.endswith(":s"):
-            value = call("to_json", value)
+            value = call("to_json", call("left", value, exp.convert(MAX_LABEL_CHARS)))
         head = exp.convert(f",{key_text(attribute_key(name))}:")
         members.append(exp.DPipe(this=head, expression=exp.cast(value, "VARCHAR")))
     # Unlike ||, concat() skips nulls.
