@@ -6,7 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
@@ -105,6 +105,8 @@ def compared_as_rows(requests, spans="{ }", steps=1, max_values=10**6, **options
         return compared(requests, spans, steps, **options)
 
 
+# An example opens a store and runs dozens of statements.
+@settings(max_examples=min(100, settings().max_examples))
 @given(
     requests=batches(),
     spans=st.sampled_from(["{ }", "{ } > { }", "{ nestedSetParent > 0 } > { }"]),
