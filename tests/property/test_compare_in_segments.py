@@ -17,7 +17,7 @@ from zerostate.stack.store.evaluation.series import MAX_LABEL_CHARS
 from zerostate.stack.store.queries import comparison
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.segments.engine import Engine
-from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
+from zerostate.stack.store.segments.read import segment_spans
 from zerostate.stack.traceql import parse
 
 KEYS = ["k", "K", "k/l", "k.l", "$k", "$$k", 'q"q', "it's", "é~", "a\\b", "*", ""]
@@ -232,7 +232,7 @@ def test_rows_that_exceed_the_memory_limit_are_read_as_fields(monkeypatch):
     def out_of_memory(*_):
         raise TooManySpansError("query exceeded the memory limit")
 
-    monkeypatch.setattr(SegmentSpans, "attribute_rows", out_of_memory)
+    monkeypatch.setattr(segment_spans.SegmentSpans, "attribute_rows", out_of_memory)
     stored = [span(1, n, attributes=((f"k{n}", n),)) for n in (1, 2, 3)]
 
     actual, expected = compared_as_rows([batch(of_service("a", *stored))])
@@ -253,6 +253,16 @@ def test_server_span_is_no_root_if_its_client_is_in_another_segment():
 
     assert actual == expected
     assert ("span.k", "v") in {value for _, value in actual}
+
+
+def test_keys_are_not_counted_if_there_are_few(monkeypatch):
+    monkeypatch.setattr(segment_spans, "count_keys", lambda *_: pytest.fail("scanned"))
+
+    actual, expected = compared(
+        [batch(of_service("a", span(1, 1, attributes=(("k", 1),))))]
+    )
+
+    assert actual == expected
 
 
 @pytest.mark.parametrize("spans", ["{ }", "{ } | count() > 0"])

@@ -31,9 +31,8 @@ class KeyCounts:
 class AttributeRows(Protocol):
     """The span attributes of a selection. The keys to read must be among `key_counts`."""
 
-    @property
     def key_counts(self) -> KeyCounts:
-        """The frequency of each key."""
+        """Return the frequency of each key. The first call scans the spans."""
 
     def attribute_rows(
         self, keys: Collection[str], statement: exp.Query, columns: Columns
@@ -63,9 +62,8 @@ class _TraceLevelRows:
     selection: TraceLevelSelection
     candidates: BackendAttributeRows
 
-    @property
     def key_counts(self) -> KeyCounts:
-        return self.candidates.key_counts
+        return self.candidates.key_counts()
 
     def attribute_rows(
         self, keys: Collection[str], statement: exp.Query, columns: Columns

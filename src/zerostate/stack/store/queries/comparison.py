@@ -203,7 +203,7 @@ def _rare_attributes(
     ]
     if len(attributes) < _MIN_RARE_ATTRIBUTES:
         return set()
-    counts = source.key_counts
+    counts = source.key_counts()
     rare = {
         attribute
         for attribute in attributes
@@ -215,7 +215,7 @@ def _rare_attributes(
 def _key_batches(
     source: AttributeRows, attributes: Iterable[Attribute]
 ) -> Iterator[set[str]]:
-    counts = source.key_counts
+    counts = source.key_counts()
     # A field that every span has needs as much memory.
     max_values = max(counts.spans, _MAX_BATCH_VALUES)
     keys: set[str] = set()

@@ -105,8 +105,12 @@ class SegmentSpans:
             others=self._client_segments(),
         )
 
-    @cached_property
     def key_counts(self) -> KeyCounts:
+        # Not a property, which `isinstance` with a protocol evaluates in Python 3.11.
+        return self._key_counts
+
+    @cached_property
+    def _key_counts(self) -> KeyCounts:
         if not self.segments:
             return KeyCounts(0, {})
         return count_keys(self.segments, self._execute)
@@ -140,7 +144,7 @@ class SegmentSpans:
             attribute
             for attribute in candidates
             if attribute.scope is not Scope.SPAN
-            or self.key_counts.by_key.get(attribute.name)
+            or self._key_counts.by_key.get(attribute.name)
         ]
 
     def with_attribute(self, attribute: Attribute) -> Self:
