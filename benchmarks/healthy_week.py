@@ -33,10 +33,10 @@ from replayed_notifications import VirtualClock
 from zerostate.stack import otlp
 from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.topics import News
+from zerostate.stack.derived.sources import Journals, Sources
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.triage.store import TriageStore

@@ -16,10 +16,10 @@ from zerostate.stack.alerts.alerting import NEWS_INTERVAL_S
 from zerostate.stack.alerts.incident_news import IncidentNews
 from zerostate.stack.alerts.news import RECENT_NS, Announcer, Check
 from zerostate.stack.alerts.notifications import Notification
+from zerostate.stack.derived.sources import Journals, Sources
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.otlp import decode_json
 from zerostate.stack.otlp.json_codec.log_json import logs_from_json
 from zerostate.stack.otlp.json_codec.metric_json import metrics_from_json

@@ -4,10 +4,10 @@ import ast
 import inspect
 from collections.abc import Iterator
 
-from zerostate.trace_analysis.changes import thresholds
+from zerostate.trace_analysis.incidents import thresholds
 
 INTRODUCTION = """\
-These are the constants of [thresholds.py](../../src/zerostate/trace_analysis/changes/thresholds.py), which
+These are the constants of [thresholds.py](../../src/zerostate/trace_analysis/incidents/thresholds.py), which
 [detection](incidents.md) and explanation share. The table is not exhaustive: most holds, mechanisms and sources of
 evidence define further limits in their own modules. None is configurable. The suffix `_S` means seconds."""
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
-from zerostate.stack.diagnosis.trace_sample import condition_of
 from zerostate.stack.otlp import Event, SpanKind
+from zerostate.stack.selection.trace_sample import condition_of
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
 from zerostate.stack.store.capabilities.analysis import SpanRange, sample_rank
 from zerostate.stack.store.reader_adapter import adapt_reader

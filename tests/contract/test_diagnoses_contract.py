@@ -6,7 +6,7 @@ from starlette.applications import Starlette
 
 from kit.stack.shop import shop_batches, shop_end_ns
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.diagnosis import error_search
+from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.otlp import decode_protobuf
 
 pytestmark = pytest.mark.slow

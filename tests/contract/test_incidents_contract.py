@@ -9,11 +9,11 @@ import pytest
 from kit.stack.incidents import Clock
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import DATABASE, during, traffic
-from zerostate.stack.diagnosis.causes import find_causes
-from zerostate.stack.diagnosis.span_set import SpanSet
+from zerostate.stack.comparison.causes import find_causes
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.store.memory import MemoryStore
 from zerostate.stack.store.reader_adapter import adapt_reader

@@ -10,10 +10,10 @@ from kit.stack.logs import exception_record, log_request, text_record
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.diagnosis import error_search
-from zerostate.stack.diagnosis.logged_errors import LoggedErrors
-from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.error_groups import search as error_search
+from zerostate.stack.error_groups.logged_errors import LoggedErrors
 from zerostate.stack.otlp import Event
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import SeriesQuery, TraceQuery
 from zerostate.stack.store.logged_exceptions import MAX_RECORDS, with_logged_exceptions
 from zerostate.stack.traceql import parse

@@ -9,9 +9,9 @@ from kit.stack.incidents import Clock
 from kit.stack.reasons import FAULT, TIMES, logged, metric, requests, slow, thrown
 from kit.stack.recording import http
 from kit.stack.spans import T0_NS
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.otlp import Event, ValueMap
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.reader_adapter import adapt_reader

@@ -11,17 +11,18 @@ from starlette.applications import Starlette
 from kit.stack.deletion import deletion_of, files_with, run_deletion
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
-from zerostate.stack.api.native.queries.route import queries_route
-from zerostate.stack.incidents.database import Database
-from zerostate.stack.incidents.digests import follower, statements
+from zerostate.stack.api.native.statements import queries_route
+from zerostate.stack.derived import follower
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.sources import Sources
+from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.statements import stored as statements
 from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.measure import statement_counts
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.measure import statement_counts
 
 DAY_S = 86_400
 BOOKS = "SELECT title FROM books WHERE id = ?"

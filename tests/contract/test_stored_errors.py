@@ -11,15 +11,15 @@ from kit.stack.logs import exception_record, log_request
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.app.incident_evaluator import _sources
-from zerostate.stack.diagnosis.error_groups import error_groups
-from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
-from zerostate.stack.diagnosis.error_search import FailureSearch
-from zerostate.stack.diagnosis.error_signature import Failure
-from zerostate.stack.diagnosis.trace_sample import Window
-from zerostate.stack.incidents.coarsening import Retention
-from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.limits import Retention
+from zerostate.stack.error_groups.groups import error_groups
+from zerostate.stack.error_groups.origin import ErrorDiagnoser
+from zerostate.stack.error_groups.search import FailureSearch
+from zerostate.stack.error_groups.signature import Failure
 from zerostate.stack.incidents.error_history import ErrorHistory
 from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.triage.store import TriageStore
 

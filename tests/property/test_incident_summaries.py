@@ -3,8 +3,8 @@
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
-from zerostate.trace_analysis.changes.detector.records import Query, Reason
-from zerostate.trace_analysis.changes.sentences import summary_of
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.sentences import summary_of
 
 _CONSEQUENCE = "; about 1,000,000 requests failed and 1,000,000 were slow."
 

@@ -15,8 +15,8 @@ from zerostate.trace_analysis.call_peers import Peer
 from zerostate.trace_analysis.calls import TimedCall, duplicate_calls, is_connection
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.finding import FindingKind
-from zerostate.trace_analysis.findings import find_problems, finding_line
+from zerostate.trace_analysis.findings.detectors import find_problems, finding_line
+from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
 
 MAX_REPORT_LINES: Final = 200

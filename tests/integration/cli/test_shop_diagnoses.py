@@ -13,7 +13,7 @@ from zerostate.cli.stack.comparison import compare, table
 from zerostate.cli.stack.mcp_server import TraceTools
 from zerostate.cli.trace.findings import critical_path_lines
 from zerostate.stack.api.jaeger.adjusters import timed
-from zerostate.stack.diagnosis import addresses
+from zerostate.stack.error_groups import addresses
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.traceql import parse
 from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first

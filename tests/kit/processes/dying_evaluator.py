@@ -5,7 +5,7 @@ import signal
 from itertools import count
 
 from zerostate.stack.__main__ import main as stack_main
-from zerostate.stack.incidents.database import Database
+from zerostate.stack.derived.database import Database
 
 FATAL_WRITE_VARIABLE = "FATAL_WRITE"
 

@@ -12,10 +12,10 @@ from unittest.mock import patch
 
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS
-from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.sources import Journals, Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.capabilities.journal import Journal

@@ -5,7 +5,7 @@ import pytest
 from kit.stack.holds import hold
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack.incidents import incident_lines
-from zerostate.stack.diagnosis.incident_schemas import Incidents
+from zerostate.stack.incidents.schemas import Incidents
 
 _RELEASED = {
     "incidents": [],

@@ -3,7 +3,7 @@ import pytest
 from zerostate.cli.responses import check_response, parse_optional, parse_response
 from zerostate.errors import QueryError
 from zerostate.stack.api.native.schemas import Labelled, Links
-from zerostate.stack.diagnosis.schemas import Diagnosis
+from zerostate.stack.error_groups.schemas import Diagnosis
 
 LINK = {
     "traceId": "ab",

@@ -3,7 +3,7 @@
 import pytest
 
 from zerostate.execution.stderr_marks import MarkParser, decode_marks
-from zerostate.trace_analysis.program_errors import message_lines
+from zerostate.trace_analysis.error_groups.program_errors import message_lines
 
 
 @pytest.mark.parametrize("write_bytes", [1, 4096])

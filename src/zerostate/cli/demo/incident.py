@@ -16,7 +16,7 @@ from zerostate.jobs.options import TaskOptions
 from zerostate.jobs.program import Program
 from zerostate.jobs.runner import JobRunner, Part, new_job_id
 from zerostate.jobs.span import JobSpan
-from zerostate.stack.diagnosis.incident_schemas import Incident
+from zerostate.stack.incidents.schemas import Incident
 
 HEALTHY_S: Final = 65.0
 """The stack needs about a minute of healthy tasks as its baseline."""

@@ -11,7 +11,7 @@ from typing import Final
 from zerostate._base.settings_file import no_such_setting, read_text
 from zerostate.cli.text import format_count
 from zerostate.errors import ConfigError
-from zerostate.trace_analysis.finding import FindingKind
+from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation

@@ -266,7 +266,7 @@ def backup(
     from zerostate.stack.app.saved_retention import RETENTION_FILE
     from zerostate.stack.config.settings import default_data_dir
     from zerostate.stack.deletion.intents import intent_files
-    from zerostate.stack.incidents.database import INCIDENTS_FILE
+    from zerostate.stack.derived.database import INCIDENTS_FILE
     from zerostate.stack.store.segments.write.backup import back_up
     from zerostate.stack.triage.store import TRIAGE_FILE
 

@@ -12,7 +12,7 @@ from zerostate.cli.responses import check_response
 from zerostate.cli.stack.incidents import reason_lines
 from zerostate.cli.text import columns, display_name, format_count, number
 from zerostate.errors import ConfigError
-from zerostate.stack.diagnosis.schemas import (
+from zerostate.stack.comparison.schemas import (
     AttributeDifference,
     CallMetrics,
     Comparison,

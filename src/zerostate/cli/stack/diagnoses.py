@@ -10,7 +10,7 @@ from zerostate.cli.responses import check_response
 from zerostate.cli.stack.error_groups import PRECISION
 from zerostate.cli.text import format_count
 from zerostate.cli.trace.findings import finding_text
-from zerostate.stack.diagnosis.schemas import RankedFinding, RankedFindings
+from zerostate.stack.findings.schemas import RankedFinding, RankedFindings
 
 
 def range_params(

@@ -11,7 +11,7 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import format_age, format_count
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.diagnosis.schemas import (
+from zerostate.stack.error_groups.schemas import (
     EnvironmentHistory,
     ErrorGroup,
     ErrorGroups,

@@ -14,8 +14,9 @@ from zerostate.cli.responses import check_response
 from zerostate.cli.stack.holds import hold_lines, withheld_line
 from zerostate.cli.text import format_time
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.diagnosis.incident_schemas import Incident, Incidents, Reason
-from zerostate.stack.diagnosis.reason_text import describe_query, describe_reason
+from zerostate.stack.comparison.reason_text import describe_query, describe_reason
+from zerostate.stack.comparison.schemas import Reason
+from zerostate.stack.incidents.schemas import Incident, Incidents
 from zerostate.trace_analysis.readable_names import readable_name
 
 _MAX_OPERATIONS: Final = 3

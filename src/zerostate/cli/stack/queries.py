@@ -8,7 +8,7 @@ from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import display_name, format_count, number
-from zerostate.stack.api.native.queries.schemas import RankedQueries, RankedQuery
+from zerostate.stack.statements.schemas import RankedQueries, RankedQuery
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import format_duration
 

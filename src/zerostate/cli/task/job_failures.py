@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, final
 from zerostate._base.failures import Failure
 from zerostate.cli.failures import one_line
 from zerostate.jobs.scripts import import_hint
-from zerostate.trace_analysis.program_errors import (
+from zerostate.trace_analysis.error_groups.program_errors import (
     error_line,
     failure_key,
     message_lines,

@@ -4,7 +4,7 @@ from zerostate.cli.failures import one_line
 from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
-from zerostate.stack.diagnosis.schemas import Diagnosis, ErrorOrigin
+from zerostate.stack.error_groups.schemas import Diagnosis, ErrorOrigin
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.verification.traces import Trace
 

@@ -6,9 +6,9 @@ from zerostate.cli.responses import check_response
 from zerostate.cli.text import display_name
 from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS, timed_span
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
-from zerostate.stack.diagnosis.schemas import Finding, TraceFindings
+from zerostate.stack.findings.schemas import Finding, TraceFindings
 from zerostate.trace_analysis.critical_path import path_columns, summarise_path
-from zerostate.trace_analysis.findings import finding_line
+from zerostate.trace_analysis.findings.detectors import finding_line
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.span_summary import summary_of
 from zerostate.units import format_duration

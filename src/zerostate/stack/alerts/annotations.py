@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zerostate.stack.alerts.notifications import format_time
-from zerostate.stack.diagnosis.incident_schemas import Reason
-from zerostate.stack.diagnosis.reason_text import describe_query, describe_reason
+from zerostate.stack.comparison.reason_text import describe_query, describe_reason
+from zerostate.stack.comparison.schemas import Reason
 
 _MAX_LINE_CHARACTERS: Final = 1_000
 """Twice the length of the TraceQL query for a feature flag, which is among the longest."""

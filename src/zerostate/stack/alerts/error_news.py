@@ -11,12 +11,12 @@ from zerostate.stack.alerts.explained_errors import covers, describe
 from zerostate.stack.alerts.news import Announcer, Check, in_environment, pending
 from zerostate.stack.alerts.notifications import ERROR_GROUP, NAME_LABEL, Notification
 from zerostate.stack.alerts.states import RESOLVED_RETENTION_NS, Alert, State
-from zerostate.stack.diagnosis.schemas import ErrorGroup
-from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.error_groups.schemas import ErrorGroup
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
-from zerostate.trace_analysis.changes.incidents import digest
+from zerostate.trace_analysis.incidents.incident import digest
 from zerostate.units import NS_PER_S
 
 HOLD_NS: Final = 45 * NS_PER_S

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from zerostate.stack.diagnosis.incident_schemas import Incident
-from zerostate.stack.diagnosis.schemas import ErrorGroup
-from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.error_groups.schemas import ErrorGroup
 from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.incidents.schemas import Incident
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
 from zerostate.units import NS_PER_S
 

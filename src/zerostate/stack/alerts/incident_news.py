@@ -28,17 +28,17 @@ from zerostate.stack.alerts.notifications import (
     Notification,
 )
 from zerostate.stack.alerts.states import Alert, State, on_condition_false
-from zerostate.stack.diagnosis.incident_schemas import Incident
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.incidents.schemas import Incident
 from zerostate.stack.store import Reader
-from zerostate.trace_analysis.changes.lifecycle.rounds import (
+from zerostate.trace_analysis.incidents.lifecycle.rounds import (
     SETTLE_S,
     UPDATES,
     Kind,
     Record,
 )
-from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.units import NS_PER_S
 
 _UPDATE_LEADS: Final = {"worsened": "Much worse", "revised": "Revised cause"}

@@ -21,8 +21,8 @@ from zerostate.stack.alerts.notifications import (
 )
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.trace_analysis.changes.incidents import digest
-from zerostate.trace_analysis.changes.lifecycle.rounds import UNCONFIRMED_S
+from zerostate.trace_analysis.incidents.incident import digest
+from zerostate.trace_analysis.incidents.lifecycle.rounds import UNCONFIRMED_S
 from zerostate.units import NS_PER_S
 
 NO_DATA: Final = "no-data"

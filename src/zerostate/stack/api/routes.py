@@ -16,10 +16,10 @@ from zerostate.stack.api.native.evaluation import evaluation_route
 from zerostate.stack.api.native.findings import FindingsApi
 from zerostate.stack.api.native.incidents import IncidentsApi
 from zerostate.stack.api.native.operations import OperationsApi
-from zerostate.stack.api.native.queries.route import queries_route
 from zerostate.stack.api.native.running import RunningApi
 from zerostate.stack.api.native.service_graph import ServiceGraphApi
 from zerostate.stack.api.native.spans import SpansApi
+from zerostate.stack.api.native.statements import queries_route
 from zerostate.stack.api.native.task_network.jobs import JobsApi
 from zerostate.stack.api.native.task_network.network import NetworkApi
 from zerostate.stack.api.native.task_network.tasks import TasksApi
@@ -29,10 +29,10 @@ from zerostate.stack.api.native.trace.outlines import OutlinesApi
 from zerostate.stack.api.native.trace.profiles import ProfilesApi
 from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
 from zerostate.stack.api.shared_views import SharedViews
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions

@@ -9,8 +9,8 @@ from zerostate._base.files import touch_private
 from zerostate._base.platform.files import remove
 from zerostate._base.sqlite import translate_errors
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.incidents.database import INCIDENTS_FILE, damaged_files
-from zerostate.stack.incidents.salvage import is_readable
+from zerostate.stack.derived.database import INCIDENTS_FILE, damaged_files
+from zerostate.stack.derived.salvage import is_readable
 
 
 def copy_incidents(source: Path, to: Path) -> dict[Path, str]:

@@ -9,12 +9,12 @@ from typing import Final, final
 
 from zerostate._base.platform.files import lock, make_private_directory, open_file
 from zerostate.stack.config.settings import StackConfig
-from zerostate.stack.incidents.coarsening import Retention
-from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.limits import Retention
+from zerostate.stack.derived.sources import Journals, Sources
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.scheduler import Scheduler
-from zerostate.stack.incidents.sources import Journals, Sources
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import DurableStore, Store
 from zerostate.stack.triage.store import TriageStore

@@ -5,9 +5,9 @@ from typing import Final
 
 from zerostate.stack.incidents.assessment import Results
 from zerostate.stack.triage.store import Entry, Section, TriageStore
-from zerostate.trace_analysis.changes.detector.records import digest_of
-from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.thresholds import ONSET_S
+from zerostate.trace_analysis.incidents.detector.records import digest_of
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.thresholds import ONSET_S
 from zerostate.units import NS_PER_S
 
 _SECTION: Final = "accepted_incidents"

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from typing import Final, final
 
 from zerostate.clock import Clock
-from zerostate.stack.diagnosis.incident_schemas import Acknowledgement
+from zerostate.stack.incidents.schemas import Acknowledgement
 from zerostate.stack.triage.store import Entry, Section, TriageStore
-from zerostate.trace_analysis.changes.detector.records import Status
-from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record
+from zerostate.trace_analysis.incidents.detector.records import Status
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.units import NS_PER_S
 
 OPEN: Final = (Status.ONGOING, Status.NO_DATA)

@@ -10,16 +10,16 @@ from typing import Final, NamedTuple, final
 import numpy as np
 
 from zerostate._base.caches import LruCache
-from zerostate.stack.incidents.database import Database
-from zerostate.stack.incidents.records import decode_summary, encode_summary
-from zerostate.trace_analysis.changes.detector.records import Change
-from zerostate.trace_analysis.changes.measure.charges import Series
-from zerostate.trace_analysis.changes.measure.messages import (
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.records import decode_summary, encode_summary
+from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.measure.messages import (
     CONTEXT_MINUTES,
     with_queue_cells,
 )
-from zerostate.trace_analysis.changes.measure.summaries import Summary
-from zerostate.trace_analysis.changes.thresholds import (
+from zerostate.trace_analysis.incidents.measure.summaries import Summary
+from zerostate.trace_analysis.incidents.thresholds import (
     LOOKBACK_STEPS,
     RESOLUTIONS_S,
     STEP_S,

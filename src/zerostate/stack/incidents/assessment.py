@@ -6,18 +6,18 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import final
 
-from zerostate.stack.incidents.database import Database
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.explainer import Explainer
 from zerostate.stack.incidents.judge import Judge
-from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import Summariser
-from zerostate.trace_analysis.changes.detector.records import Change, Hold
-from zerostate.trace_analysis.changes.episodes import Chart
-from zerostate.trace_analysis.changes.holds import stalls
-from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record, Round
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold
+from zerostate.trace_analysis.incidents.episodes import Chart
+from zerostate.trace_analysis.incidents.holds import stalls
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record, Round
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,17 +1,14 @@
 """The replacement of old summaries with coarser ones, which bounds their disk space."""
 
-import math
 from collections import Counter
 from collections.abc import Collection
 from time import monotonic
-from typing import Final, NamedTuple
+from typing import Final
 
+from zerostate.stack.derived.limits import FINE_S, SLICE_S
 from zerostate.stack.incidents.archive import COARSE_S, SummaryArchive
-from zerostate.stack.incidents.summariser import SLICE_S, Summariser
-from zerostate.trace_analysis.changes.detector.records import Change
-
-FINE_S: Final = 3 * 3_600
-"""The age up to which all summaries are kept. Detection in minutes looks back two hours."""
+from zerostate.stack.incidents.summariser import Summariser
+from zerostate.trace_analysis.incidents.detector.records import Change
 
 MIN_FINE_BYTES: Final = 2 * 10**6
 _FINE_BYTES_PER_SPAN: Final = 0.25
@@ -22,14 +19,6 @@ _MAX_DISK_RATIO: Final = 0.25
 
 _OPEN_MARGIN_S: Final = 2 * 3_600
 """The time around the start of an open change from which its holds are decided again."""
-
-
-class Retention(NamedTuple):
-    """How long summaries and incidents are stored. Both last at least as long as their spans."""
-
-    keep_s: float = math.inf
-    keep_incidents_s: float = math.inf
-    disk_bytes: float = math.inf
 
 
 def coarsen(

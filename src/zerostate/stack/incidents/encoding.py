@@ -2,16 +2,17 @@
 
 from typing import Final
 
-from zerostate.stack.diagnosis import incident_schemas as schemas
-from zerostate.stack.diagnosis.evidence import reason_json
-from zerostate.trace_analysis.changes.detector.records import Change, Hold, Status
-from zerostate.trace_analysis.changes.episodes import Chart, Example
-from zerostate.trace_analysis.changes.holds import stalls
-from zerostate.trace_analysis.changes.incidents import Incident
-from zerostate.trace_analysis.changes.lifecycle.rounds import Record
-from zerostate.trace_analysis.changes.narration import narrate
-from zerostate.trace_analysis.changes.titles import title_of
-from zerostate.trace_analysis.changes.tracks import Effect, Track
+from zerostate.stack.comparison.evidence import reason_json
+from zerostate.stack.comparison.schemas import ExampleSpan
+from zerostate.stack.incidents import schemas
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
+from zerostate.trace_analysis.incidents.episodes import Chart, Example
+from zerostate.trace_analysis.incidents.holds import stalls
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
+from zerostate.trace_analysis.incidents.narration import narrate
+from zerostate.trace_analysis.incidents.titles import title_of
+from zerostate.trace_analysis.incidents.tracks import Effect, Track
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 MAX_OPERATIONS: Final = 20
@@ -144,5 +145,5 @@ def nanos(time_s: float) -> str:
     return str(round(time_s * 1_000) * NS_PER_MS)
 
 
-def _example(example: Example) -> schemas.ExampleSpan:
+def _example(example: Example) -> ExampleSpan:
     return {"traceId": example.trace_id, "spanId": example.span_id}

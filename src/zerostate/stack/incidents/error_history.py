@@ -15,24 +15,24 @@ from zerostate.errors import (
     StoreUnavailableError,
     ZeroStateError,
 )
-from zerostate.stack.diagnosis.error_search import MAX_CUT_NS, FailureSearch, Part
-from zerostate.stack.diagnosis.failures import Failures, Mark, has_mark
-from zerostate.stack.diagnosis.trace_sample import Window
-from zerostate.stack.incidents.digests.table import PERIOD_MINUTES, DigestTable
-from zerostate.stack.incidents.error_table import (
+from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.feed import RECENT_S, Entry, FeedState
+from zerostate.stack.derived.limits import LIVE_S, SLICE_S
+from zerostate.stack.error_groups.failures import Failures, Mark, has_mark
+from zerostate.stack.error_groups.search import MAX_CUT_NS, FailureSearch, Part
+from zerostate.stack.error_groups.table import (
     PERIOD_NS,
     ErrorTable,
     Occurrences,
     Period,
 )
 from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.feed import RECENT_S, Entry, FeedState
-from zerostate.stack.incidents.summariser import LIVE_S, SLICE_S
 from zerostate.stack.otlp import StatusCode
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-from zerostate.trace_analysis.changes.measure.arrays import encode
+from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.units import NS_PER_S
 
 READ_WAIT_S: Final = 10

@@ -7,26 +7,26 @@ from typing import Final
 import numpy as np
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.diagnosis.fitting import fitting_pages
-from zerostate.stack.diagnosis.log_changes import exception_of, message_in
+from zerostate.stack.comparison.log_changes import exception_of, message_in
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.selection.fitting import fitting_pages
 from zerostate.stack.store import LogQuery, LogReader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.logs import StoredLog
-from zerostate.trace_analysis.changes.detector.records import Change
-from zerostate.trace_analysis.changes.episodes import Episode, Example
-from zerostate.trace_analysis.changes.measure.arrays import encode
-from zerostate.trace_analysis.changes.measure.charges import Series, Signal
-from zerostate.trace_analysis.changes.measure.spans import Origin
-from zerostate.trace_analysis.changes.measure.summaries import (
+from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
+from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.episodes import Episode, Example
+from zerostate.trace_analysis.incidents.measure.arrays import encode
+from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
+from zerostate.trace_analysis.incidents.measure.spans import Origin
+from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
     Summary,
     merge_cells,
 )
-from zerostate.trace_analysis.changes.outlines import outline
-from zerostate.trace_analysis.changes.reasons.logs import logged_exception
-from zerostate.trace_analysis.changes.thresholds import STEP_S
-from zerostate.trace_analysis.error_fingerprint import normalise_message
+from zerostate.trace_analysis.incidents.outlines import outline
+from zerostate.trace_analysis.incidents.reasons.logs import logged_exception
+from zerostate.trace_analysis.incidents.thresholds import STEP_S
 from zerostate.units import NS_PER_S
 
 _MAX_RECORDS: Final = 2_000

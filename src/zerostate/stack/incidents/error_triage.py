@@ -16,19 +16,19 @@ from typing import Final, NamedTuple, cast, final
 from msgspec.structs import replace
 
 from zerostate.errors import InvalidQueryError, StoreError, StoreUnavailableError
-from zerostate.stack.diagnosis.error_groups import Grouping, error_groups
-from zerostate.stack.diagnosis.error_search import FailureSearch
-from zerostate.stack.diagnosis.schemas import (
+from zerostate.stack.error_groups.groups import Grouping, error_groups
+from zerostate.stack.error_groups.regressions import is_outdated
+from zerostate.stack.error_groups.schemas import (
     EnvironmentHistory,
     ErrorGroup,
     ErrorGroupHistory,
     TriageStatus,
 )
-from zerostate.stack.diagnosis.trace_sample import Window
+from zerostate.stack.error_groups.search import FailureSearch
+from zerostate.stack.error_groups.table import Occurrences
 from zerostate.stack.incidents.error_history import ErrorHistory
-from zerostate.stack.incidents.error_table import Occurrences
 from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.regressions import is_outdated
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
 from zerostate.stack.triage.store import Entry, Section
 

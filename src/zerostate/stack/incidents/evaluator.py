@@ -12,30 +12,28 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.stack.comparison.evidence import EvidenceReader
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.feed import ChangeFeed, FeedState
+from zerostate.stack.derived.limits import Retention
+from zerostate.stack.derived.presence import Presence
+from zerostate.stack.derived.records import DamagedError
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.acceptances import accepted_times_s
 from zerostate.stack.incidents.assessment import Assessment, Results
-from zerostate.stack.incidents.coarsening import (
-    Retention,
-    coarsen,
-    oldest_affordable_s,
-)
-from zerostate.stack.incidents.database import Database
-from zerostate.stack.incidents.digests.stored import StoredDigests
+from zerostate.stack.incidents.coarsening import coarsen, oldest_affordable_s
 from zerostate.stack.incidents.expired_text import TextEraser
-from zerostate.stack.incidents.feed import ChangeFeed, FeedState
-from zerostate.stack.incidents.presence import Presence
-from zerostate.stack.incidents.records import DamagedError
-from zerostate.stack.incidents.sources import Sources
+from zerostate.stack.incidents.stored_digests import StoredDigests
 from zerostate.stack.incidents.summariser import Offer, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-from zerostate.trace_analysis.changes.detector.progress import with_acceptance
-from zerostate.trace_analysis.changes.detector.records import Change
-from zerostate.trace_analysis.changes.detector.replay import Replay
-from zerostate.trace_analysis.changes.incidents import clusters
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.thresholds import MAX_IDLE_S
+from zerostate.trace_analysis.incidents.detector.progress import with_acceptance
+from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.detector.replay import Replay
+from zerostate.trace_analysis.incidents.incident import clusters
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.thresholds import MAX_IDLE_S
 from zerostate.units import NS_PER_S
 
 READ_WAIT_S: Final = 15
@@ -109,7 +107,8 @@ class Evaluator:
         self.database = database or Database(None)
         self.retention = retention or Retention()
         self.presence: Final = Presence(self.database)
-        self.surveys: Final = Surveys(self.database, sources.evidence)
+        evidence = EvidenceReader(sources.analysis, sources.logs, sources.metrics)
+        self.surveys: Final = Surveys(self.database, evidence)
         self._problems = Problems()
         self.feed: Final = ChangeFeed(
             self.database, sources, clock, self.retention.keep_s

@@ -6,13 +6,17 @@ from dataclasses import replace
 from typing import Final, final
 
 from zerostate.stack.incidents.summariser import Summariser
-from zerostate.trace_analysis.changes.detector.records import Change, Status, digest_of
-from zerostate.trace_analysis.changes.episodes import Cause, Chart, Episode, Example
-from zerostate.trace_analysis.changes.facts import fact
-from zerostate.trace_analysis.changes.incidents import digest
-from zerostate.trace_analysis.changes.measure.charges import Series
-from zerostate.trace_analysis.changes.mechanisms import STATES
-from zerostate.trace_analysis.changes.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.detector.records import (
+    Change,
+    Status,
+    digest_of,
+)
+from zerostate.trace_analysis.incidents.episodes import Cause, Chart, Episode, Example
+from zerostate.trace_analysis.incidents.incident import digest
+from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.mechanisms import STATES
+from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.wording.facts import fact
 
 _KEPT_FIELDS: Final = (
     *("environment", "resource", "start_s", "end_s", "alarm_s", "known_s", "effect"),

@@ -10,29 +10,34 @@ from time import monotonic
 from typing import Final, NamedTuple, final
 
 from zerostate.errors import ZeroStateError
-from zerostate.stack.incidents.database import Database
+from zerostate.stack.comparison.evidence import EvidenceReader
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.feed import RECENT_S
+from zerostate.stack.derived.limits import SLICE_S
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.error_logs import log_episode
 from zerostate.stack.incidents.expired_text import TextEraser
-from zerostate.stack.incidents.feed import RECENT_S
 from zerostate.stack.incidents.investigator import Inquiry, Investigator
-from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.summariser import SLICE_S, Summariser
-from zerostate.trace_analysis.changes.detector.records import Change, Hold
-from zerostate.trace_analysis.changes.episodes import Chart, Episode
-from zerostate.trace_analysis.changes.holds.excuses import excused
-from zerostate.trace_analysis.changes.incidents import Incident, clusters, window_s
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.lifecycle.present import latest_period, up_to_date
-from zerostate.trace_analysis.changes.lifecycle.recurrence import assemble
-from zerostate.trace_analysis.changes.lifecycle.remainders import (
+from zerostate.stack.incidents.summariser import Summariser
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold
+from zerostate.trace_analysis.incidents.episodes import Chart, Episode
+from zerostate.trace_analysis.incidents.holds.excuses import excused
+from zerostate.trace_analysis.incidents.incident import Incident, clusters, window_s
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.lifecycle.present import (
+    latest_period,
+    up_to_date,
+)
+from zerostate.trace_analysis.incidents.lifecycle.recurrence import assemble
+from zerostate.trace_analysis.incidents.lifecycle.remainders import (
     unexplained,
     with_bypass,
 )
-from zerostate.trace_analysis.changes.measure.charges import Signal
-from zerostate.trace_analysis.changes.measure.messages import CONTEXT_MINUTES
-from zerostate.trace_analysis.changes.outlines import chart_of, chart_step_s, outline
-from zerostate.trace_analysis.changes.thresholds import BASELINE_S, EXPORT_DELAY_S
-from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
+from zerostate.trace_analysis.incidents.outlines import chart_of, chart_step_s, outline
+from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, EXPORT_DELAY_S
+from zerostate.trace_analysis.incidents.tracks import Effect
 
 _LATEST: Final = "+latest"
 """The suffix of the key under which the last minutes of a cluster are stored."""
@@ -96,7 +101,8 @@ class Explainer:
         self._database, self._sources, self._summariser = database, sources, summariser
         self._archive = summariser.archive
         self._problems = problems
-        self._investigator = Investigator(sources.evidence, problems)
+        self._evidence = EvidenceReader(sources.analysis, sources.logs, sources.metrics)
+        self._investigator = Investigator(self._evidence, problems)
         self._arrivals: object = None
         self._earlier_arrivals: object = None
         self._awaits_signals = False
@@ -220,7 +226,7 @@ class Explainer:
             reasons = (reason for e in each.episodes for reason in e.reasons)
             if not any(reason.query.signal == "logs" for reason in reasons):
                 continue
-            records, _ = await self._sources.evidence.volume(*each.window_s)
+            records, _ = await self._evidence.volume(*each.window_s)
             has_spans = self._archive.version(*each.window_s) >= each.version
             if has_spans or records != each.volume[0]:
                 episodes = [
@@ -321,7 +327,7 @@ class Explainer:
         if old is not None and not (is_recent and has_arrivals):
             return old.volume
         try:
-            return await self._sources.evidence.volume(*new.window_s)
+            return await self._evidence.volume(*new.window_s)
         except ZeroStateError:
             return old.volume if old else (0, 0)
 

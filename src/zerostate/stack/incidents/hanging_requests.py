@@ -13,11 +13,11 @@ import numpy as np
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.running.table import Entry
 from zerostate.stack.store.capabilities.span_samples import columns_of
-from zerostate.trace_analysis.changes.measure.charges import Charges, Signal
-from zerostate.trace_analysis.changes.measure.forest import charges_of
-from zerostate.trace_analysis.changes.measure.spans import find
-from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
-from zerostate.trace_analysis.changes.thresholds import STEP_S
+from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
+from zerostate.trace_analysis.incidents.measure.forest import charges_of
+from zerostate.trace_analysis.incidents.measure.spans import find
+from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
+from zerostate.trace_analysis.incidents.thresholds import STEP_S
 from zerostate.units import NS_PER_S
 
 _MIN_RUNNING_S: Final = 30

@@ -10,20 +10,20 @@ from typing import Final, NamedTuple, TypeVar, cast, final
 import numpy as np
 
 from zerostate.errors import ZeroStateError
-from zerostate.stack.diagnosis.evidence import EvidenceReader
+from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.trace_analysis.changes.detector.records import Change, Reason
-from zerostate.trace_analysis.changes.developments import is_timeless
-from zerostate.trace_analysis.changes.episodes import Episode, explain_symptoms
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.measure.charges import Charges
-from zerostate.trace_analysis.changes.measure.timeline import Timeline
-from zerostate.trace_analysis.changes.outlines import hanging_episode, unfinished
-from zerostate.trace_analysis.changes.reasons.case import Case
-from zerostate.trace_analysis.changes.revisions import merge_releases, with_reasons
-from zerostate.trace_analysis.changes.saturation import Meters, Periods
-from zerostate.trace_analysis.changes.symptoms import Symptom, symptoms
-from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.trace_analysis.incidents.detector.records import Change, Reason
+from zerostate.trace_analysis.incidents.developments import is_timeless
+from zerostate.trace_analysis.incidents.episodes import Episode, explain_symptoms
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.measure.charges import Charges
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.outlines import hanging_episode, unfinished
+from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.revisions import merge_releases, with_reasons
+from zerostate.trace_analysis.incidents.saturation import Meters, Periods
+from zerostate.trace_analysis.incidents.symptoms import Symptom, symptoms
+from zerostate.trace_analysis.incidents.tracks import Effect
 
 _MAX_CASES: Final = 10
 """Of more episodes at once, only the largest get reasons."""

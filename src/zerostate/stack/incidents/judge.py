@@ -9,25 +9,25 @@ from typing import Final, NamedTuple, final
 
 import numpy as np
 
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.archive import COARSE_S
-from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.expired_text import TextEraser
-from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.incidents.witnesses import Witnesses
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.trace_analysis.changes.detector.records import Change, Hold, Status
-from zerostate.trace_analysis.changes.detector.traffic import Traffic
-from zerostate.trace_analysis.changes.holds.rules import applicable, holds_of
-from zerostate.trace_analysis.changes.holds.situation import (
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
+from zerostate.trace_analysis.incidents.detector.traffic import Traffic
+from zerostate.trace_analysis.incidents.holds.rules import applicable, holds_of
+from zerostate.trace_analysis.incidents.holds.situation import (
     PAST_S,
     PAST_STEP_S,
     Signs,
     Situation,
 )
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.thresholds import DAY_S, STEP_S
-from zerostate.trace_analysis.changes.tracks import Effect, Observer, Track
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.thresholds import DAY_S, STEP_S
+from zerostate.trace_analysis.incidents.tracks import Effect, Observer, Track
 
 _MAX_JUDGED_S: Final = 3 * DAY_S
 """After this time, no rule learns anything new about a change, and its holds only lapse."""

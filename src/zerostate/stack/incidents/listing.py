@@ -8,13 +8,14 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.errors import InvalidQueryError, ZeroStateError
-from zerostate.stack.diagnosis import incident_schemas as schemas
-from zerostate.stack.diagnosis.concurrent_changes import period_ns, periods_of
-from zerostate.stack.diagnosis.log_changes import places_of
-from zerostate.stack.diagnosis.schemas import ConcurrentChanges
+from zerostate.stack.comparison.log_changes import places_of
+from zerostate.stack.derived.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
+from zerostate.stack.derived.schemas import ConcurrentChanges
+from zerostate.stack.incidents import schemas
 from zerostate.stack.incidents.acceptances import accept
 from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
 from zerostate.stack.incidents.assessment import Results
+from zerostate.stack.incidents.concurrent_changes import period_ns, periods_of
 from zerostate.stack.incidents.encoding import (
     held_change_json,
     incident_json,
@@ -22,16 +23,15 @@ from zerostate.stack.incidents.encoding import (
     transitions_json,
 )
 from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis.changes.detector.records import Change, Hold, Status
-from zerostate.trace_analysis.changes.episodes import Chart
-from zerostate.trace_analysis.changes.facts import format_length, listed
-from zerostate.trace_analysis.changes.holds import batch, spans_missing
-from zerostate.trace_analysis.changes.incidents import Incident, digest
-from zerostate.trace_analysis.changes.lifecycle.rounds import Kind, Record
-from zerostate.trace_analysis.changes.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
+from zerostate.trace_analysis.incidents.episodes import Chart
+from zerostate.trace_analysis.incidents.holds import batch, spans_missing
+from zerostate.trace_analysis.incidents.incident import Incident, digest
+from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
+from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
+from zerostate.trace_analysis.incidents.wording.facts import format_length, listed
 from zerostate.units import NS_PER_S
 
 MAX_INCIDENTS: Final = 200

@@ -8,28 +8,22 @@ from typing import Final, TypeAlias, final
 
 import numpy as np
 
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.feed import FIRST_SEQUENCE, Entry, FeedState
+from zerostate.stack.derived.limits import LIVE_S, SLICE_S
+from zerostate.stack.derived.presence import Presence
+from zerostate.stack.derived.sources import Sources
+from zerostate.stack.derived.span_reader import MARGIN_S, Reading, SpanReader, batches
 from zerostate.stack.incidents.archive import LOGS, RUNNING, Minute, SummaryArchive
-from zerostate.stack.incidents.database import Database
 from zerostate.stack.incidents.error_logs import summarise_errors
-from zerostate.stack.incidents.feed import FIRST_SEQUENCE, Entry, FeedState
 from zerostate.stack.incidents.hanging_requests import HangingRequests
-from zerostate.stack.incidents.presence import Presence
-from zerostate.stack.incidents.sources import Sources
-from zerostate.stack.incidents.span_reader import MARGIN_S, Reading, SpanReader, batches
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.trace_analysis.changes.detector.replay import Position
-from zerostate.trace_analysis.changes.isolation import Problems
-from zerostate.trace_analysis.changes.measure.charges import Charges
-from zerostate.trace_analysis.changes.measure.messages import CONTEXT_MINUTES
-from zerostate.trace_analysis.changes.measure.summaries import Summary, summarise
-from zerostate.trace_analysis.changes.thresholds import MAX_REQUEST_S
-
-SLICE_S: Final = 5
-"""A backlog is summarised for this long, and then evaluated, so that new data does not wait."""
-
-LIVE_S: Final = 240
-"""Telemetry of at most this age does not count against the slice. Steady traffic changes it
-in every round, so a busy stack would never get to the backlog."""
+from zerostate.trace_analysis.incidents.detector.replay import Position
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.measure.charges import Charges
+from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
+from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
+from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
 
 _STALE: Final = -1
 

@@ -6,13 +6,13 @@ from contextlib import suppress
 from typing import Final, NamedTuple, final
 
 from zerostate.errors import ZeroStateError
-from zerostate.stack.diagnosis.concurrent_changes import concurrent_changes
-from zerostate.stack.diagnosis.evidence import EvidenceReader
-from zerostate.stack.diagnosis.incident_schemas import Incident
-from zerostate.stack.diagnosis.log_changes import Periods
-from zerostate.stack.diagnosis.schemas import ConcurrentChanges
-from zerostate.stack.incidents.database import Database
-from zerostate.stack.incidents.records import decode_fact
+from zerostate.stack.comparison.evidence import EvidenceReader
+from zerostate.stack.comparison.log_changes import Periods
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.records import decode_fact
+from zerostate.stack.derived.schemas import ConcurrentChanges
+from zerostate.stack.incidents.concurrent_changes import concurrent_changes
+from zerostate.stack.incidents.schemas import Incident
 from zerostate.units import NS_PER_S
 
 _KIND: Final = "surveys"

@@ -6,7 +6,10 @@ from collections.abc import Iterable
 from zerostate.semconv import attributes as attr
 from zerostate.stack.task_network.job_spans import JobTask
 from zerostate.stack.task_network.schemas import TaskError
-from zerostate.trace_analysis.program_errors import failure_key, message_lines
+from zerostate.trace_analysis.error_groups.program_errors import (
+    failure_key,
+    message_lines,
+)
 
 
 def group_failures(

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final, final
 
-from zerostate.trace_analysis.finding import FindingKind
+from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.runs.call_sites import grown_site
 from zerostate.trace_analysis.runs.executions import Operation, Problem
 from zerostate.trace_analysis.runs.moved_calls import MAX_WARM_UP_CALLS, moved_calls

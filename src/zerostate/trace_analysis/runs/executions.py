@@ -17,9 +17,9 @@ from zerostate._base.run_files import (
 from zerostate.trace_analysis.call_status import status_of
 from zerostate.trace_analysis.calls import call_of
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.error_fingerprint import root_cause
-from zerostate.trace_analysis.finding import FindingKind
-from zerostate.trace_analysis.findings import MANY_CALLS, find_problems
+from zerostate.trace_analysis.error_groups.fingerprint import root_cause
+from zerostate.trace_analysis.findings.detectors import MANY_CALLS, find_problems
+from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.runs.call_sites import (
     Site,
     Stack,

@@ -7,10 +7,10 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.changes.measure.charges import Signal
-from zerostate.trace_analysis.changes.measure.forest import charges_of
-from zerostate.trace_analysis.changes.measure.scales import TIME
-from zerostate.trace_analysis.changes.measure.spans import (
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.forest import charges_of
+from zerostate.trace_analysis.incidents.measure.scales import TIME
+from zerostate.trace_analysis.incidents.measure.spans import (
     Kind,
     Origin,
     Shape,
@@ -18,8 +18,8 @@ from zerostate.trace_analysis.changes.measure.spans import (
     Spans,
     span_keys,
 )
-from zerostate.trace_analysis.changes.measure.statistics import is_increase, median
-from zerostate.trace_analysis.changes.thresholds import (
+from zerostate.trace_analysis.incidents.measure.statistics import is_increase, median
+from zerostate.trace_analysis.incidents.thresholds import (
     MIN_AFFECTED,
     MIN_REQUEST_SLOWDOWN,
 )

@@ -13,8 +13,8 @@ from unit.stack.alerts.test_transitions import (
 )
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.alerts.notifications import INCIDENT
+from zerostate.stack.derived.database import INCIDENTS_FILE
 from zerostate.stack.incidents import listing
-from zerostate.stack.incidents.database import INCIDENTS_FILE
 
 _SLOW = during(60, 999, query=400)
 

@@ -11,8 +11,8 @@ from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.alerts.news import MAX_PER_PERIOD
 from zerostate.stack.alerts.notifications import ERROR_GROUP, INCIDENT, LIMIT
-from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.otlp import Event, SpanKind
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 
 _SLOW = during(60, 100, query=400)

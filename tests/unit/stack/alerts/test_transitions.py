@@ -10,8 +10,8 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.traffic import during, traffic
 from zerostate.stack.alerts.explained_errors import covers
 from zerostate.stack.alerts.news import MAX_PER_PERIOD
-from zerostate.stack.diagnosis.trace_sample import Window
 from zerostate.stack.otlp import Event, SpanKind
+from zerostate.stack.selection.trace_sample import Window
 
 _INCIDENTS = f"{WEBHOOK}notify: [incidents]"
 _ERRORS = f"{WEBHOOK}notify: [errors]"

@@ -3,8 +3,8 @@
 import asyncio
 
 from zerostate.stack.app.incident_health import health_fields, health_warnings
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.store.memory import MemoryStore
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.triage.store import TriageStore

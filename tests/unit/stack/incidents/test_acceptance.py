@@ -7,7 +7,7 @@ import pytest
 from kit.stack.incidents import brief, briefs, watched
 from kit.stack.recording import Recording
 from zerostate.errors import InvalidQueryError
-from zerostate.stack.incidents.database import INCIDENTS_FILE
+from zerostate.stack.derived.database import INCIDENTS_FILE
 
 _OUTAGE = ("mysql", "recovered", 100, 138, 20, 20)
 

@@ -13,9 +13,10 @@ from kit.stack.incidents import briefs, erase, expire, stored, watched, without_
 from kit.stack.recording import JOBS, Recording, records
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import batch, of_service, span
-from zerostate.stack.incidents import coarsening, span_reader, summariser
+from zerostate.stack.derived import span_reader
+from zerostate.stack.derived.limits import Retention
+from zerostate.stack.incidents import coarsening, summariser
 from zerostate.stack.incidents.archive import SummaryArchive
-from zerostate.stack.incidents.coarsening import Retention
 from zerostate.stack.otlp import Link, SpanKind
 from zerostate.stack.store import StoreBounds
 

@@ -9,12 +9,12 @@ import pytest
 
 from kit.stack.incidents import brief, briefs, erase, expire, stored, watched
 from kit.stack.recording import Recording, records
+from zerostate.stack.derived.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.limits import Retention
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents import archive
-from zerostate.stack.incidents.coarsening import Retention
-from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.store import LogQuery
 from zerostate.stack.triage.store import TriageStore
 

@@ -11,9 +11,9 @@ from kit.stack.incidents import briefs, expire, watched
 from kit.stack.recording import Recording, records
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.app.incident_backup import copy_incidents
-from zerostate.stack.incidents import database as database_module
-from zerostate.stack.incidents.database import INCIDENTS_FILE, Database
-from zerostate.stack.incidents.records import DamagedError, pack
+from zerostate.stack.derived import database as database_module
+from zerostate.stack.derived.database import INCIDENTS_FILE, Database
+from zerostate.stack.derived.records import DamagedError, pack
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import LogQuery
 

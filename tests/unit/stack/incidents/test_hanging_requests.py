@@ -9,10 +9,10 @@ from kit.stack.incidents import briefs, causes, seconds, watched
 from kit.stack.reasons import call
 from kit.stack.recording import MYSQL, Recording, http
 from kit.stack.spans import batch, of_service, span
+from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.hanging_requests import HangingRequests
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.incidents.sources import Sources
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.running.table import Entry

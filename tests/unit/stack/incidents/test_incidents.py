@@ -13,7 +13,8 @@ from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.incidents import evaluator, listing, span_reader
+from zerostate.stack.derived import span_reader
+from zerostate.stack.incidents import evaluator, listing
 from zerostate.stack.otlp import SpanKind
 
 _SLOW = during(100, 140, query=400)

@@ -7,10 +7,11 @@ import pytest
 from kit.stack.incidents import by_start, causes, watched
 from kit.stack.recording import Recording
 from zerostate.stack.app.incident_health import health_warnings
-from zerostate.stack.incidents import investigator, span_reader
-from zerostate.trace_analysis.changes.detector import detection
-from zerostate.trace_analysis.changes.holds import rules
-from zerostate.trace_analysis.changes.tracks import Effect
+from zerostate.stack.derived import span_reader
+from zerostate.stack.incidents import investigator
+from zerostate.trace_analysis.incidents.detector import detection
+from zerostate.trace_analysis.incidents.holds import rules
+from zerostate.trace_analysis.incidents.tracks import Effect
 
 
 def _evaluate():

@@ -8,10 +8,10 @@ import pytest
 
 from kit.stack.incidents import watched
 from kit.stack.recording import MYSQL, Recording
-from zerostate.stack.incidents import span_reader
+from zerostate.stack.derived import span_reader
 from zerostate.stack.incidents.archive import SummaryArchive
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.changes.thresholds import STEP_S
+from zerostate.trace_analysis.incidents.thresholds import STEP_S
 
 
 def _cells(spans, times_s):

@@ -4,7 +4,7 @@ import asyncio
 
 from kit.stack.incidents import watched
 from kit.stack.reasons import FAULT, logged, requests, slow, slowdown
-from zerostate.stack.diagnosis import concurrent_changes
+from zerostate.stack.incidents import concurrent_changes
 
 
 def test_final_reasons_count_all_requests_of_an_incident_that_grew_little():

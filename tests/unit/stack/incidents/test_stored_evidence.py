@@ -8,7 +8,7 @@ from kit.stack.incidents import erase, expire, stored, watched
 from kit.stack.reasons import FAULT, logged, metric, requests, slow, slowdown
 from kit.stack.recording import Recording
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.diagnosis.evidence import EvidenceReader
+from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.incidents import explainer, investigator, surveys
 from zerostate.stack.store import LogQuery
 

@@ -8,10 +8,11 @@ import pytest
 from kit.stack.incidents import brief, briefs, watched, without_ids
 from kit.stack.recording import JOBS, MYSQL, Recording, gauge, records
 from kit.stack.spans import batch
-from zerostate.stack.incidents import archive, error_logs, span_reader
-from zerostate.stack.incidents.database import Database
+from zerostate.stack.derived import span_reader
+from zerostate.stack.derived.database import Database
+from zerostate.stack.incidents import archive, error_logs
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.changes.thresholds import RESOLUTIONS_S
+from zerostate.trace_analysis.incidents.thresholds import RESOLUTIONS_S
 
 
 def _failing(times_s, *faults_s):

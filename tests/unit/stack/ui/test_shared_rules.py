@@ -22,7 +22,7 @@ from zerostate.stack.traceql.syntax import Field, SpansetExpression
 from zerostate.stack.traceql.tokens import tokens
 from zerostate.stack.ui.routes import _VIEWS
 from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.error_fingerprint import root_cause
+from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.self_time import self_times_ns
 

@@ -14,9 +14,9 @@ from zerostate.stack.api.native.schemas import SelfTime
 from zerostate.stack.api.params import get_param
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import range_ns
-from zerostate.stack.diagnosis.compare import ALL_SPANS, Comparer
-from zerostate.stack.diagnosis.self_time import sample_self_times_ns
-from zerostate.stack.diagnosis.span_set import SpanSet
+from zerostate.stack.comparison.compare import ALL_SPANS, Comparer
+from zerostate.stack.comparison.self_time import sample_self_times_ns
+from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.store.metrics.store import MetricStore

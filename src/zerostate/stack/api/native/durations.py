@@ -23,7 +23,7 @@ from zerostate.stack.api.native.operations import (
 from zerostate.stack.api.native.schemas import DurationHistory
 from zerostate.stack.api.params import get_param, parse_kind
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.diagnosis.service_requests import RootOperations, requests_in
+from zerostate.stack.selection.service_requests import RootOperations, requests_in
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from zerostate.stack.diagnosis.trace_sample import quoted
+from zerostate.stack.selection.trace_sample import quoted
 from zerostate.stack.store import CallMetrics, Connection
 from zerostate.stack.store.aggregates.call_metrics import OTHER_PEERS
 from zerostate.trace_analysis.conventions import PEER_KEYS, QUEUE

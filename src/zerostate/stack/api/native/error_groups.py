@@ -15,7 +15,7 @@ from zerostate.stack.access.audit import record_triage
 from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
-from zerostate.stack.diagnosis.schemas import ErrorGroup, ErrorGroupState
+from zerostate.stack.error_groups.schemas import ErrorGroup, ErrorGroupState
 from zerostate.stack.incidents.error_triage import STATES, ErrorTriage, find_group
 from zerostate.stack.store import Reader
 

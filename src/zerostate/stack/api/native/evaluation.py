@@ -12,7 +12,7 @@ from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
-    from zerostate.stack.diagnosis.incident_schemas import EvaluationState
+    from zerostate.stack.derived.schemas import EvaluationState
 
 
 def evaluation_route(evaluator: Evaluator, errors: ErrorHistory) -> Route:

@@ -16,8 +16,8 @@ from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.trace_ids import find_trace_id
-from zerostate.stack.diagnosis.explained_findings import explaining_incident
-from zerostate.stack.diagnosis.findings import FindingRanker, findings_of_trace
+from zerostate.stack.findings.ranking import FindingRanker, findings_of_trace
+from zerostate.stack.incidents.explained_findings import explaining_incident
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.store import Reader
 from zerostate.stack.store.context.result_memory import attempt

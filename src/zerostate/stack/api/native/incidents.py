@@ -13,9 +13,9 @@ from zerostate.stack.access.audit import actor_name, record_triage
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import range_ns
-from zerostate.stack.diagnosis.incident_schemas import Incident
 from zerostate.stack.incidents.acknowledgements import OPEN
 from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.incidents.schemas import Incident
 
 _Body = TypeVar("_Body")
 

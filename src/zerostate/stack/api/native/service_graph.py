@@ -29,7 +29,7 @@ from zerostate.stack.api.native.schemas import (
     Services,
 )
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.diagnosis.service_requests import RootOperations, requests_in
+from zerostate.stack.selection.service_requests import RootOperations, requests_in
 from zerostate.stack.store import (
     CallMetrics,
     Connection,

@@ -33,7 +33,7 @@ from zerostate.trace_analysis.conventions import (
     first_of,
     first_text,
 )
-from zerostate.trace_analysis.error_fingerprint import (
+from zerostate.trace_analysis.error_groups.fingerprint import (
     ERROR_CLASS,
     FRAME_LINE,
     SCHEMA_OBJECT,

@@ -22,8 +22,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.trace_analysis.changes.measure.arrays import combine
-from zerostate.trace_analysis.changes.measure.spans import ID_IN_NAME, Array, span_keys
+from zerostate.trace_analysis.incidents.measure.arrays import combine
+from zerostate.trace_analysis.incidents.measure.spans import (
+    ID_IN_NAME,
+    Array,
+    span_keys,
+)
 from zerostate.units import NS_PER_S
 
 BUCKET_BITS: Final = 16

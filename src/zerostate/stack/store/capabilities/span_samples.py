@@ -23,7 +23,7 @@ from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS, SpanOrigin, StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.trace_analysis.changes.measure.spans import (
+from zerostate.trace_analysis.incidents.measure.spans import (
     Origin,
     Shape,
     SpanRecord,

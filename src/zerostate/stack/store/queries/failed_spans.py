@@ -27,13 +27,13 @@ from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Di
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis.conventions import STATUS_KEYS, URL, USER
-from zerostate.trace_analysis.error_fingerprint import (
+from zerostate.trace_analysis.error_groups.fingerprint import (
     ERROR_CLASS,
     FRAME_LINE,
     SCHEMA_OBJECT,
     VARIABLE,
 )
-from zerostate.trace_analysis.stack_traces import MAX_LINE_CHARS
+from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
 
 _FUNCTIONS: Final = {
     "duckdb": ("hash", "regexp_extract_all", "regexp_replace({}, 'g')"),

@@ -34,8 +34,8 @@ from zerostate.stack.store.queries.backend import (
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.changes.measure.arrays import combine
-from zerostate.trace_analysis.changes.measure.spans import (
+from zerostate.trace_analysis.incidents.measure.arrays import combine
+from zerostate.trace_analysis.incidents.measure.spans import (
     ERROR_KEYS,
     ID_IN_NAME,
     ORIGIN_KEYS,

@@ -9,7 +9,7 @@ from zerostate.semconv import spans
 from zerostate.semconv.model import SpanSpec
 from zerostate.stack.task_network.schemas import Peer, TaskError, TaskState, TaskSummary
 from zerostate.stack.task_network.tasks.progress import progress_of
-from zerostate.trace_analysis.program_errors import message_lines
+from zerostate.trace_analysis.error_groups.program_errors import message_lines
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 from zerostate.verification.field_comparison import judgement_of

@@ -26,7 +26,7 @@ from zerostate.stack.task_network.tasks.summary import (
     peer,
     services_of,
 )
-from zerostate.trace_analysis.program_errors import message_lines
+from zerostate.trace_analysis.error_groups.program_errors import message_lines
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
 from zerostate.verification.traces import SpanEvent, Trace, TraceSpan
 

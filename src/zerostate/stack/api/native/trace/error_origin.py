@@ -8,8 +8,8 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
-from zerostate.stack.diagnosis.error_origin import ErrorDiagnoser
-from zerostate.stack.diagnosis.schemas import Diagnosis
+from zerostate.stack.error_groups.origin import ErrorDiagnoser
+from zerostate.stack.error_groups.schemas import Diagnosis
 from zerostate.stack.store import (
     LogReader,
     Reader,

@@ -3,7 +3,7 @@
 from typing import Final, cast
 
 from zerostate.stack.api.native.trace.trace_schemas import OutlineSummaries, Title
-from zerostate.stack.diagnosis.trace_findings import AnalysedTrace
+from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import Span, SpanKind
 from zerostate.stack.store import Trace
 from zerostate.stack.store.model.summaries import trace_title

@@ -65,7 +65,7 @@ from zerostate.stack.store.segments.rollups.span_columns import (
     weights_of,
 )
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
-from zerostate.trace_analysis.changes.measure.spans import (
+from zerostate.trace_analysis.incidents.measure.spans import (
     ERROR_KEYS,
     Array,
     Origin,

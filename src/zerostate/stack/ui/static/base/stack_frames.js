@@ -8,7 +8,7 @@
  * @property {string} [path] The full path.
  */
 
-// Copies of the patterns in trace_analysis/error_fingerprint.py, which a test compares.
+// Copies of the patterns in trace_analysis/error_groups/fingerprint.py, which a test compares.
 const LIBRARY_FILE = /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$|^[A-Za-z]:.*\/Lib\/.*\.py$/;
 const LIBRARY_FUNCTION = /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#/;
 

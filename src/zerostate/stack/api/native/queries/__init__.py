@@ -1,1 +1,0 @@
-"""The ranking of database statements."""

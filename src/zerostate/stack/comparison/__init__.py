@@ -1,0 +1,1 @@
+"""Comparisons of two sets of stored spans, and the evidence for their difference."""

@@ -1,0 +1,230 @@
+"""The causes of the difference between two sets of stored spans, from a sample of each."""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from zerostate.errors import QueryDeadlineError, StoreUnavailableError
+from zerostate.stack.comparison.evidence import EvidenceReader, reason_json
+from zerostate.stack.comparison.operation_changes import Pairs
+from zerostate.stack.comparison.schemas import ComparedCause
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.selection.fitting import fitting_records
+from zerostate.stack.selection.span_set import SpanSet
+from zerostate.stack.selection.trace_sample import within_budget
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import LogQuery, LogReader, Reader
+from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize
+from zerostate.stack.store.capabilities.span_samples import BUCKETS
+from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.stack.store.model.log_severity import is_warning_text
+from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.syntax import Filter, is_span_level
+from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.log_templates import Log
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import Spans, keys_of
+from zerostate.trace_analysis.incidents.saturation import Periods
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.facts import seconds
+from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.units import NS_PER_S
+
+MAX_SAMPLED_SPANS: Final = 50_000
+MAX_LOGS: Final = 10_000
+_MAX_MATCHES: Final = 5_000
+_MAX_TRACES: Final = 500
+
+_MIN_SUMMARY_EVIDENCE: Final = 8.0
+"""A sentence needs more evidence than a place in the list."""
+
+
+class Causes(NamedTuple):
+    causes: list[ComparedCause]
+    summary: str
+
+
+async def find_causes(
+    reader: Reader,
+    stores: tuple[LogReader | None, MetricStore | None],
+    sets: tuple[SpanSet, SpanSet],
+    pairs: Pairs,
+) -> Causes:
+    """Explain what makes the selected spans worse, or else better, than the baseline.
+
+    Only the spans of a set and their descendants are considered. The summary takes an
+    operation's figures from `pairs`, which cover all spans.
+    """
+    (selection, baseline), (logs, _) = sets, stores
+    now, before = await _samples(reader, sets)
+    records = await _logs(logs, selection.times)
+    if selection.times == baseline.times:
+        both = records, records
+    else:
+        both = records, await _logs(logs, baseline.times)
+
+    def rank() -> list[Attribution]:
+        with CPU_LIMITER:
+            return attribute(now, before, both)
+
+    worse = await asyncio.to_thread(rank)
+    causes = list(map(_json, worse))
+    if not _is_certain(worse):
+        return Causes(causes, await asyncio.to_thread(_improvement, now, before, pairs))
+    evidence = EvidenceReader(adapt_reader(reader).analysis, *stores)
+    with suppress(StoreUnavailableError, QueryDeadlineError):
+        reasons = await _reasons(evidence, worse[0], sets)
+        causes[0]["reasons"] = list(map(reason_json, reasons))
+    return Causes(causes, _regression(_exact(worse[0], pairs)))
+
+
+def _is_certain(ranked: list[Attribution]) -> bool:
+    return bool(ranked) and ranked[0].evidence >= _MIN_SUMMARY_EVIDENCE
+
+
+async def _reasons(
+    evidence: EvidenceReader, cause: Attribution, sets: tuple[SpanSet, SpanSet]
+) -> list[Reason]:
+    """Examine the first cause with the sources of an incident."""
+    if cause.case is None:
+        return []
+    now_s, before_s = (
+        (each.times[0] / NS_PER_S, each.times[1] / NS_PER_S) for each in sets
+    )
+    case = replace(cause.case, periods=Periods(now_s, before_s))
+    if now_s == before_s:
+        # Logs and metrics cannot be divided between two sets of the same time.
+        return await evidence.without_signals().reasons(case)
+    services = {each.name for each in case.origins}
+    meters = await evidence.meters(services, before_s, now_s)
+    return await evidence.reasons(replace(case, meters=meters))
+
+
+async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]:
+    """Return a sample of each set's spans, with their descendants."""
+    if all(each.spans == Filter(None) for each in sets):
+        return [await _whole_traces(reader, each) for each in sets]
+    matches = [await _matches(reader, each) for each in sets]
+    # One read for both sets, which are usually stored together.
+    chosen = await _fitting_traces(reader, *matches)
+    traces = await adapt_reader(reader).samples.of_traces(list(chosen[0] | chosen[1]))
+    return [
+        await asyncio.to_thread(
+            traces.below, keys_of([key for key in ids if key[0] in own])
+        )
+        for ids, own in zip(matches, chosen, strict=True)
+    ]
+
+
+async def _whole_traces(reader: Reader, spans: SpanSet) -> Spans:
+    samples = adapt_reader(reader).samples
+    if spans.sample:
+        [chosen] = await _fitting_traces(reader, await _matches(reader, spans))
+        return await samples.of_traces(list(chosen))
+    buckets = BUCKETS >> (spans.size // MAX_SAMPLED_SPANS).bit_length()
+    return await samples.of_range(spans.times[0], spans.times[1] - 1, max(1, buckets))
+
+
+async def _matches(reader: Reader, spans: SpanSet) -> list[tuple[bytes, bytes]]:
+    query = spans.spans
+    if spans.sample:
+        return [(each.trace_id, each.span_id) for each in spans.sample]
+    if isinstance(query, Filter) and is_span_level(query.condition):
+        selected = SpanRange(query.condition, spans.times[0], spans.times[1] - 1)
+        return await adapt_reader(reader).samples.matches(selected, _MAX_MATCHES)
+    page = await reader.find_spans(spans.newest(_MAX_TRACES))
+    return [(row.span.trace_id, row.span.span_id) for row in page.spans]
+
+
+async def _fitting_traces(
+    reader: Reader, *matches: list[tuple[bytes, bytes]]
+) -> list[dict[bytes, TraceSize]]:
+    """Return the first traces of each list of matches, within the limits of a sample."""
+    trace_ids = [
+        list(dict.fromkeys(key for key, _ in ids))[:_MAX_TRACES] for ids in matches
+    ]
+    distinct = list({key for own in trace_ids for key in own})
+    sizes = await adapt_reader(reader).analysis.sizes(distinct)
+    return [within_budget(own, sizes, MAX_SAMPLED_SPANS) for own in trace_ids]
+
+
+async def _logs(logs: LogReader | None, times: tuple[int, int]) -> list[Log]:
+    """Return the newest records of a range. Without them, the spans still have a cause."""
+    if logs is not None:
+        with suppress(StoreUnavailableError, QueryDeadlineError):
+            query = LogQuery(start_ns=times[0], end_ns=times[1], limit=MAX_LOGS)
+            records = (each.record for each in await fitting_records(logs, query))
+            return [
+                (
+                    each.trace_id,
+                    each.span_id,
+                    each.body,
+                    each.severity >= SEVERITY_NUMBERS["WARN"]
+                    or is_warning_text(each.severity_text),
+                )
+                for each in records
+                if each.span_id and isinstance(each.body, str)
+            ]
+    return []
+
+
+def _exact(each: Attribution, pairs: Pairs) -> Attribution:
+    if each.effect is None or (pair := pairs.get(each.series[1:3])) is None:
+        return each
+    is_failing = each.effect is Effect.FAILING
+    before, after = (calls.error_ratio if is_failing else calls.p50_s for calls in pair)
+    return each._replace(before=before, after=after)
+
+
+def _json(each: Attribution) -> ComparedCause:
+    return {
+        "name": each.cause.name,
+        "kind": each.cause.kind,
+        "evidence": each.cause.evidence,
+        "service": each.series.service,
+        "operation": each.series.operation,
+        "example": {"traceId": each.example.trace_id, "spanId": each.example.span_id},
+    }
+
+
+def _figures(each: Attribution, before: float, after: float) -> str:
+    if each.effect is Effect.FAILING:
+        return f"{before:.1%} → {after:.1%}"
+    return f"median {seconds(before)} → {seconds(after)}"
+
+
+def _regression(each: Attribution) -> str:
+    cause = f"likely cause is {each.cause.name}: {each.cause.evidence}."
+    is_failing = each.effect is Effect.FAILING
+    # A queue, or a change of a few requests, leaves the operation's figure as it was.
+    if each.after <= each.before * 1.1 or each.series.signal is Signal.QUEUE:
+        return f"The {cause}"
+    verb = "fails more often" if is_failing else "is slower"
+    subject = f"{readable_name(each.series.operation)} in {each.series.service}"
+    text = f"{subject} {verb}: {_figures(each, each.before, each.after)}"
+    if each.series.signal is not Signal.OWN:
+        return f"{text}; the {cause}"
+    if is_failing:
+        return f"{text}."
+    own = " → ".join(map(seconds, (each.usual_s, each.usual_s + each.added_s)))
+    inner = (
+        ""
+        if each.step == each.series.operation
+        else f", mostly in {readable_name(each.step)}"
+    )
+    return f"{text}; its median self time is about {own}{inner}."
+
+
+def _improvement(now: Spans, before: Spans, pairs: Pairs) -> str:
+    with CPU_LIMITER:
+        better = attribute(before, now)
+    if not _is_certain(better):
+        return ""
+    each = _exact(better[0], {key: (new, old) for key, (old, new) in pairs.items()})
+    if each.after <= each.before:
+        return ""
+    verb = "fails less often" if each.effect is Effect.FAILING else "is faster"
+    subject = f"{readable_name(each.series.operation)} in {each.series.service}"
+    return f"{subject} {verb}: {_figures(each, each.after, each.before)}."

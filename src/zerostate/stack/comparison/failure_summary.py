@@ -1,0 +1,77 @@
+"""A summary of the error origins of the traces in which selected spans failed."""
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
+from zerostate.stack.selection.span_set import SpanSet
+from zerostate.stack.selection.trace_sample import sample_traces
+from zerostate.stack.store import LogReader, Reader
+from zerostate.stack.store.reader_adapter import adapt_reader
+
+MAX_DIAGNOSED_TRACES: Final = 60
+"""Sample size; a trace may cost one log query."""
+
+_MAX_CANDIDATES: Final = 1_000
+"""Number of most recent spans from whose traces the sample is drawn at even intervals."""
+
+_MAX_CAUSES: Final = 2
+_MIN_TRACES: Final = 3
+"""Minimum number of traces for a cause to be a pattern."""
+
+
+class FailureSummary(NamedTuple):
+    text: str
+    share: float
+    """Fraction of the diagnosed traces that have the most frequent cause."""
+
+
+async def summarise_failures(
+    reader: Reader, logs: LogReader | None, failed: SpanSet
+) -> FailureSummary | None:
+    """Describe the most frequent causes among the traces of the `failed` spans."""
+    ids, is_sample = list(dict.fromkeys(each.trace_id for each in failed.sample)), True
+    if not ids:
+        page = await reader.find_spans(failed.newest(_MAX_CANDIDATES))
+        ids = list(dict.fromkeys(row.span.trace_id for row in page.spans))
+        is_sample = page.is_partial or len(page.spans) == _MAX_CANDIDATES
+    size = min(len(ids), MAX_DIAGNOSED_TRACES)
+    sample = [ids[index * len(ids) // size] for index in range(size)]
+    diagnoser = ErrorDiagnoser(logs, reader)
+    groups: defaultdict[tuple[str, bool], list[TraceError]] = defaultdict(list)
+    for trace in await sample_traces(adapt_reader(reader).analysis, sample):
+        if cause := await diagnoser.diagnose_loaded(trace):
+            groups[cause.origin["service"], bool(cause.caller)].append(cause)
+    total = sum(map(len, groups.values()))
+    ranked = sorted(groups.values(), key=len, reverse=True)[:_MAX_CAUSES]
+    parts = [
+        f"in {len(causes)}, {_describe(causes)}"
+        for causes in ranked
+        if len(causes) >= _MIN_TRACES
+    ]
+    if not parts:
+        return None
+    is_sample = is_sample or total < len(ids)
+    amount = f"a sample of {total}" if is_sample else str(total)
+    text = f"Of {amount} traces with errors: {'; '.join(parts)}."
+    return FailureSummary(text, len(ranked[0]) / total)
+
+
+def _describe(causes: Sequence[TraceError]) -> str:
+    service = causes[0].origin["service"]
+    if causes[0].caller:
+        callers = ", ".join(sorted({cause.caller for cause in causes}))
+        has_crashed = any(cause.has_orphans for cause in causes)
+        note = " and may have crashed" if has_crashed else ""
+        return f"{service} did not respond to {callers}{note}"
+    details = Counter(
+        # The exception type or status, without the text that varies between requests.
+        (cause.origin["operation"], cause.origin["message"].partition(": ")[0])
+        for cause in causes
+    )
+    [(detail, count)] = details.most_common(1)
+    note = ": ".join(filter(None, detail))
+    if count < len(causes):
+        note = f"{count} of them {note}"
+    return f"the error originates in {service} ({note})"

@@ -1,0 +1,194 @@
+"""The rate of each kind of log record during a fault and before it."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple, TypeAlias
+
+from zerostate.stack.error_groups.origin import exception_fields
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.selection.fitting import fitting_page
+from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog
+from zerostate.stack.store.context.result_memory import attempt
+from zerostate.stack.store.metrics.charts import is_selected
+from zerostate.stack.store.model.attribute_text import attribute_text
+from zerostate.stack.store.model.log_severity import is_warning_text
+from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
+from zerostate.trace_analysis.incidents import selectors
+from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
+from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
+from zerostate.trace_analysis.incidents.reasons.case import LogChange
+from zerostate.trace_analysis.incidents.reasons.logs import search_words
+from zerostate.trace_analysis.log_messages import Message, message_of
+from zerostate.units import NS_PER_S
+
+MAX_RECORDS: Final = 2_000
+"""Per service, period and severity class. Beyond it, rates cover the time nearest the start."""
+
+PLACE_KEYS: Final = (*ORIGIN_KEYS["instance"], *ORIGIN_KEYS["host"], "container.id")
+"""The resource attributes by which telemetry without a service is joined to spans."""
+
+Period: TypeAlias = tuple[int, int]
+
+
+class Periods(NamedTuple):
+    """The times to compare. Earlier incidents are `excluded` from the baseline."""
+
+    before: Period
+    during: Period
+    excluded: Sequence[Period] = ()
+
+    def is_baseline(self, start_ns: int, end_ns: int) -> bool:
+        return self.before[0] <= start_ns <= end_ns <= self.before[1] and not any(
+            start_ns < last and first < end_ns for first, last in self.excluded
+        )
+
+    def baseline_ns(self, from_ns: int) -> int:
+        """Return the length of the baseline after a time."""
+        length_ns, at_ns = 0, max(from_ns, self.before[0])
+        for first, last in [*sorted(self.excluded), (self.before[1], 0)]:
+            length_ns += max(0, first - at_ns)
+            at_ns = max(at_ns, last)
+        return length_ns
+
+
+class Scope(NamedTuple):
+    """The records to compare: a query, a further test, and the name to report them under."""
+
+    name: str
+    query: LogQuery
+    accepts: Callable[[StoredLog], bool]
+
+    def with_words(self, words: Sequence[str]) -> "Scope":
+        return self._replace(query=replace(self.query, words=tuple(words)))
+
+    @classmethod
+    def of_service(cls, name: str, environment: str) -> "Scope":
+        def accepts(log: StoredLog) -> bool:
+            service = Service.of(log.origin.resource)
+            return is_selected(service, name, service.environment and environment)
+
+        # Logs are stored by plain name.
+        return cls(name, LogQuery(service=None if "/" in name else name), accepts)
+
+    @classmethod
+    def of_places(cls, places: Collection[str]) -> "Scope":
+        """Select the records without a service that name one of the pods or hosts."""
+
+        def accepts(log: StoredLog) -> bool:
+            resource = dict(log.origin.resource.attributes)
+            # A pod's record also names its node, which it shares with others.
+            keys = conventions.OBJECT_NAME, *PLACE_KEYS
+            return conventions.first_text(resource, *keys) in places
+
+        name = conventions.UNKNOWN_SERVICE
+        return cls(name, LogQuery(service=name), accepts)
+
+
+def places_of(origins: Sequence[Origin]) -> set[str]:
+    return {name for e in origins for name in (e.instance, e.process, e.host) if name}
+
+
+async def log_changes(
+    logs: LogReader, scope: Scope, periods: Periods
+) -> tuple[list[LogChange], bool]:
+    """Compare the records by template, and return whether the comparison is complete."""
+    found: dict[object, LogChange] = {}
+    is_complete = True
+    # Warnings are read separately, so that a flood of other records cannot hide them.
+    for severity in (SEVERITY_NUMBERS["WARN"], 0):
+        query = replace(scope.query, severity_min=severity, limit=MAX_RECORDS)
+        (first_ns, last_ns), (start_ns, end_ns) = periods.before, periods.during
+        before = replace(query, start_ns=first_ns, end_ns=max(first_ns, last_ns - 1))
+        during = replace(query, start_ns=start_ns, end_ns=end_ns, oldest_first=True)
+        with attempt(keep=False):
+            pages = await fitting_page(logs, before), await fitting_page(logs, during)
+        if any(page.is_partial for page in pages):
+            is_complete = False
+            continue
+        for each in await asyncio.to_thread(_compare, scope, periods, pages, severity):
+            found.setdefault(
+                each.key, each._replace(is_warning=each.is_warning or severity > 0)
+            )
+    return list(found.values()), is_complete
+
+
+def _compare(
+    scope: Scope, periods: Periods, pages: tuple[LogPage, LogPage], severity: int
+) -> list[LogChange]:
+    earlier, later = pages
+    first_ns = earlier.after[0] if earlier.after else periods.before[0]
+    end_ns = later.after[0] if later.after else periods.during[1]
+    lengths_s = (
+        (end_ns - periods.during[0]) / NS_PER_S,
+        periods.baseline_ns(first_ns) / NS_PER_S,
+    )
+    before, during = _by_template(earlier, scope), _by_template(later, scope)
+    changes = []
+    for key in sorted(before.keys() | during.keys()):
+        template, _ = key
+        times_ns = (log.record.time_ns for log, _ in before[key])
+        usual = sum(periods.is_baseline(at, at) for at in times_ns)
+        records = [log.record for log, _ in during[key]]
+        log, message = (during[key] or before[key])[0]
+        attributes = dict(log.record.attributes)
+        resources = {id(e.origin): e.origin.resource for e, _ in during[key]}
+        shared = selectors.shared_attributes(
+            selectors.identity_of(dict(each.attributes)) for each in resources.values()
+        )
+        changes.append(
+            LogChange(
+                service=scope.name,
+                template=template,
+                example=message.text,
+                words=search_words(template, _body_of(log)),
+                is_warning=is_warning_text(message.level),
+                times_s=[each.time_ns / NS_PER_S for each in records],
+                traces=[int.from_bytes(each.trace_id[-8:]) for each in records],
+                rates=(
+                    len(records) / max(lengths_s[0], 1e-9),
+                    usual / max(lengths_s[1], 1e-9),
+                ),
+                usual=usual,
+                evidence=rate_evidence((len(records), usual), lengths_s),
+                exception=exception_of(log),
+                is_event=bool(
+                    conventions.first_text(attributes, *conventions.EVENT_REASON)
+                ),
+                scope=log.origin.scope.name,
+                is_partial=(later.after is not None, earlier.after is not None),
+                parameters=(
+                    ("severity", "warn" if severity else ""),
+                    ("attributes", selectors.attribute_filter(shared)),
+                ),
+            )
+        )
+    return changes
+
+
+def exception_of(log: StoredLog) -> tuple[str, ...]:
+    return tuple(exception_fields(dict(log.record.attributes)))
+
+
+def message_in(log: StoredLog) -> Message:
+    return message_of(_body_of(log))
+
+
+def _body_of(log: StoredLog) -> str:
+    return attribute_text(log.record.body or log.record.event_name)
+
+
+def _by_template(
+    page: LogPage, scope: Scope
+) -> defaultdict[tuple[str, str], list[tuple[StoredLog, Message]]]:
+    records = defaultdict(list)
+    for log in filter(scope.accepts, page.logs):
+        message = message_in(log)
+        # Frameworks log every exception with the same message.
+        records[normalise_message(message.text), exception_of(log)[0]].append(
+            (log, message)
+        )
+    return records

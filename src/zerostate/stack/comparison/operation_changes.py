@@ -1,0 +1,249 @@
+"""Per-operation changes in latency, error ratio and call rate against a baseline."""
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, TypeAlias
+
+from zerostate.stack.comparison.schemas import (
+    CallMetrics,
+    OperationChange,
+    OperationChanges,
+)
+from zerostate.stack.selection.span_set import SpanSet
+from zerostate.stack.store import Labels, Reader
+from zerostate.stack.store.evaluation.matching import all_of
+from zerostate.stack.store.model.coverage import Coverage
+from zerostate.stack.store.model.service_identity import (
+    NAMESPACE_KEY,
+    Service,
+    display_names,
+)
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Expression,
+    Field,
+    Filter,
+    Intrinsic,
+    MetricsFunction,
+    Scope,
+    SpansetExpression,
+    SpansetOr,
+)
+from zerostate.trace_analysis.incidents.measure.scales import Scale
+from zerostate.trace_analysis.incidents.measure.statistics import is_increase
+from zerostate.units import NS_PER_S
+
+MAX_OPERATIONS: Final = 100
+"""Maximum operations reported, worst regressions first."""
+
+Operation: TypeAlias = tuple[Service, str, str]
+"""Service, name and kind."""
+
+_OPERATION: Final[tuple[Attribute | Field, ...]] = (
+    Attribute(Scope.RESOURCE, "service.name"),
+    Attribute(Scope.RESOURCE, NAMESPACE_KEY),
+    Field(Intrinsic.NAME),
+    Field(Intrinsic.KIND),
+)
+_COUNTS: Final = MetricsFunction(
+    "count_over_time", None, (), (*_OPERATION, Field(Intrinsic.STATUS))
+)
+_QUANTILES: Final = MetricsFunction(
+    "quantile_over_time", Field(Intrinsic.DURATION), (0.5, 0.95), _OPERATION
+)
+
+_ENTRY_KINDS: Final = ("server", "consumer")
+
+_MIN_CALLS: Final = 10
+"""Minimum calls in both ranges; with fewer, one slow call determines the percentile."""
+
+_MIN_ERROR_INCREASE: Final = 0.05
+"""Minimum increase in the error ratio that ranks above any latency regression."""
+
+_MIN_ERRORS: Final = 3
+"""Minimum failed calls for a change; one failure in ten calls is not a trend."""
+
+_SLOWDOWN_S: Final = Scale(margin=0.001, ratio=1.5)
+"""The smallest latency change that is significant."""
+
+_MIN_TAIL_CALLS: Final = 200
+"""Minimum calls for a change of the 95th percentile: ten of them lie above it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Calls:
+    """Aggregated metrics of one operation."""
+
+    count: int
+    errors: int
+    p95_s: float
+    p50_s: float = 0.0
+    weight: float = 1.0
+    """Mean number of calls that a stored span represents; above 1 after sampling."""
+
+    @property
+    def stored(self) -> int:
+        return round(self.count / self.weight)
+
+    @property
+    def error_ratio(self) -> float:
+        return self.errors / self.count
+
+
+Pairs: TypeAlias = Mapping[tuple[str, str], tuple[Calls, Calls]]
+"""The calls of the baseline and of the selection, by service and operation."""
+
+
+async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]:
+    """Return the metrics of each operation. Raises like `SpanSet.totals`."""
+    fetch = partial(spans.totals, reader, extrapolate=True)
+    counts: Counter[Operation] = Counter()
+    errors: Counter[Operation] = Counter()
+    for series in (await fetch(_COUNTS)).series:
+        key, status = _split(series.labels)
+        count = round(series.values[0] or 0)
+        counts[key] += count
+        errors[key] += count if status == "error" else 0
+    stored: Counter[Operation] = Counter()
+    for series in (await fetch(_COUNTS, extrapolate=False)).series:
+        key, _ = _split(series.labels)
+        stored[key] += round(series.values[0] or 0)
+    quantiles: defaultdict[Operation, dict[str, float]] = defaultdict(dict)
+    for series in (await fetch(_QUANTILES)).series:
+        key, quantile = _split(series.labels)
+        quantiles[key][quantile] = series.values[0] or 0.0
+    return {
+        key: Calls(
+            counts[key],
+            errors[key],
+            seconds["0.95"],
+            seconds["0.5"],
+            max(1.0, counts[key] / stored[key]),
+        )
+        for key, seconds in quantiles.items()
+        # Spans may have arrived or expired between the queries.
+        if counts[key] and stored[key] and seconds.keys() == {"0.5", "0.95"}
+    }
+
+
+def _split(labels: Labels) -> tuple[Operation, str]:
+    """Return the operation of a series and its last label."""
+    service, namespace, name, kind, last = (
+        "" if value is None else str(value) for _, value in labels
+    )
+    return (Service(service, namespace), name, kind), last
+
+
+def restricted(
+    spans: SpansetExpression, condition: Expression
+) -> SpansetExpression | None:
+    """Return `spans` limited to `condition`; None unless it is a union of span filters."""
+    match spans:
+        case Filter(condition=own):
+            return Filter(all_of(own, condition))
+        case SpansetOr(left=left, right=right):
+            first, second = restricted(left, condition), restricted(right, condition)
+            return SpansetOr(first, second) if first and second else None
+    return None
+
+
+def _change(now: Calls, before: Calls) -> tuple[float, float]:
+    """Return the priority and the size of the most important significant difference.
+
+    Regressions are positive; errors rank above the median, and that above p95.
+    """
+    candidates = [(-math.inf, 0.0)]
+    more_errors = now.error_ratio - before.error_ratio
+    failing = now if more_errors > 0 else before
+    if (
+        abs(more_errors) >= _MIN_ERROR_INCREASE
+        and failing.errors / failing.weight >= _MIN_ERRORS
+    ):
+        candidates.append((3 if more_errors > 0 else -1, abs(more_errors)))
+    latencies = [(2, before.p50_s, now.p50_s)]
+    if min(now.stored, before.stored) >= _MIN_TAIL_CALLS:
+        latencies.append((1, before.p95_s, now.p95_s))
+    for priority, old_s, new_s in latencies:
+        low_s, high_s = sorted((old_s, new_s))
+        if is_increase(high_s, low_s, _SLOWDOWN_S):
+            candidates.append((priority - 4 * (new_s < old_s), high_s - low_s))
+    return max(candidates)
+
+
+async def compare_operations(
+    reader: Reader, selection: SpanSet, baseline: SpanSet, now_ns: int
+) -> tuple[OperationChanges, Pairs]:
+    """Return the metrics of each operation in both sets, for the response and by name."""
+    now, before = await _calls_of(reader, selection), await _calls_of(reader, baseline)
+    lengths_s = None
+    if selection.times == baseline.times:
+        # Versions: other services are irrelevant, and each ran for an unknown time.
+        services = {service for service, _, _ in now}
+        before = {key: calls for key, calls in before.items() if key[0] in services}
+    else:
+        coverage = Coverage.of(await reader.start_range(), now_ns, now_ns)
+        lengths_s = [coverage.seconds(*each.times) for each in (selection, baseline)]
+    body: OperationChanges = {"operations": changes(now, before, lengths_s)}
+    if any(calls.weight > 1 for calls in (*now.values(), *before.values())):
+        body["estimated"] = True
+    names = display_names(service for service, _, _ in (*now, *before))
+    # Of the kinds that share a name, the one that handles requests comes last and wins.
+    keys = sorted(now.keys() & before.keys(), key=lambda k: (k[2] in _ENTRY_KINDS, k))
+    return body, {(names[k[0]], k[1]): (before[k], now[k]) for k in keys}
+
+
+def changes(
+    now: Mapping[Operation, Calls],
+    before: Mapping[Operation, Calls],
+    lengths_s: Sequence[float] | None,
+) -> list[OperationChange]:
+    """Return the JSON comparison of each operation.
+
+    Significant regressions come first, then significant improvements, then the rest by
+    their change in p95, which counts as 0 with too few calls in either set.
+
+    Args:
+        now: Metrics of the selection.
+        before: Metrics of the baseline.
+        lengths_s: Covered time of the two ranges, or None to omit rates.
+    """
+
+    def order(key: Operation) -> tuple[float, float, float, int, Operation]:
+        a, b = now.get(key), before.get(key)
+        count = sum(calls.count for calls in (a, b) if calls)
+        if a is None or b is None or min(a.stored, b.stored) < _MIN_CALLS:
+            return math.inf, 0, 0, -count, key
+        priority, size = _change(a, b)
+        slower = math.log(max(a.p95_s, 1 / NS_PER_S) / max(b.p95_s, 1 / NS_PER_S))
+        return -priority, -size, -slower, -count, key
+
+    names = display_names(service for service, _, _ in (*now, *before))
+    now_s, before_s = lengths_s or (None, None)
+    return [
+        {
+            "service": names[key[0]],
+            "operation": key[1],
+            "kind": key[2],
+            "selection": _calls_json(now.get(key), now_s),
+            "baseline": _calls_json(before.get(key), before_s),
+        }
+        for key in sorted(now.keys() | before.keys(), key=order)[:MAX_OPERATIONS]
+    ]
+
+
+def _calls_json(calls: Calls | None, length_s: float | None) -> CallMetrics | None:
+    if calls is None:
+        return None
+    metrics: CallMetrics = {
+        "calls": calls.count,
+        "callsPerSecond": calls.count / length_s if length_s else 0,
+        "errors": calls.errors,
+        "errorRatio": calls.error_ratio,
+        "p95": round(calls.p95_s * 10**6, 3),
+    }
+    if not length_s:
+        del metrics["callsPerSecond"]
+    return metrics

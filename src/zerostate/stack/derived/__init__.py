@@ -1,0 +1,1 @@
+"""What all derived data shares: the change feed, the scheduler and the database."""

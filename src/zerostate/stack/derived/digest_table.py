@@ -1,0 +1,131 @@
+"""The stored digests of one kind: those of each period, and longer ones merged from them."""
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from importlib.metadata import version
+from typing import Final, Generic, TypeVar, final
+
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.records import pack, unpack
+
+PERIOD_MINUTES: Final = 10
+
+LENGTHS: Final = (144, 12, 1)
+"""The periods in a digest: a day, two hours, or one. A week is read in at most 50 rows."""
+
+_Digest = TypeVar("_Digest")
+
+
+@final
+class DigestTable(Generic[_Digest]):
+    """Digests that msgspec can encode. Methods block, and raise like those of `Database`.
+
+    Digests are no storage format. Those of another release or `revision` are discarded, and
+    computed again from the telemetry.
+    """
+
+    def __init__(
+        self,
+        database: Database,
+        name: str,
+        revision: int,
+        kind: type[_Digest],
+        merge: Callable[[Sequence[_Digest]], _Digest],
+    ) -> None:
+        self._database, self._name, self._kind = database, name, kind
+        self._revision = f"{version('zerostate')}/{revision}"
+        self._merge = merge
+
+    def sequences(self) -> dict[int, int]:
+        """Return the sequence number of the change feed up to which each period is digested."""
+        self._database.rows(
+            "delete from digests where name = ? and revision != ?",
+            *(self._name, self._revision),
+        )
+        statement = "select number, sequence from digests where name = ? and length = 1"
+        return dict(self._database.rows(statement, self._name))
+
+    def get(self, number: int, length: int = 1) -> _Digest | None:
+        for (content,) in self._database.rows(
+            "select content from digests"
+            " where name = ? and length = ? and number = ? and revision = ?",
+            *(self._name, length, number, self._revision),
+        ):
+            return unpack(content, self._kind)
+        return None
+
+    def store(self, digests: Mapping[int, _Digest | None], sequence: int) -> None:
+        """Replace the digests of periods, or remove those that are None."""
+        contents = {n: pack(each) for n, each in digests.items() if each is not None}
+        outdated = {(self._name, size, n // size) for n in digests for size in LENGTHS}
+        with self._database.transaction():
+            self._database.write(
+                "delete from digests where name = ? and length = ? and number = ?",
+                outdated,
+            )
+            for number, content in contents.items():
+                self._insert(1, number, sequence, content)
+
+    def rewrite(self, period: int, digest: _Digest) -> None:
+        """Store another form of a period's digest, from which the same long ones result."""
+        self._database.rows(
+            "update digests set content = ? where name = ? and length = 1 and number = ?",
+            *(pack(digest), self._name, period),
+        )
+
+    def covering(
+        self,
+        periods: range,
+        *,
+        alone: Collection[int] = (),
+        max_length: int = LENGTHS[0],
+    ) -> Iterator[_Digest]:
+        """Yield the fewest digests that cover periods. The first and the last are also `alone`."""
+        # Without the lock, a merged digest could be outdated between its listing and its read.
+        with self._database.transaction():
+            merged = {key for key in self._merged_keys() if key[0] <= max_length}
+            merged -= {(length, n // length) for n in alone for length in LENGTHS}
+            inner = range(periods.start + 1, periods.stop - 1)
+            keys = dict.fromkeys(_key(n, inner, merged) for n in self._periods(periods))
+            digests = [self.get(number, length) for length, number in keys]
+        return (each for each in digests if each is not None)
+
+    def merge_settled(self, unsettled: Collection[int]) -> None:
+        """Merge the missing long digests that have none of the `unsettled` periods."""
+        periods, merged = self._periods(range(2**62)), self._merged_keys()
+        for length, shorter in zip(LENGTHS[-2::-1], LENGTHS[:0:-1], strict=True):
+            numbers = {n // length for n in periods} - {n // length for n in unsettled}
+            count = length // shorter
+            for number in (n for n in numbers if (length, n) not in merged):
+                own = (self.get(number * count + at, shorter) for at in range(count))
+                digest = self._merge([each for each in own if each is not None])
+                self._insert(length, number, 0, pack(digest))
+
+    def _periods(self, periods: range) -> list[int]:
+        rows = self._database.rows(
+            "select number from digests where name = ? and length = 1"
+            " and number >= ? and number < ? order by number",
+            *(self._name, periods.start, periods.stop),
+        )
+        return [number for (number,) in rows]
+
+    def _merged_keys(self) -> set[tuple[int, int]]:
+        statement = "select length, number from digests where name = ? and length > 1"
+        return set(self._database.rows(statement, self._name))
+
+    def _insert(self, length: int, number: int, sequence: int, content: bytes) -> None:
+        self._database.rows(
+            "replace into digests values (?, ?, ?, ?, ?, ?)",
+            *(self._name, length, number, self._revision, sequence, content),
+        )
+
+
+def _key(
+    period: int, within: range, merged: Collection[tuple[int, int]]
+) -> tuple[int, int]:
+    """Return the length and the number of the longest digest of a period inside a range."""
+    for length in LENGTHS[:-1]:
+        first = period - period % length
+        is_inside = first in within and first + length - 1 in within
+        if is_inside and (length, period // length) in merged:
+            return length, period // length
+    return 1, period

@@ -1,0 +1,22 @@
+"""The limits of the time and the space that derived data may take."""
+
+import math
+from typing import Final, NamedTuple
+
+SLICE_S: Final = 5
+"""A backlog is summarised for this long, and then evaluated, so that new data does not wait."""
+
+LIVE_S: Final = 240
+"""Telemetry of at most this age does not count against the slice. Steady traffic changes it
+in every round, so a busy stack would never get to the backlog."""
+
+FINE_S: Final = 3 * 3_600
+"""The age up to which all summaries are kept. Detection in minutes looks back two hours."""
+
+
+class Retention(NamedTuple):
+    """How long summaries and incidents are stored. Both last at least as long as their spans."""
+
+    keep_s: float = math.inf
+    keep_incidents_s: float = math.inf
+    disk_bytes: float = math.inf

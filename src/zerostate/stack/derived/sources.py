@@ -1,0 +1,44 @@
+"""The telemetry and the decisions from which incidents are evaluated."""
+
+from dataclasses import dataclass
+from typing import NamedTuple, Self
+
+from zerostate.stack.running import RunningSpans
+from zerostate.stack.store import DurableStore, LogReader
+from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.capabilities.journal import Journal
+from zerostate.stack.store.capabilities.span_samples import SpanSamples
+from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.stack.triage.store import TriageStore
+
+
+class Journals(NamedTuple):
+    spans: Journal
+    logs: Journal
+    metrics: Journal
+
+    @classmethod
+    def of(cls, store: DurableStore) -> Self:
+        return cls(store.journal, store.logs.journal, store.metric_segments.journal)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Sources:
+    """The inputs of the evaluator.
+
+    Attributes:
+        journals: Those of the store, or None if other processes write to it too.
+    """
+
+    samples: SpanSamples
+    analysis: Analysis
+    triage: TriageStore
+    logs: LogReader | None = None
+    metrics: MetricStore | None = None
+    running: RunningSpans | None = None
+    journals: Journals | None = None
+
+    def arrivals(self) -> object:
+        """Return a value that changes with the logs and the metrics, or None if it is unknown."""
+        journals = self.journals
+        return journals and (journals.logs.version, journals.metrics.version)

@@ -1,0 +1,234 @@
+"""The charges of the requests that start in given minutes, and the counts of their statements."""
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple, Self, final
+
+import numpy as np
+
+from zerostate._base.caches import LruCache
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.capabilities.span_samples import SpanSamples
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
+from zerostate.trace_analysis.incidents.measure.spans import Spans, roots
+from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
+from zerostate.trace_analysis.incidents.measure.summaries import with_shared_operations
+from zerostate.trace_analysis.incidents.network.tasks import charges_with_tasks
+from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
+from zerostate.units import NS_PER_S
+
+MARGIN_S: Final = 10
+"""Spans this close to a request can belong to it, despite clock skew or a late start."""
+
+
+_MAX_BATCH_SPANS: Final = 120_000
+_MAX_BATCH_MINUTES: Final = 720
+
+_CACHE_BYTES: Final = 48 * 10**6
+_CACHED_MINUTES: Final = 25
+"""An open incident is explained again in every round, from this many recent minutes."""
+
+_OPEN_BYTES: Final = 16 * 10**6
+_OPEN_MINUTES: Final = 3
+"""The newest minutes, whose charges are kept so that new spans extend them."""
+
+_NAME_BYTES: Final = 400
+
+_PART: Final = "the measurement of some traces"
+_MAX_ATTEMPTS: Final = 200
+"""The parts of a batch that are tried in the search for the traces that cannot be measured."""
+
+
+def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
+    """Group minutes, newest first, such that no batch has other spans between its minutes."""
+    batch: list[int] = []
+    spans = 0
+    for minute in sorted(minutes, reverse=True):
+        count = counts.get(minute, 0)
+        if batch and (
+            spans + count > _MAX_BATCH_SPANS
+            or batch[0] - minute >= _MAX_BATCH_MINUTES
+            or any(each in counts for each in range(minute + 1, batch[-1]))
+        ):
+            yield batch[::-1]
+            batch, spans = [], 0
+        batch.append(minute)
+        spans += count
+    if batch:
+        yield batch[::-1]
+
+
+class Reading(NamedTuple):
+    charges: Charges
+    statements: StatementCounts
+
+    @classmethod
+    def join(cls, parts: Sequence[Self]) -> Self:
+        return cls(
+            Charges.join([each.charges for each in parts]),
+            StatementCounts.join([each.statements for each in parts]),
+        )
+
+    @property
+    def size_bytes(self) -> int:
+        names = sum(map(len, self.statements.names))
+        return _size_bytes(self.charges) + self.statements.rows.nbytes + names
+
+
+@final
+class SpanReader:
+    """The charges of a minute do not depend on the other minutes of its batch."""
+
+    def __init__(
+        self, samples: SpanSamples, problems: Problems, *, extends: bool = False
+    ) -> None:
+        """With `extends`, the caller must report all changes to `outdate`."""
+        self._samples, self._problems, self._extends = samples, problems, extends
+        self._cache = LruCache[int, Charges](_CACHE_BYTES)
+        self._open = LruCache[int, tuple[Reading, float]](_OPEN_BYTES)
+        """The reading of each minute, and the earliest start of the spans that it lacks."""
+
+    def outdate(self, minute: int, since_s: float) -> None:
+        """Note that the spans of a minute's requests have changed from a time on."""
+        if since_s <= minute * 60:
+            self._open.discard(minute)
+        elif known := self._open.get(minute):
+            entry = known[0], min(known[1], since_s)
+            self._open.put(minute, entry, known[0].size_bytes)
+
+    async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
+        """Read one of the `batches` from the store."""
+        with self._problems.isolate(_PART):
+            return await self._read(batch, counts)
+        # Only the minutes whose spans cannot be converted are omitted.
+        halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
+        return Reading.join([await self.read(e, counts) for e in halves if all(halves)])
+
+    async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
+        first_s, end_s, kept = batch[0] * 60, (batch[-1] + 1) * 60, []
+        if (known := self._open.get(batch[0])) and known[1] < math.inf:
+            (charges, statements), since_s = known
+            first_s = max(first_s, _first_affected_s(charges, since_s, batch[0]))
+            charges = charges.where(charges.rows["request_start_s"] < first_s)
+            kept = [Reading(charges, statements.during(range(first_s)))]
+        spans = await self._spans(first_s, end_s)
+        starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
+        is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
+        reach_s = float((starts_s + times_s)[is_own].max(initial=0))
+        later = range(batch[-1] + 1, int(reach_s + MARGIN_S) // 60 + 1)
+        if reach_s > end_s + MARGIN_S and any(each in counts for each in later):
+            spans = await self._spans(first_s, reach_s)
+        for minute in batch:
+            self._cache.discard(minute)
+
+        def measure() -> Reading:
+            with CPU_LIMITER:
+                new = Reading(
+                    _charges(spans, first_s, end_s, self._problems),
+                    _statements(spans, self._problems).during(range(first_s, end_s)),
+                )
+                charges, statements = Reading.join([*kept, new]) if kept else new
+                for minute in batch[:-_OPEN_MINUTES]:
+                    self._open.discard(minute)
+                for minute in batch[-_OPEN_MINUTES:] if self._extends else ():
+                    times_s = range(minute * 60, minute * 60 + 60)
+                    own = Reading(
+                        _of_minute(charges, minute), statements.during(times_s)
+                    )
+                    self._open.put(minute, (own, math.inf), own.size_bytes)
+                return Reading(with_shared_operations(charges), statements)
+
+        return await asyncio.to_thread(measure)
+
+    async def window(
+        self, first_s: int, end_s: int, counts: Mapping[int, int], now_s: float
+    ) -> list[Charges]:
+        """Return the charges of a range of entire minutes, which must be summarised."""
+        minutes = [each for each in range(first_s // 60, end_s // 60) if each in counts]
+        cached = {minute: self._cache.get(minute) for minute in minutes}
+        parts = [each for each in cached.values() if each is not None]
+        missing = [minute for minute, each in cached.items() if each is None]
+        for batch in batches(missing, counts):
+            parts.append((await self.read(batch, counts)).charges)
+            if batch[-1] > now_s / 60 - _CACHED_MINUTES:
+                await asyncio.to_thread(self._remember, batch, parts[-1])
+        return parts
+
+    def _remember(self, batch: Sequence[int], charges: Charges) -> None:
+        minutes = charges.rows["request_start_s"] // 60
+        for minute in batch:
+            part = replace(charges, rows=charges.rows.compress(minutes == minute))
+            self._cache.put(minute, part, _size_bytes(part))
+
+    async def _spans(self, first_s: float, end_s: float) -> Spans:
+        # A request that ends within the margin may have a child one margin later.
+        first_s, end_s = (
+            max(0, first_s - MARGIN_S),
+            -(-end_s // MARGIN_S) * MARGIN_S + 2 * MARGIN_S,
+        )
+        return await self._samples.of_period(
+            int(first_s) * NS_PER_S, int(end_s) * NS_PER_S - 1
+        )
+
+
+def _measurable(spans: Spans, problems: Problems) -> Charges:
+    """Return the charges of spans, without the traces that cause an exception."""
+    parts, pending, attempts = list[Charges](), deque([spans]), 0
+    while pending and attempts < _MAX_ATTEMPTS:
+        part, attempts = pending.popleft(), attempts + 1
+        with problems.isolate(_PART):
+            parts.append(charges_with_tasks(part.detached(MARGIN_S, MAX_REQUEST_S)))
+            continue
+        # The traces that fail are usually alike, so each kind of root is tried separately.
+        tops = part.rows.take(roots(part.parents))
+        names = (tops[name] for name in ("origin", "shape", "trace_low"))
+        if (keys := next((e for e in names if e.min() < e.max()), None)) is not None:
+            distinct = np.unique(keys)
+            is_low = keys < distinct[len(distinct) // 2]
+            pending += [
+                Spans.of_rows(part.rows[mask], part.shapes, part.origins, part.links)
+                for mask in (is_low, ~is_low)
+            ]
+    return parts[0] if len(parts) == 1 else Charges.join(parts)
+
+
+def _charges(spans: Spans, first_s: int, end_s: int, problems: Problems) -> Charges:
+    charges = _measurable(spans, problems)
+    rows = charges.rows
+    is_long = rows["request_time_s"] > MAX_REQUEST_S
+    rows["time_s"][is_long & charges.has_signal(Signal.OWN)] = np.nan
+    starts_s = rows["request_start_s"]
+    return replace(
+        charges, rows=rows.compress((starts_s >= first_s) & (starts_s < end_s))
+    )
+
+
+def _statements(spans: Spans, problems: Problems) -> StatementCounts:
+    """Count statements in the steps by which an open minute is extended."""
+    with problems.isolate("the count of statements"):
+        return StatementCounts.of(spans.detached(MARGIN_S, MAX_REQUEST_S), MARGIN_S)
+    return StatementCounts()
+
+
+def _first_affected_s(charges: Charges, since_s: float, minute: int) -> int:
+    """Return the start of the first step with a request to which new spans may belong."""
+    starts_s = charges.rows["request_start_s"]
+    is_near = starts_s + charges.rows["request_time_s"] + MARGIN_S >= since_s
+    first_s = starts_s[is_near].min(initial=min(since_s, minute * 60 + 59))
+    return int(first_s) // MARGIN_S * MARGIN_S
+
+
+def _of_minute(charges: Charges, minute: int) -> Charges:
+    """Select a minute, without the names of others, which would otherwise accumulate."""
+    own = charges.where(charges.rows["request_start_s"] // 60 == minute).compacted()
+    used, own.rows["label"] = np.unique(own.rows["label"], return_inverse=True)
+    return replace(own, labels=[own.labels[each] for each in used.tolist()])
+
+
+def _size_bytes(charges: Charges) -> int:
+    names = len(charges.series) + len(charges.labels) + len(charges.origins)
+    return charges.rows.nbytes + _NAME_BYTES * names

@@ -1,1 +1,0 @@
-"""The attributes that distinguish two sets of spans."""

@@ -1,1 +1,0 @@
-"""Findings across traces: what makes some requests of an operation slow."""

@@ -1,0 +1,1 @@
+"""Error groups: the origins of failures, their history and their triage."""

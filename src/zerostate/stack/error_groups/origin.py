@@ -1,0 +1,447 @@
+"""The error origin of a stored trace, which the web UI, the CLI and MCP present."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import pairwise
+from typing import Final, NamedTuple, cast, final
+
+from zerostate.errors import PeerLostError, TraceNotFoundError
+from zerostate.semconv import attributes as attr
+from zerostate.semconv.spans import TASK_RUN
+from zerostate.stack.error_groups.addresses import URL_PARTS, AddressResolver
+from zerostate.stack.error_groups.excerpt import MAX_SPANS, excerpt
+from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
+from zerostate.stack.error_groups.task_errors import (
+    ProgramError,
+    program_error,
+    without_cancelled_tasks,
+)
+from zerostate.stack.otlp import AnyValue, Attributes, Event, Span, SpanKind, StatusCode
+from zerostate.stack.selection.fitting import fitting_records
+from zerostate.stack.selection.trace_sample import condition_of
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import (
+    LogQuery,
+    LogReader,
+    Reader,
+    SpanOutline,
+    StoredSpan,
+    Trace,
+    separate_outlines,
+)
+from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
+from zerostate.stack.store.model.outlines import outline_of
+from zerostate.stack.store.model.service_identity import Service, display_names
+from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
+from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.call_status import (
+    Fault,
+    http_status,
+    rejection_of,
+    status_of,
+)
+from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
+from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    MAX_FRAMES,
+    RootCause,
+    root_cause,
+)
+from zerostate.trace_analysis.error_groups.origin import SpanOutcome, error_origin
+from zerostate.trace_analysis.error_groups.stack_traces import Frame
+from zerostate.trace_analysis.runs.call_sites import stack_of
+
+MAX_LOGS: Final = 10_000
+"""Maximum number of a trace's logged exceptions to load, newest first."""
+
+MAX_MESSAGE_CHARS: Final = 200
+"""Maximum length of the error message. The full text is in the span details."""
+
+_MAX_ANCESTORS: Final = 4
+"""Number of spans above a failed call that are loaded in search of its exception."""
+
+HANDLED_NOTE: Final = " (root span succeeded)"
+
+
+class TraceError(NamedTuple):
+    """The error origin of a trace.
+
+    Attributes:
+        caller: The service whose call received no response, or empty for other errors.
+        has_orphans: Whether the unresponsive service left spans without a parent.
+        row: The origin span.
+        exception: The attributes of its last exception event, or of its exception log.
+        impact: If the root span succeeded or rejected its request, ``job`` for a failure in
+            work that it left behind, and otherwise ``handled``. ``background`` if the root
+            is a client span without children, such as a worker's polling. ``logged`` for a
+            log record outside failed traces. Otherwise ``request``.
+        endpoint: The service and the name of the request or job that contains the origin.
+        program: The error of the task's program, if that is what failed.
+        callers: The application's frames, if the exception itself has none.
+    """
+
+    origin: ErrorOrigin
+    caller: str
+    has_orphans: bool
+    row: StoredSpan
+    exception: Mapping[str, AnyValue]
+    impact: Impact
+    endpoint: tuple[str, str] | None = None
+    program: ProgramError | None = None
+    callers: Sequence[Frame] = ()
+
+
+@final
+class ErrorDiagnoser:
+    """Diagnoses traces, and caches resolved addresses for its lifetime."""
+
+    def __init__(self, logs: LogReader | None, reader: Reader) -> None:
+        self._logs = logs
+        self._reader = reader
+        self.addresses: Final = AddressResolver(reader)
+
+    async def diagnose(self, trace_id: bytes) -> TraceError | None:
+        """Return the error origin of a trace, or None if no span failed.
+
+        Raises:
+            TraceNotFoundError: The trace is not stored.
+        """
+        is_exception = cast("Expression", condition_of('event:name = "exception"'))
+        outlines = await self._outlines(trace_id, is_exception)
+        if not outlines:
+            raise TraceNotFoundError("No traces found")
+        return await self._diagnose(trace_id, outlines, self._logs)
+
+    async def diagnose_loaded(
+        self, trace: Trace, *, reads_logs: bool = True
+    ) -> TraceError | None:
+        """Like `diagnose`, but omit the log query if a leaf span with an exception failed."""
+        outlines = [
+            outline_of(row, "true" if exception_events(row.span) else "false")
+            for row in trace.spans
+        ]
+        spans, origin, _ = await asyncio.to_thread(_locate, outlines, {}, {})
+        is_conclusive = (
+            origin is not None
+            and origin.value == "true"
+            and all(span.parent_id != origin.span_id for span in spans)
+        )
+        logs = self._logs if reads_logs and not is_conclusive else None
+        return await self._diagnose(trace.trace_id, outlines, logs, trace.spans)
+
+    async def _outlines(self, trace_id: bytes, of: Expression) -> Sequence[SpanOutline]:
+        """Return `Reader.outlines`, or their `excerpt` if they do not fit in memory."""
+        with suppress(ResultTooLargeError), limited(MAX_SPANS * OUTLINE_BYTES):
+            return await self._reader.outlines(trace_id, of)
+        logged = [key[0] for key in await _logged_exceptions(self._logs, trace_id)]
+        labels = await adapt_reader(self._reader).span_labels(trace_id, of)
+        table = await self._reader.outline_table(trace_id)
+        return await asyncio.to_thread(excerpt, table, labels, logged)
+
+    async def _diagnose(
+        self,
+        trace_id: bytes,
+        outlines: Sequence[SpanOutline],
+        log_reader: LogReader | None,
+        loaded: Sequence[StoredSpan] = (),
+    ) -> TraceError | None:
+        load = partial(self._spans, trace_id, loaded)
+        if any(span.name == TASK_RUN.name for span in outlines):
+            flags = await self._values(trace_id, attr.CANCELLED, loaded)
+            cancelled = {key for key, flag in flags.items() if flag in (True, "true")}
+            outlines = await asyncio.to_thread(
+                without_cancelled_tasks, outlines, cancelled
+            )
+        if not any(span.status == StatusCode.ERROR for span in outlines):
+            return None
+        logged = await _logged_exceptions(log_reader, trace_id)
+        types = await self._error_types(trace_id, outlines, loaded)
+        spans, origin, log = await asyncio.to_thread(_locate, outlines, logged, types)
+        if origin is None:
+            return None
+        stored = await load(origin.stored_id)
+        row = next((row for row in stored if row.span.kind == origin.kind), None)
+        if row is None:
+            raise TraceNotFoundError("No traces found")
+        span = row.span
+        impact, entry, note = await _impact(origin, spans, load)
+        service, headline = origin.service, f"Error origin{note} in {origin.service}"
+        attributes = dict(span.attributes)
+        caller, has_orphans = "", False
+        is_call, callee = origin.kind == SpanKind.CLIENT, _callee(origin, spans)
+        status = status_of(attributes)
+        if is_call and not callee and status.fault is Fault.NO_RESPONSE:
+            orphaned = _orphaned_services(origin, spans)
+            peer = await self._peer(origin, attributes, orphaned)
+            service = peer or "an unknown peer"
+            headline = f"No response from {service} to {origin.service}{note}"
+            caller, has_orphans = origin.service, peer in orphaned
+            if has_orphans:
+                headline = (
+                    f"{peer} may have crashed during a call from {origin.service}{note}"
+                )
+        elif attributes.get(attr.ERROR_TYPE) == PeerLostError.code and (
+            peer_id := attributes.get(attr.PEER_ID)
+        ):
+            service = await self._service_of(trace_id, str(peer_id))
+            headline = f"{service} disconnected from {origin.service}{note}"
+        elif is_call and (name := await self._responder(origin, attributes, callee)):
+            service = name
+            headline = f"{name} returned {status.text} to {origin.service}{note}"
+        url = URL_PARTS.match(first_text(attributes, *keys.URL))
+        # HTTP client spans are named after the method alone.
+        is_method = origin.kind == SpanKind.CLIENT and " " not in origin.name
+        path = url["path"] if url and is_method else None
+        result: ErrorOrigin = {
+            "spanId": origin.span_id.hex(),
+            "service": service,
+            "headline": headline,
+            "operation": f"{origin.name} {path}" if path else origin.name,
+            "message": _message(span, exception_text(log or ())),
+        }
+        events = exception_events(span)
+        exception = dict(events[-1].attributes if events else log or ())
+        kind, message, stacktrace = exception_fields(exception)
+        # The chain of a call without a response only describes the caller's HTTP client.
+        root = root_cause(kind, message, "" if caller else stacktrace)
+        if (root.type, root.message) != (kind, message):
+            result["message"] = shortened(": ".join(filter(None, root[:2])))
+        endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
+        program = await program_error(row, outlines, load)
+        needs_callers = is_call and not (caller or root.frames)
+        callers = await _callers(row, root, load) if needs_callers else ()
+        return TraceError(
+            result,
+            caller,
+            has_orphans,
+            row,
+            exception,
+            impact,
+            endpoint,
+            program,
+            callers,
+        )
+
+    async def _spans(
+        self, trace_id: bytes, loaded: Sequence[StoredSpan], span_id: bytes
+    ) -> Sequence[StoredSpan]:
+        rows = [row for row in loaded if row.span.span_id == span_id]
+        return rows or await self._reader.spans(trace_id, span_id)
+
+    async def _responder(
+        self, call: SpanOutline, attributes: Mapping[str, AnyValue], callee: str | None
+    ) -> str | None:
+        """Return who sent an error status. An untraced callee is named only if at fault."""
+        status = status_of(attributes)
+        if not callee and status.fault is Fault.CALLEE:
+            return await self._peer(call, attributes, set())
+        return callee if status.is_response and status.fault is not Fault.NONE else None
+
+    async def _error_types(
+        self,
+        trace_id: bytes,
+        outlines: Sequence[SpanOutline],
+        loaded: Sequence[StoredSpan],
+    ) -> dict[bytes, str]:
+        """Return the ``error.type`` of each span, if any failed spans are siblings.
+
+        Status codes are omitted: unrelated failures often share one.
+        """
+        parents = [s.parent_id for s in outlines if s.status == StatusCode.ERROR]
+        if len(set(parents)) == len(parents):
+            return {}
+        types = await self._values(trace_id, attr.ERROR_TYPE, loaded)
+        return {
+            span_id: name
+            for span_id, name in types.items()
+            if isinstance(name, str) and name[:1].isalpha()
+        }
+
+    async def _values(
+        self, trace_id: bytes, key: str, loaded: Sequence[StoredSpan]
+    ) -> dict[bytes, object]:
+        """Return an attribute of each span, as text unless the spans are `loaded`."""
+        if loaded:
+            return {r.span.span_id: dict(r.span.attributes).get(key) for r in loaded}
+        outlines = await self._outlines(trace_id, Attribute(Scope.SPAN, key))
+        return {span.stored_id: span.value for span in outlines}
+
+    async def _service_of(self, trace_id: bytes, peer_id: str) -> str:
+        """Return the service name of a network peer, or its id if it has no spans."""
+        field = Attribute(Scope.RESOURCE, attr.PEER_ID)
+        spans = await self._outlines(trace_id, field)
+        return next((span.service for span in spans if span.value == peer_id), peer_id)
+
+    async def _peer(
+        self, call: SpanOutline, attributes: Mapping[str, AnyValue], orphaned: set[str]
+    ) -> str | None:
+        """Return the callee's declared name, the service last seen at its address, or the address."""
+        if declared := first_text(attributes, *keys.PEER_KEYS["service"]):
+            return declared
+        if name := await self.addresses.resolve(attributes, call.start_ns):
+            return name
+        return min(orphaned) if len(orphaned) == 1 else None
+
+
+async def _logged_exceptions(
+    reader: LogReader | None, trace_id: bytes
+) -> dict[tuple[bytes, str], Attributes]:
+    query = LogQuery(trace_id=trace_id, has_exception=True, limit=MAX_LOGS)
+    return {
+        (log.record.span_id, log.origin.service_name): log.record.attributes
+        for log in reversed(await fitting_records(reader, query) if reader else ())
+        if exception_text(log.record.attributes)
+    }
+
+
+def _locate(
+    outlines: Sequence[SpanOutline],
+    logged: Mapping[tuple[bytes, str], Attributes],
+    error_types: Mapping[bytes, str],
+) -> tuple[list[SpanOutline], SpanOutline | None, Attributes | None]:
+    """Return the spans with display names for services, the origin and its logged exception."""
+    with CPU_LIMITER:
+        spans = separate_outlines(outlines)
+        texts = [logged.get((span.stored_id, span.service)) for span in spans]
+        services = [Service(span.service, span.namespace) for span in spans]
+        names = display_names(services)
+        spans = [
+            span
+            if names[service] == span.service
+            else span._replace(service=names[service])
+            for span, service in zip(spans, services, strict=True)
+        ]
+        index = error_origin(
+            [
+                SpanOutcome(
+                    span.timed,
+                    span.service,
+                    span.kind == SpanKind.CLIENT,
+                    span.status == StatusCode.ERROR,
+                    span.value == "true" or text is not None,
+                    error_types.get(span.stored_id, ""),
+                )
+                for span, text in zip(spans, texts, strict=True)
+            ]
+        )
+    return (spans, None, None) if index is None else (spans, spans[index], texts[index])
+
+
+async def _callers(
+    call: StoredSpan,
+    root: RootCause,
+    load: Callable[[bytes], Awaitable[Sequence[StoredSpan]]],
+) -> list[Frame]:
+    """Return the frames that made a call. Its own stack trace ends at the instrumentation."""
+    thrown = [pair for each in exception_events(call.span) for pair in each.attributes]
+    if recorded := stack_of(dict([*thrown, *call.span.attributes])).frames[:MAX_FRAMES]:
+        return [
+            Frame(file, function, int(line[:9]) if line.isdecimal() else 0)
+            for file, line, function in recorded
+        ]
+    span, message = call.span, shortened(root.message)
+    for _ in range(_MAX_ANCESTORS):
+        is_entry = span.kind == SpanKind.SERVER or not span.parent_span_id
+        if is_entry or not message or not (parents := await load(span.parent_span_id)):
+            break
+        span = parents[0].span
+        for event in exception_events(span):
+            outer = root_cause(*exception_fields(dict(event.attributes)))
+            if outer.frames and shortened(outer.message) == message:
+                return outer.frames
+    return []
+
+
+async def _impact(
+    origin: SpanOutline,
+    spans: Sequence[SpanOutline],
+    load: Callable[[bytes], Awaitable[Sequence[StoredSpan]]],
+) -> tuple[Impact, SpanOutline, str]:
+    """Return `TraceError.impact`, the affected request or job, and the headline's note."""
+    by_id = {span.span_id: span for span in spans}
+    path = [origin]
+    while parent := by_id.pop(path[-1].parent_id, None):
+        path.append(parent)
+    # A proxy names its span after the method alone.
+    routes = [s for s in path if s.kind == SpanKind.SERVER and "/" in s.name]
+    entry = routes[-1] if routes else path[-1]
+    roots = [root for root in spans if not root.parent_id]
+    if roots == spans == [origin] and origin.kind == SpanKind.CLIENT:
+        return "background", entry, ""
+    top, note = path[-1], HANDLED_NOTE
+    if not roots or any(root.status == StatusCode.ERROR for root in roots):
+        is_outermost = top.kind == SpanKind.SERVER and roots in ([], [top])
+        rows = await load(top.stored_id) if is_outermost else ()
+        if not any(rejection_of(dict(each.span.attributes)) for each in rows):
+            return "request", entry, ""
+        note = ""
+    for span, parent in pairwise(path):
+        is_detached = (
+            span.kind == SpanKind.CONSUMER
+            or (parent.kind == SpanKind.PRODUCER and span.service != parent.service)
+            # Only the clocks of one service are comparable.
+            or (
+                span.service == parent.service
+                and span.start_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS
+            )
+        )
+        if is_detached:
+            has_failed = span.status == StatusCode.ERROR
+            return ("job", span, "") if has_failed else ("handled", span, note)
+    return "handled", entry, note
+
+
+def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:
+    """Return the other service that served `call` last, if it is a client span."""
+    servers = [
+        span.service
+        for span in spans
+        if span.parent_id == call.span_id and span.service != call.service
+    ]
+    return servers[-1] if servers and call.kind == SpanKind.CLIENT else None
+
+
+def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[str]:
+    """Return the other services that have orphaned spans during `call`."""
+    ids = {b"", *(span.span_id for span in spans)}
+    return {
+        span.service
+        for span in spans
+        if span.parent_id not in ids
+        and 0 <= span.start_ns - call.start_ns <= call.duration_ns
+    } - {call.service}
+
+
+def _message(span: Span, logged: str) -> str:
+    events = reversed(exception_events(span))
+    text = next((exception_text(event.attributes) for event in events), "")
+    attributes = dict(span.attributes)
+    status = http_status(attributes)
+    fallback = f"HTTP {status}" if status else first_text(attributes, attr.ERROR_TYPE)
+    return shortened(text or logged or span.status.message or fallback)
+
+
+def shortened(text: str) -> str:
+    """Return the first line of an error message, with at most `MAX_MESSAGE_CHARS`."""
+    text = text.strip().partition("\n")[0]
+    return (
+        text if len(text) <= MAX_MESSAGE_CHARS else text[: MAX_MESSAGE_CHARS - 1] + "…"
+    )
+
+
+def exception_events(span: Span) -> list[Event]:
+    return [event for event in span.events if event.name == "exception"]
+
+
+def exception_fields(attributes: Mapping[str, AnyValue]) -> list[str]:
+    return [first_text(attributes, key) for key in keys.EXCEPTION]
+
+
+def exception_text(attributes: Attributes) -> str:
+    values = dict(attributes)
+    parts = (values.get(key) for key in ("exception.type", "exception.message"))
+    return ": ".join(part for part in parts if isinstance(part, str) and part)

@@ -1,0 +1,317 @@
+"""The parts of a diagnosis that group it with others and find them with TraceQL."""
+
+import hashlib
+import re
+from collections.abc import Hashable
+from typing import Final, NamedTuple, Self
+
+from zerostate.semconv.attributes import STDERR
+from zerostate.stack.error_groups.origin import (
+    HANDLED_NOTE,
+    MAX_MESSAGE_CHARS,
+    TraceError,
+    exception_events,
+    exception_fields,
+    shortened,
+)
+from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
+from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp.model import kind_name
+from zerostate.stack.selection.trace_sample import Window, quoted
+from zerostate.stack.store.aggregates.failure_shapes import CALLEE_KEYS, VERSION_KEY
+from zerostate.stack.store.model.sampling_weight import weight_of
+from zerostate.stack.store.model.service_identity import NAMESPACE_KEY, Service
+from zerostate.trace_analysis.call_status import http_status
+from zerostate.trace_analysis.conventions import (
+    CONNECTION_ERRORS,
+    DATABASE_STATE_ERRORS,
+    DB_SYSTEM,
+    STATUS_KEYS,
+    URL,
+    first_text,
+)
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    ERROR_CLASS,
+    SCHEMA_OBJECT,
+    RootCause,
+    message_pattern,
+    normalise_message,
+    root_cause,
+)
+from zerostate.trace_analysis.error_groups.stack_traces import (
+    BROWSER_FRAME,
+    MAX_LINE_CHARS,
+)
+
+_UNTYPED: Final = (
+    "",
+    "errorString",
+    "wrapError",
+    "wrapErrors",
+    "joinError",
+    "fundamental",
+    "withStack",
+)
+"""The types that Go's libraries give to all errors."""
+
+_NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
+_ERROR_CLASS: Final = re.compile(ERROR_CLASS)
+_MAX_DIGEST_CHARS: Final = 100_000
+
+
+class Signature(NamedTuple):
+    """The operation and the error of a span.
+
+    Attributes:
+        kind: The span's kind, or None for a log record, which may belong to any span.
+        error: The TraceQL condition on the status and the exception type.
+        message: The TraceQL condition on the message; empty for any message.
+    """
+
+    service: Service
+    name: str
+    kind: int | None
+    error: str
+    message: str
+
+    @classmethod
+    def of(cls, cause: TraceError) -> Self:
+        row = cause.row
+        span, attributes = row.span, dict(row.span.attributes)
+        terms = [
+            f"status {'=' if span.status.code == StatusCode.ERROR else '!='} error"
+        ]
+        terms += (
+            f"span.{key} = {quoted(code) if isinstance(code, str) else code}"
+            for key in STATUS_KEYS
+            if isinstance(code := attributes.get(key), int | str)
+            and not isinstance(code, bool)
+        )
+        field, message = "statusMessage", span.status.message
+        events = [dict(event.attributes) for event in exception_events(span)]
+        if message and events:
+            # Much cheaper to evaluate than the events, and it usually repeats them.
+            prefix, colon, _ = message.partition(": ")
+            if (
+                colon
+                and prefix.replace(".", "").isidentifier()
+                and str(events[-1].get("exception.type")).endswith(prefix)
+            ):
+                terms.append(
+                    f"statusMessage =~ {quoted(re.escape(prefix) + ': (?s:.*)')}"
+                )
+                events = [{}]
+        if not events and cause.exception:
+            events = [dict(cause.exception)]  # from a log record
+        if not events:
+            terms.append('!(event:name = "exception")')
+        else:
+            if isinstance(kind := events[-1].get("exception.type"), str):
+                terms.append(f"event.exception.type = {quoted(kind)}")
+            if isinstance(text := events[-1].get("exception.message"), str):
+                field, message = "event.exception.message", text
+        pattern = message_pattern(message)
+        if cause.program and cause.program.line and STDERR in attributes:
+            field = f"span.{STDERR}"
+            pattern = f"(?s:.*){message_pattern(cause.program.line)}(?s:.*)"
+        is_logged = cause.impact == "logged"
+        return cls(
+            Service.of(row.origin.resource)._replace(environment=""),
+            span.name,
+            None if is_logged else span.kind,
+            " && ".join(terms[is_logged:]),
+            f"{field} =~ {quoted(pattern)}",
+        )
+
+    @property
+    def coarse(self) -> Self:
+        return self._replace(message="")
+
+    def terms(self, window: Window) -> list[str]:
+        terms = [window.of_service(self.service)]
+        if self.kind is not None:
+            terms.append(f"name = {quoted(self.name)}")
+            terms.append(f"kind = {kind_name(self.kind) or 'unspecified'}")
+        return list(filter(None, [*terms, self.error, self.message]))
+
+
+class Failure(NamedTuple):
+    """The parts of a `TraceError` that error groups need, without its span.
+
+    Attributes:
+        group_id: A hash of the fingerprint, which the members of a group share.
+        digest: Identifies similar occurrences independently of the rules for `group_id`.
+        ignores_message: Whether `group_id` is independent of the error message.
+        is_own: Whether the service at fault recorded the origin span.
+        version: The version of the service that recorded the origin span.
+        environments: Those of the origin span and of the trace's other failed spans.
+        is_provisional: Whether later spans of other traces may identify the callee.
+        is_from_log: Whether the exception is that of a log record.
+        former_id: The `group_id` that release 0.4.0 gave it, if that is another.
+        user: The `user_hash` of the trace's user.
+    """
+
+    group_id: str
+    digest: str
+    ignores_message: bool
+    signature: Signature
+    origin: ErrorOrigin
+    title: str
+    frames: list[str]
+    impact: Impact
+    endpoint: tuple[str, str] | None
+    exception_type: str
+    environment: str
+    is_own: bool
+    has_orphans: bool
+    trace_id: bytes
+    start_ns: int
+    version: str
+    weight: float
+    environments: tuple[str, ...]
+    is_provisional: bool
+    is_from_log: bool
+    former_id: str = ""
+    user: int = 0
+
+    @classmethod
+    def of(cls, cause: TraceError) -> Self:
+        if (error := cause.program) is None:
+            return cls._of_span(cause)
+        # The executor is chosen anew for each task, so the requester's span stands for it.
+        span, fingerprint = error.row.span, ("program", error.program, error.key)
+        origin = cause.origin | {
+            "service": error.row.origin.service_name,
+            "operation": span.name,
+            "message": shortened(error.line or span.status.message),
+        }
+        failure = cls._of_span(cause._replace(row=error.row, origin=origin))
+        own = _ERROR_CLASS.search(error.line)
+        name = own[0] if own else failure.exception_type.rpartition(".")[2]
+        return failure._replace(
+            group_id=_hash(fingerprint),
+            # The spans of a program's different errors would have equal digests.
+            digest=_hash(fingerprint),
+            ignores_message=False,
+            title=shortened(f"{name or 'Error'} in {error.program or 'a program'}"),
+            frames=[],
+            former_id="",
+        )
+
+    @classmethod
+    def _of_span(cls, cause: TraceError) -> Self:
+        span, resource = cause.row.span, cause.row.origin.resource
+        own = Service.of(resource)
+        is_own = cause.origin["service"] in (own.name, own.qualified_name)
+        kind, message, stacktrace = exception_fields(cause.exception)
+        # The frames of a call without a response are the caller's, which is not at fault.
+        root = root_cause(kind, message, "" if cause.caller else stacktrace)
+        service, database = (
+            (cause.origin["service"], own[:2]),
+            _database_details(cause, root),
+        )
+        group_id = _hash((*service, *(database or _details(cause, root))))
+        was_unparsed = BROWSER_FRAME.search(stacktrace[:_MAX_DIGEST_CHARS])
+        former_root = root_cause(kind, message, "") if was_unparsed else root
+        former_id = _hash((*service, *_details(cause, former_root)))
+        return cls(
+            group_id=group_id,
+            former_id="" if former_id == group_id else former_id,
+            digest=_digest(cause),
+            ignores_message=bool(cause.caller or root.is_located) and not database,
+            signature=Signature.of(cause),
+            origin=cause.origin,
+            title=_title(cause, root, is_own=is_own),
+            frames=[
+                f"{function} ({path.rpartition('/')[2]}:{line})".lstrip().removesuffix(
+                    " (:0)"
+                )
+                for path, function, line, _ in root.frames or cause.callers
+            ],
+            impact=cause.impact,
+            endpoint=None if cause.impact == "background" else cause.endpoint,
+            exception_type=kind[:MAX_MESSAGE_CHARS],
+            environment=own.environment,
+            is_own=is_own,
+            has_orphans=cause.has_orphans,
+            trace_id=span.trace_id,
+            start_ns=span.start_ns,
+            version=first_text(dict(resource.attributes), VERSION_KEY),
+            weight=weight_of(span.trace_state),
+            environments=(own.environment,),
+            is_provisional=span.kind == SpanKind.CLIENT and not is_own,
+            is_from_log=bool(cause.exception) and not exception_events(span),
+        )
+
+
+def user_hash(user: str) -> int:
+    """Return 64 bits that stand for a user id, or 0 without one."""
+    return int(_hash(user), 16) if user else 0
+
+
+def _hash(value: Hashable) -> str:
+    return hashlib.sha256(repr(value).encode()).hexdigest()[:16]
+
+
+def _class_name(root: RootCause) -> str:
+    """Omit the module, which stack traces and attributes include inconsistently."""
+    return re.split(r"[.\\]", root.type[:MAX_MESSAGE_CHARS])[-1]
+
+
+def _database_details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
+    """Return the fingerprint of a database's error whose message names its cause, or nothing."""
+    if cause.caller:
+        return ()
+    span = cause.row.span
+    call = dict(span.attributes) if span.kind == SpanKind.CLIENT else {}
+    system = first_text(call, *DB_SYSTEM)
+    line = (root.message or span.status.message)[:MAX_LINE_CHARS].partition("\n")[0]
+    if (state := re.search(DATABASE_STATE_ERRORS, line)) or (
+        system and (state := re.search(CONNECTION_ERRORS, line))
+    ):
+        return "database", system, first_text(call, *CALLEE_KEYS), state[0]
+    if system and not root.is_located and (names := re.findall(SCHEMA_OBJECT, line)):
+        return "database", _class_name(root), normalise_message(line), *names
+    return ()
+
+
+def _details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
+    if cause.caller:
+        # Refused, reset and timed-out connections are symptoms of the same outage.
+        return ()
+    if root.is_located:
+        return _class_name(root), *root.location
+    span, origin = cause.row.span, cause.origin
+    message = normalise_message(
+        root.message or span.status.message or origin["message"]
+    )
+    if root.location:
+        return _class_name(root), message, *root.location
+    operation = normalise_message(origin["operation"])
+    return _class_name(root), http_status(dict(span.attributes)), operation, message
+
+
+def _digest(cause: TraceError) -> str:
+    """Hash what the service sent about an occurrence, without its numbers and ids.
+
+    Triage decisions are stored with these digests. Changing this function detaches them
+    from their groups at the next change of the fingerprint.
+    """
+    span, attributes = cause.row.span, dict(cause.row.span.attributes)
+    texts = (span.name, span.status.message, *exception_fields(cause.exception))
+    parts = (
+        cause.row.origin.service_name,
+        cause.origin["service"] if span.kind == SpanKind.CLIENT else "",
+        first_text(dict(cause.row.origin.resource.attributes), NAMESPACE_KEY),
+        first_text(attributes, *STATUS_KEYS),
+        first_text(attributes, *URL).partition("?")[0] if not cause.exception else "",
+        *(_NUMBER.sub("", text[:_MAX_DIGEST_CHARS]) for text in texts),
+    )
+    return _hash(parts)
+
+
+def _title(cause: TraceError, root: RootCause, *, is_own: bool) -> str:
+    if not is_own or cause.caller:
+        return cause.origin["headline"].removesuffix(HANDLED_NOTE)
+    name = _class_name(root)
+    return f"{'Error' if name in _UNTYPED else name} in {cause.origin['service']}"

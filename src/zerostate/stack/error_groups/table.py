@@ -1,0 +1,232 @@
+"""The stored occurrences of error groups, by period, environment and version."""
+
+import json
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final, NamedTuple, Self, final
+
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.digest_table import PERIOD_MINUTES
+from zerostate.units import NS_PER_S
+
+PERIOD_NS: Final = PERIOD_MINUTES * 60 * NS_PER_S
+"""The unit in which telemetry is searched again when it changes."""
+
+_COLUMNS: Final = "id, environment, service, version, first_ns, last_ns"
+_EXPIRED: Final = "(select period from error_periods where is_expired)"
+_OR_EXTEND: Final = (
+    "on conflict do update set first_ns = min(first_ns, excluded.first_ns),"
+    " last_ns = max(last_ns, excluded.last_ns)"
+)
+
+_GAP_PREFIX: Final = "gap:"
+"""A gap is stored like a group of its service, so that it expires and is erased like one."""
+
+_IS_GAP: Final = f"id glob '{_GAP_PREFIX}*'"
+
+_GAP_REACH_PERIODS: Final = 144
+"""An error that first occurs more than a day after a gap is taken to be new."""
+
+
+class Occurrences(NamedTuple):
+    """The first and the last time at which a version of a service reported a group's error."""
+
+    group_id: str
+    environment: str
+    service: str
+    version: str
+    first_ns: int
+    last_ns: int
+
+    @classmethod
+    def gap(cls, period: int, service: str = "", environment: str = "") -> Self:
+        """Return the record that some errors of a period are unknown. Empty names match all."""
+        start_ns = period * PERIOD_NS
+        return cls(_GAP_PREFIX + service, environment, service, "", start_ns, start_ns)
+
+
+class Period(NamedTuple):
+    """The telemetry that a period had when it was last examined.
+
+    Attributes:
+        logs: The log records with an exception.
+        is_expired: Whether retention has removed telemetry that its occurrences describe.
+    """
+
+    spans: int = 0
+    logs: int = 0
+    is_expired: bool = False
+    searched_s: float = 0
+
+
+@final
+class ErrorTable:
+    """The tables of the error history. Methods block, and raise like those of `Database`."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def periods(self, first: int = 0, last: int = 2**62) -> dict[int, Period]:
+        statement = "select * from error_periods where period between ? and ?"
+        rows = self._database.rows(statement, first, last)
+        return {number: Period(*fields) for number, *fields in rows}
+
+    def store(
+        self,
+        periods: Mapping[int, Period],
+        found: Iterable[tuple[int, Occurrences]] = (),
+    ) -> None:
+        """Replace the occurrences of periods. Those of expired periods are only extended."""
+        live = [number for number, each in periods.items() if not each.is_expired]
+        with self._database.transaction():
+            self._database.write("delete from errors where period = ?", zip(live))
+            self._database.write(
+                f"insert into errors(period, {_COLUMNS}) values (?, ?, ?, ?, ?, ?, ?)"  # noqa: S608  # constants
+                f" {_OR_EXTEND}",
+                [(number, *each) for number, each in found],
+            )
+            self._database.write(
+                "replace into error_periods values (?, ?, ?, ?, ?)",
+                [(number, *each) for number, each in periods.items()],
+            )
+
+    def add_successors(self, pairs: Iterable[tuple[str, str]]) -> None:
+        """Record former and current ids. A group from before the upgrade passes on its history."""
+        for pair in pairs:
+            added = self._database.rows(
+                "insert or ignore into error_ids values (?1, ?2,"
+                " exists (select 1 from error_ids where former = ?1 and id = ?1))"
+                " returning inherits_state",
+                *pair,
+            )
+            if any(inherits for (inherits,) in added):
+                self._database.rows(
+                    f"insert into errors(period, {_COLUMNS})"  # noqa: S608  # constants
+                    " select period, ?2, environment, service, version, first_ns, last_ns"
+                    f" from errors where id = ?1 {_OR_EXTEND}",
+                    *pair,
+                )
+
+    def former_ids(self) -> dict[str, list[str]]:
+        """Return the ids that the occurrences of each group had under earlier rules."""
+        found = defaultdict(list)
+        for former, key in self._database.rows(
+            "select former, id from error_ids where former != id"
+        ):
+            found[key].append(former)
+        return found
+
+    def predecessors(self, group_ids: Iterable[str]) -> dict[str, set[str]]:
+        """Return the former ids of groups, with the own id of one that predates the upgrade."""
+        found = defaultdict(set)
+        for former, key in self._database.rows(
+            "select former, id from error_ids where id in (select value from json_each(?))",
+            json.dumps(list(group_ids)),
+        ):
+            found[key].add(former)
+        return found
+
+    def heirs(self) -> list[tuple[str, str]]:
+        """Return the former and current ids of the groups that have yet to inherit a state."""
+        return self._database.rows(
+            "select former, id from error_ids where inherits_state"
+        )
+
+    def mark_inherited(self, pairs: Iterable[tuple[str, str]]) -> None:
+        statement = (
+            "update error_ids set inherits_state = 0 where former = ? and id = ?"
+        )
+        with self._database.transaction():
+            self._database.write(statement, pairs)
+
+    def totals(self, group_ids: Collection[str]) -> dict[str, list[Occurrences]]:
+        """Return the occurrences of each group over all periods."""
+        rows = self._database.rows(
+            "select id, environment, service, version, min(first_ns), max(last_ns)"
+            " from errors where id in (select value from json_each(?))"
+            " group by id, environment, version",
+            json.dumps(list(group_ids)),
+        )
+        return _by_group(rows)
+
+    def after_gaps(self, group_ids: Collection[str]) -> set[str]:
+        """Return the groups whose first occurrence in an environment may be in a gap."""
+        rows = self._database.rows(
+            "select id from (select id, environment, service, min(period) as period"
+            " from errors where id in (select value from json_each(?1)) group by 1, 2) as own"
+            " where exists (select 1 from errors where id in (?2, ?2 || own.service)"
+            " and period between own.period - ?3 and own.period"
+            " and environment in ('', own.environment))",
+            *(json.dumps(list(group_ids)), _GAP_PREFIX, _GAP_REACH_PERIODS),
+        )
+        return {key for (key,) in rows}
+
+    def periods_with_gaps(self) -> set[int]:
+        query = f"select distinct period from errors where {_IS_GAP}"  # noqa: S608  # constants
+        return {number for (number,) in self._database.rows(query)}
+
+    def after(self, times_ns: Mapping[str, int]) -> dict[str, list[Occurrences]]:
+        """Return the periods' occurrences of each group that last beyond a time."""
+        rows = self._database.rows(
+            f"select errors.{_COLUMNS} from json_each(?) as wanted cross join errors"  # noqa: S608  # constants
+            " on errors.id = wanted.key and period >= wanted.value / ? - 1"
+            f" where last_ns > wanted.value and period not in {_EXPIRED}",
+            *(json.dumps(times_ns), PERIOD_NS),
+        )
+        return _by_group(rows)
+
+    def new_since(self, time_ns: int) -> dict[tuple[str, str], int]:
+        """Return the first time of each group and environment, if it is not before a time."""
+        rows = self._database.rows(
+            "select id, environment, min(first_ns) from errors as own where period >= ?1"  # noqa: S608  # constants
+            f" and not {_IS_GAP}"
+            " and not exists (select 1 from errors where id = own.id and period < ?1"
+            " and environment = own.environment) group by 1, 2 having min(first_ns) >= ?2",
+            *(time_ns // PERIOD_NS, time_ns),
+        )
+        return {(key, environment): at_ns for key, environment, at_ns in rows}
+
+    def expire(self, oldest_ns: int) -> None:
+        """Drop old occurrences whose telemetry is gone, except the first of a current group."""
+        gone = "select period from error_periods where period < ? and spans + logs = 0"
+        same = "id = errors.id and environment = errors.environment"
+        oldest = oldest_ns // PERIOD_NS
+        with self._database.transaction():
+            self._database.rows(
+                f"delete from errors where period in ({gone}) and ("  # noqa: S608  # constants
+                f" exists (select 1 from errors as other where {same}"
+                " and period <= errors.period and first_ns < errors.first_ns)"
+                f" or not exists (select 1 from errors as other where {same}"
+                f" and period not in ({gone})))",
+                *(oldest, oldest),
+            )
+            self._database.rows(
+                "delete from error_periods where spans + logs = 0"
+                " and not exists (select 1 from errors where period = error_periods.period)"
+            )
+            self._database.rows(
+                "delete from error_ids where former != id"
+                " and not exists (select 1 from errors where id = error_ids.id)"
+            )
+
+    def erase_unsearchable(self) -> None:
+        """Remove the names that only expired telemetry had, which no deletion can search."""
+        live = f"from errors where period not in {_EXPIRED}"
+        with self._database.transaction():
+            self._database.rows(
+                f"delete from errors where (id, environment) not in (select id, environment {live})"  # noqa: S608  # constants
+                f" and not ({_IS_GAP} and (service = ''"
+                f" or (service, environment) in (select service, environment {live})))"
+            )
+            self._database.rows(
+                "update or replace errors set version = ''"  # noqa: S608  # constants
+                f" where version not in (select version {live})"
+            )
+        self._database.scrub()
+
+
+def _by_group(rows: Iterable[Iterable[object]]) -> dict[str, list[Occurrences]]:
+    groups = defaultdict(list)
+    for each in map(Occurrences._make, rows):
+        groups[each.group_id].append(each)
+    return groups

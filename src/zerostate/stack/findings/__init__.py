@@ -1,0 +1,1 @@
+"""Findings: the performance problems of stored traces, ranked over a time range."""

@@ -1,0 +1,180 @@
+"""The comparison of samples of the slow and the fast requests of an operation."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+from zerostate.stack.comparison.attribute_comparison import (
+    MIN_SPANS,
+    Counts,
+    Value,
+    differences,
+)
+from zerostate.stack.findings.trace_findings import AnalysedTrace
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import StoredSpan, Trace
+from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
+from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
+from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Spans, keys_of
+from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+_MIN_SHARE: Final = 0.5
+"""Minimum share of the slow requests that must have the value."""
+
+_RESOURCE_KEYS: Final = [
+    key
+    for field in ("version", "instance", "host", "zone")
+    for key in ORIGIN_KEYS[field]
+    if key not in keys.EPHEMERAL
+]
+
+Operation: TypeAlias = tuple[Service, str, int]
+
+
+class Suspect(NamedTuple):
+    operation: Operation
+    scope: str
+    key: str
+    value: str
+
+
+class Comparison:
+    """The differences between the slow and the fast requests of an operation.
+
+    Attributes:
+        cause: Where the slow requests spend their additional time.
+        chain: The operations that wait for `cause`, innermost first.
+        suspects: Attribute values that are typical of slow requests, most specific first.
+    """
+
+    def __init__(
+        self, operation: Operation, slow: Sequence[Trace], fast: Sequence[Trace]
+    ) -> None:
+        with CPU_LIMITER:
+            self._slow = list(map(AnalysedTrace.of, slow))
+            self._fast = list(map(AnalysedTrace.of, fast))
+            slow_spans = _by_operation(each.rows for each in self._slow)
+            fast_spans = _by_operation(each.rows for each in self._fast)
+            causes = attribute(
+                _below(self._slow, slow_spans[operation]),
+                _below(self._fast, fast_spans[operation]),
+            )
+            self.cause = next((c for c in causes if c.effect is Effect.SLOW), None)
+            self._examples = _examples(self._slow, self.cause) if self.cause else []
+            self.chain = [
+                _operation_of(trace, index)
+                for trace, located in self._examples[:1]
+                for index in trace.tree.ancestry(located)
+                if trace.tree.entries[index] == index
+            ]
+            self.suspects = [
+                each
+                for link in self.chain
+                for each in _suspects(link, slow_spans[link], fast_spans[link])
+            ]
+
+    def example(self, suspect: Suspect) -> tuple[AnalysedTrace, int]:
+        """Return a slow trace that has the value, and its span at `cause`."""
+        for trace, index in self._examples:
+            own = _by_operation([trace.rows])[suspect.operation]
+            if any(_has(row, suspect) for row in own):
+                return trace, index
+        return self._examples[0]
+
+
+def has_suspects(slow: Sequence[Trace], fast: Sequence[Trace]) -> bool:
+    """Return whether a `Comparison` can find a suspect, in a fraction of its time."""
+    with CPU_LIMITER:
+        slow_spans, fast_spans = (
+            _by_operation(each.spans for each in traces) for traces in (slow, fast)
+        )
+        return any(
+            any(_suspects(operation, spans, fast_spans[operation]))
+            for operation, spans in slow_spans.items()
+        )
+
+
+def _suspects(
+    operation: Operation, slow: Sequence[StoredSpan], fast: Sequence[StoredSpan]
+) -> Iterator[Suspect]:
+    if min(len(slow), len(fast)) < MIN_SPANS:
+        return
+    ranked = sorted(
+        differences(_counts(slow), _counts(fast)),
+        key=lambda each: (each.attribute != f"resource.{VERSION_KEY}", -each.score),
+    )
+    for difference in ranked:
+        top = difference.values[0]
+        share = top.selected / len(slow)
+        if share >= _MIN_SHARE and share > top.others / len(fast):
+            scope, _, key = difference.attribute.partition(".")
+            yield Suspect(operation, scope, key, str(top.value))
+
+
+def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
+    span = trace.rows[index].span
+    return trace.services[index], span.name, span.kind
+
+
+def _by_operation(
+    traces: Iterable[Sequence[StoredSpan]],
+) -> defaultdict[Operation, list[StoredSpan]]:
+    """Return one span of each operation per trace, so that the samples are independent."""
+    spans = defaultdict(list)
+    for rows in traces:
+        firsts = {
+            (Service.of(row.origin.resource), row.span.name, row.span.kind): row
+            for row in reversed(rows)
+        }
+        for operation, row in firsts.items():
+            spans[operation].append(row)
+    return spans
+
+
+def _below(traces: Sequence[AnalysedTrace], tops: Sequence[StoredSpan]) -> Spans:
+    ids = [(row.span.trace_id, row.span.span_id) for row in tops]
+    return columns_of(row for each in traces for row in each.rows).below(keys_of(ids))
+
+
+def _examples(
+    traces: Sequence[AnalysedTrace], cause: Attribution
+) -> list[tuple[AnalysedTrace, int]]:
+    """Return the traces in which `cause` is slow, each with the index of its span."""
+    slow = set(cause.spans.tolist())
+    return [
+        (trace, index)
+        for trace in traces
+        for index, key in enumerate(
+            keys_of(
+                [(row.span.trace_id, row.span.span_id) for row in trace.rows]
+            ).tolist()
+        )
+        if key in slow and index in trace.tree.parents
+    ]
+
+
+def _values(row: StoredSpan) -> Iterator[tuple[str, str, str]]:
+    resource = dict(row.origin.resource.attributes)
+    for key in _RESOURCE_KEYS:
+        if isinstance(text := resource.get(key), str):
+            yield "resource", key, text
+    for key, value in row.span.attributes:
+        is_wanted = keys.is_descriptive(key) and not key.endswith(keys.MEASURE_SUFFIXES)
+        if is_wanted and isinstance(plain := plain_value(value), str):
+            yield "span", key, plain
+
+
+def _has(row: StoredSpan, suspect: Suspect) -> bool:
+    return (suspect.scope, suspect.key, suspect.value) in _values(row)
+
+
+def _counts(rows: Sequence[StoredSpan]) -> Counts:
+    values: defaultdict[str, Counter[Value]] = defaultdict(Counter)
+    for row in rows:
+        for scope, key, text in _values(row):
+            values[f"{scope}.{key}"][text] += 1
+    return Counts(len(rows), values)

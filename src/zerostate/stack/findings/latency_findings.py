@@ -1,0 +1,326 @@
+"""Findings across traces: a version or an attribute value that makes an operation slow.
+
+Rollups reveal operations with a slow mode. Samples of slow and fast requests suggest an
+attribute and show where the time goes. A query over all requests then has to confirm it.
+The samples are reused while the operation is steady; the confirmation is always current.
+"""
+
+import asyncio
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Sequence
+from typing import Final, NamedTuple, final
+
+from zerostate._base.caches import LruCache
+from zerostate.clock import Clock
+from zerostate.stack.findings.latency_comparison import (
+    Comparison,
+    Operation,
+    Suspect,
+    has_suspects,
+)
+from zerostate.stack.findings.schemas import RankedFinding
+from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp.model import kind_name
+from zerostate.stack.selection.trace_sample import (
+    Window,
+    condition_of,
+    quoted,
+    sample_traces,
+)
+from zerostate.stack.store import Durations, OperationMetrics
+from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
+from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
+from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis
+from zerostate.stack.store.context.omissions import has_omission
+from zerostate.trace_analysis.findings.finding import MAX_SUBJECT_CHARS
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.scales import Scale
+from zerostate.trace_analysis.incidents.measure.statistics import is_increase
+from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
+
+MAX_OPERATIONS: Final = 8
+"""Maximum number of slow modes of operations to investigate, by the time that they cost.
+
+A request counts with at most a second, so that one stall cannot take all places.
+"""
+
+MIN_REQUESTS: Final = 5
+
+_SLOWDOWN_NS: Final = Scale(margin=100 * NS_PER_MS, ratio=3)
+"""The smallest difference between the medians with and without the value."""
+
+_QUANTILES: Final = (0.1, 0.5, 0.7, 0.8, 0.9, 0.94, 0.97)
+"""The fast mode, and the durations at which to look for slow ones."""
+
+_MIN_FAR_RATIO: Final = 0.2
+"""Share of a slow mode that must exceed the fast one by the margin of `_SLOWDOWN_NS`.
+
+Half of the mode must have a suspect's value, and half of those must be that slow for their
+median to confirm it. The rest is a margin for sampling. A mere long tail falls short.
+"""
+
+_SLOW_TRACES: Final = 20
+_FAST_TRACES: Final = 30
+_MAX_TRIALS: Final = 3
+
+_CACHE_BYTES: Final = 10**6
+"""Enough for the investigations of dozens of views."""
+
+_RESAMPLE_NS: Final = 5 * MINUTE_NS
+"""Age from which a request samples an operation again. At twice this age, all must be."""
+
+_MAX_DRIFT_RATIO: Final = 0.25
+"""Change of an operation's `_Modes.shape`, or shift of the range, that renews its sample."""
+
+
+class _Modes(NamedTuple):
+    """The range of a slow mode of an operation, and its requests in and below that range."""
+
+    threshold_ns: int
+    ceiling_ns: int
+    slow: float
+    fast: float
+
+    @property
+    def shape(self) -> tuple[float, ...]:
+        """What a sample depends on. More of the same requests do not change a full one."""
+        sizes = min(self.slow, _SLOW_TRACES), min(self.fast, _FAST_TRACES)
+        return self.threshold_ns, self.ceiling_ns, self.slow / max(1, self.fast), *sizes
+
+
+class _Explanation(NamedTuple):
+    """A suspect, with the result of `Comparison` and a span of a slow request."""
+
+    suspect: Suspect
+    chain: list[Operation]
+    evidence: str
+    min_median_ns: float
+    trace_id: bytes
+    span_id: bytes
+    start_ns: int
+
+
+class _Investigation(NamedTuple):
+    at_ns: int
+    start_ns: int
+    end_ns: int
+    modes: _Modes
+    explanation: _Explanation | None
+
+
+@final
+class LatencyAnalyser:
+    def __init__(self, analysis: Analysis, clock: Clock) -> None:
+        self._analysis = analysis
+        self._clock = clock
+        self._investigations = LruCache[Hashable, _Investigation](_CACHE_BYTES)
+
+    async def findings(
+        self,
+        window: Window,
+        service: str,
+        rows: Sequence[OperationMetrics],
+        *,
+        investigates: bool,
+    ) -> tuple[list[RankedFinding], bool]:
+        """Return the findings of `rows`, and whether an investigation was left out.
+
+        The rows are those of `service` unless it is empty.
+        """
+        findings, now_ns, has_skipped = [], self._clock.wall_ns(), False
+        scale = (window.end_ns - window.requested_start_ns).bit_length()
+        scope = self._analysis.generation, window.environment, service, scale
+        explained: set[Operation] = set()
+        max_age_ns, ranks = _RESAMPLE_NS, Counter[Operation]()
+        for operation, modes in _bimodal(rows)[:MAX_OPERATIONS]:
+            ranks[operation] += 1
+            if operation in explained:
+                continue
+            key = *scope, operation, ranks[operation]
+            finding = explanation = None
+            earlier = self._investigations.get(key)
+            is_valid = False
+            if earlier and _is_steady(earlier, window, modes):
+                ages_ns = now_ns - earlier.at_ns, window.end_ns - earlier.end_ns
+                is_valid = max(map(abs, ages_ns)) < max_age_ns
+                if is_valid and (explanation := earlier.explanation):
+                    finding = await self._reconfirm(window, explanation)
+                    is_valid = finding is not None
+            if not is_valid:
+                has_skipped |= not investigates
+                if has_skipped or has_omission(TIMEOUT):
+                    continue
+                max_age_ns = 2 * _RESAMPLE_NS
+                result = await self._investigate(window, rows, operation, modes)
+                if result is None and has_omission(TIMEOUT):
+                    continue
+                explanation, finding = result or (None, None)
+                investigation = _Investigation(
+                    now_ns, window.requested_start_ns, window.end_ns, modes, explanation
+                )
+                self._investigations.put(key, investigation)
+            if explanation and finding:
+                findings.append(finding)
+                explained.update(explanation.chain)
+        return findings, has_skipped
+
+    async def _reconfirm(
+        self, window: Window, explanation: _Explanation
+    ) -> RankedFinding | None:
+        if window.start_ns <= explanation.start_ns < window.end_ns and (
+            await self._analysis.sizes([explanation.trace_id])
+        ):
+            return await _confirm(self._analysis, window, explanation)
+        return None
+
+    async def _investigate(
+        self,
+        window: Window,
+        rows: Sequence[OperationMetrics],
+        operation: Operation,
+        modes: _Modes,
+    ) -> tuple[_Explanation, RankedFinding] | None:
+        lasted = f"{_requests(window, operation)} && duration"
+        slow, fast = (
+            window.spans(condition_of(f"{lasted} {test}"))
+            for test in (
+                f">= {modes.threshold_ns}ns && duration < {modes.ceiling_ns}ns",
+                f"< {modes.threshold_ns}ns",
+            )
+        )
+        # The newest slow requests may all stem from one stall.
+        sample = await self._analysis.sampled_traces(slow, _SLOW_TRACES)
+        ids = sample.trace_ids, await self._analysis.newest_traces(fast, _FAST_TRACES)
+        samples = [await sample_traces(self._analysis, each) for each in ids]
+        if not await asyncio.to_thread(has_suspects, *samples):
+            return None
+        comparison = await asyncio.to_thread(Comparison, operation, *samples)
+        allowed = {(row.identity, row.operation, row.kind) for row in rows}
+        suspects = [each for each in comparison.suspects if each.operation in allowed]
+        for suspect in suspects[:_MAX_TRIALS]:
+            explanation = _explain(suspect, comparison, modes)
+            if finding := await _confirm(self._analysis, window, explanation):
+                return explanation, finding
+        return None
+
+
+def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:
+    start_ns, shapes = window.requested_start_ns, (old.modes.shape, new.shape)
+    shift_ns = max(abs(start_ns - old.start_ns), abs(window.end_ns - old.end_ns))
+    return shift_ns <= (old.end_ns - old.start_ns) * _MAX_DRIFT_RATIO and all(
+        abs(a - b) <= a * _MAX_DRIFT_RATIO for a, b in zip(*shapes, strict=True)
+    )
+
+
+def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]:
+    """Return the operations with a slow mode, by the time that it costs."""
+    histograms = defaultdict(list)
+    for row in rows:
+        if (
+            row.kind in (SpanKind.SERVER, SpanKind.CONSUMER)
+            and row.status != StatusCode.ERROR
+        ):
+            histograms[row.identity, row.operation, row.kind].append(row.durations)
+    ranked = []
+    for operation, parts in histograms.items():
+        durations = Durations.union(parts)
+        fast_ns, *levels_ns = durations.quantiles_ns(_QUANTILES)
+        if durations.weight < 2 * MIN_REQUESTS:
+            continue
+        # Each slow mode is sampled separately, so that a stall cannot hide a regression.
+        ceiling_ns = None
+        for slow_ns in reversed(levels_ns):
+            is_slower = is_increase(slow_ns, fast_ns, _SLOWDOWN_NS)
+            if is_slower and slow_ns < (ceiling_ns or math.inf):
+                # Nearer to the slow mode, so that ordinary jitter stays below it.
+                floor_ns = round(
+                    max(math.sqrt(fast_ns * slow_ns), slow_ns / _SLOWDOWN_NS.ratio)
+                )
+                top_ns = ceiling_ns or MAX_DURATION_NS
+                bounds_ns = floor_ns, round(fast_ns + _SLOWDOWN_NS.margin), top_ns
+                fast, near, below = durations.up_to(bounds_ns)
+                modes = _Modes(floor_ns, top_ns, below - fast, fast)
+                if below - near < max(modes.slow * _MIN_FAR_RATIO, MIN_REQUESTS / 2):
+                    continue
+                ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
+                ceiling_ns = floor_ns
+    return [(operation, modes) for _, operation, modes in sorted(ranked)]
+
+
+def _requests(window: Window, operation: Operation) -> str:
+    service, name, kind = operation
+    return (
+        f"{window.of_service(service)} && name = {quoted(name)}"
+        f" && kind = {kind_name(kind)} && status != error"
+    )
+
+
+def _explain(suspect: Suspect, comparison: Comparison, modes: _Modes) -> _Explanation:
+    trace, index = comparison.example(suspect)
+    span, cause = trace.rows[index].span, comparison.cause
+    assert cause is not None  # noqa: S101  # suspects come from it
+    where = {
+        Signal.OWN: f"as self time of {cause.step}",
+        Signal.TRANSIT: f"in transit to {cause.series.resource}",
+    }.get(cause.series.signal, f"waiting for {cause.step}")
+    evidence = (
+        f"About {format_duration(round(cause.added_s * NS_PER_S))} more is spent in"
+        f" {cause.series.service}, {where[:MAX_SUBJECT_CHARS]}."
+    )
+    # A stall that is far slower than the typical request says nothing about it.
+    least_ns = modes.threshold_ns / 2
+    return _Explanation(
+        suspect,
+        comparison.chain,
+        evidence,
+        least_ns,
+        span.trace_id,
+        span.span_id,
+        span.start_ns,
+    )
+
+
+async def _confirm(
+    analysis: Analysis, window: Window, explanation: _Explanation
+) -> RankedFinding | None:
+    suspect = explanation.suspect
+    has_value = f"{suspect.scope}.{quoted(suspect.key)} = {quoted(suspect.value)}"
+    slow, fast = await analysis.split(
+        window.spans(condition_of(_requests(window, suspect.operation))),
+        condition_of(has_value),
+    )
+    affected, others = round(slow.weight), round(fast.weight)
+    if (
+        min(affected, others) < MIN_REQUESTS
+        or slow.median_ns < explanation.min_median_ns
+        or not is_increase(slow.median_ns, fast.median_ns, _SLOWDOWN_NS)
+    ):
+        return None
+    is_version = suspect.scope == "resource" and suspect.key == VERSION_KEY
+    if is_version and slow.mean_start_ns < fast.mean_start_ns:
+        # The slow version has been replaced.
+        return None
+    # ClickHouse stores an array, such as a header's values, as JSON text.
+    value = re.sub(r'\A\["([^"\\]*)"\]\Z', r"\1", suspect.value)
+    added_ns = slow.median_ns - fast.median_ns
+    return {
+        "kind": "latency_regression" if is_version else "slow_attribute",
+        "title": "Latency regression" if is_version else "Slow subset",
+        "service": window.name_of(suspect.operation[0]),
+        "operation": suspect.operation[1],
+        "subject": f"{suspect.key} = {value}",
+        "evidence": f"Median {format_duration(slow.median_ns)}, against"
+        f" {format_duration(fast.median_ns)} for other"
+        f" {'versions' if is_version else 'requests'}. {explanation.evidence}",
+        "criticalPathNano": str(added_ns),
+        "traceId": explanation.trace_id.hex(),
+        "spanIds": [explanation.span_id.hex()],
+        "affected": affected,
+        "analysed": affected + others,
+        "count": affected,
+        "precision": "estimated",
+        "totalNano": str(added_ns * affected),
+        "timesUnixNano": [str(explanation.start_ns)],
+    }

@@ -1,0 +1,246 @@
+"""The findings of one stored trace, and those of a time range, ranked."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, final
+
+from zerostate._base.caches import LruCache
+from zerostate.clock import Clock
+from zerostate.errors import TraceNotFoundError
+from zerostate.stack.findings.latency_findings import LatencyAnalyser
+from zerostate.stack.findings.schemas import (
+    Finding,
+    RankedFinding,
+    RankedFindings,
+    TraceFindings,
+)
+from zerostate.stack.findings.tally import Requests, Tally, TraceTally, tally_of
+from zerostate.stack.findings.trace_findings import AnalysedTrace
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.selection.fitting import fitting_sample
+from zerostate.stack.selection.trace_sample import (
+    MAX_READ_SPANS,
+    Window,
+    condition_of,
+    in_batches,
+    within_budget,
+)
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store import OperationMetrics, Reader, Trace
+from zerostate.stack.store.capabilities.analysis import Analysis, Sample, TraceSize
+from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
+from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.trace_analysis.findings.detectors import SLOW_QUERY_NS
+from zerostate.trace_analysis.findings.finding import FindingKind
+
+if TYPE_CHECKING:
+    from zerostate.stack.derived.schemas import Precision
+    from zerostate.stack.store.model.service_identity import Service
+
+SAMPLED_TRACES: Final = 200
+
+RECENT_TRACES: Final = 40
+"""The newest traces, which show a new problem long before a sample of the range does."""
+
+MAX_SLOWEST_TRACES: Final = 40
+"""Maximum number of operations whose slowest trace is analysed, by total time."""
+
+MAX_FINDINGS: Final = 100
+
+_CACHE_BYTES: Final = 6 * 10**6
+"""Enough for the samples of a few views, which change little from one refresh to the next."""
+
+
+async def findings_of_trace(
+    reader: Reader, trace_id: bytes, clock: Clock
+) -> TraceFindings:
+    """Analyse one trace, unless it is too large.
+
+    Raises:
+        TraceNotFoundError: The trace is not stored.
+    """
+    body: TraceFindings = {"traceId": trace_id.hex(), "findings": [], "analysed": False}
+    if len(await reader.outline_table(trace_id)) > MAX_READ_SPANS:
+        return body
+    try:
+        trace = await reader.trace(trace_id)
+    except ResultTooLargeError:
+        return body
+    if trace is None:
+        raise TraceNotFoundError("No traces found")
+
+    def analyse() -> list[Finding]:
+        with CPU_LIMITER:
+            analysed = AnalysedTrace.of(trace)
+            findings = analysed.findings(clock.wall_ns())[:MAX_FINDINGS]
+            return list(map(analysed.finding_json, findings))
+
+    return body | {"findings": await asyncio.to_thread(analyse), "analysed": True}
+
+
+@final
+class FindingRanker:
+    def __init__(self, reader: Reader, clock: Clock) -> None:
+        self._clock = clock
+        self._analysis = adapt_reader(reader).analysis
+        self._latency = LatencyAnalyser(self._analysis, clock)
+        self._cache = LruCache[tuple[int, bytes, TraceSize], TraceTally](_CACHE_BYTES)
+
+    async def findings(
+        self,
+        window: Window,
+        service: str = "",
+        stored: Tally | None = None,
+        *,
+        allows_preview: bool = False,
+    ) -> RankedFindings:
+        """Rank the findings of a window. A `stored` tally takes the place of its sample."""
+        services = window.named(service)
+        rows = [row for row in window.rows if row.identity in services]
+        if not rows:
+            return {"findings": [], "analysedTraces": 0, "preview": False}
+        in_service = " || ".join(
+            f"({window.of_service(each)})" for each in sorted(services)
+        )
+        spans = window.spans(
+            # Traces of only client spans are background noise, such as polling.
+            condition_of("kind != client"),
+            condition_of(in_service) if service else None,
+        )
+        sample = Sample([], is_complete=False)
+        if stored is None:
+            sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
+        known, other_ids = set(sample.trace_ids), []
+        if not sample.is_complete:
+            newest = await self._analysis.newest_traces(spans, RECENT_TRACES)
+            other_ids = [key for key in newest if key not in known]
+        if stored is None:
+            other_ids = _slowest(rows, {*known, *other_ids}) + other_ids
+        sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
+        sampled, others = [
+            await self._tallies(within_budget(ids, sizes, MAX_READ_SPANS))
+            for ids in (sample.trace_ids, other_ids)
+        ]
+        # Rollups have whole minutes, and so exceed the window.
+        inside = [
+            each.tally.weighted(0)
+            for each in others.values()
+            if each.first_ns < window.end_ns and each.last_ns >= window.start_ns
+        ]
+        inside = inside if stored is None else _additions(inside, stored)
+        is_exact = sample.is_complete and len(sampled) == len(known)
+        parts = [stored or Tally(), *(each.tally for each in sampled.values()), *inside]
+        tally = await asyncio.to_thread(Tally.sum, parts)
+        findings = await asyncio.to_thread(
+            _ranked, window, rows, tally, is_exact=is_exact
+        )
+        # The investigation of slow operations can take seconds.
+        slowdowns, is_preview = await self._latency.findings(
+            window, service, rows, investigates=not allows_preview
+        )
+        findings += slowdowns
+        findings.sort(
+            key=lambda each: (-int(each["totalNano"]), each["service"], each["subject"])
+        )
+        return {
+            "findings": findings[:MAX_FINDINGS],
+            "analysedTraces": _trace_count(tally, rows),
+            "preview": is_preview,
+        }
+
+    async def _tallies(
+        self, sizes: Mapping[bytes, TraceSize]
+    ) -> dict[bytes, TraceTally]:
+        """Return the tallies of traces in their order. A trace that changes gets a new key."""
+        generation, now_ns = self._analysis.generation, self._clock.wall_ns()
+        cached = {key: self._cache.get((generation, key, sizes[key])) for key in sizes}
+        found = {key: e for key, e in cached.items() if e and now_ns < e.expires_ns}
+        missing = {key: size for key, size in sizes.items() if key not in found}
+        for key, each in (await tallies_of(self._analysis, missing, now_ns)).items():
+            self._cache.put((generation, key, sizes[key]), each)
+            found[key] = each
+        return {key: found[key] for key in sizes if key in found}
+
+
+async def tallies_of(
+    analysis: Analysis, sizes: Mapping[bytes, TraceSize], now_ns: int
+) -> dict[bytes, TraceTally]:
+    """Analyse those of the traces that are still stored, and that fit into memory."""
+
+    def analyse(traces: Mapping[bytes, Trace]) -> dict[bytes, TraceTally]:
+        return {key: tally_of(trace, now_ns) for key, trace in traces.items()}
+
+    tallies: dict[bytes, TraceTally] = {}
+    for batch in in_batches(sizes):
+        with attempt(keep=False):
+            traces = await fitting_sample(analysis, batch)
+            tallies |= await asyncio.to_thread(analyse, traces)
+    return tallies
+
+
+def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]:
+    """Return the slowest trace of each operation, which covers those that are rare."""
+    candidates = [
+        row
+        for row in rows
+        if row.kind != SpanKind.CLIENT or row.slowest.duration_ns >= SLOW_QUERY_NS
+    ]
+    candidates.sort(
+        key=lambda row: (row.kind == SpanKind.INTERNAL, -row.durations.total_ns)
+    )
+    ids = dict.fromkeys(row.slowest.trace_id for row in candidates)
+    return [each for each in ids if each not in known][:MAX_SLOWEST_TRACES]
+
+
+def _additions(tallies: Iterable[Tally], stored: Tally) -> list[Tally]:
+    """Keep only new problems, because `stored` may have counted the same traces."""
+    known = {each.key for each in stored.problems}
+    return [
+        tally._replace(problems=new)
+        for tally in tallies
+        if (new := [each for each in tally.problems if each.key not in known])
+    ]
+
+
+def _trace_count(tally: Tally, rows: Iterable[OperationMetrics]) -> int:
+    services = {row.identity for row in rows}
+    return sum(count for own, count in tally.traces if not services.isdisjoint(own))
+
+
+def _ranked(
+    window: Window, rows: Sequence[OperationMetrics], tally: Tally, *, is_exact: bool
+) -> list[RankedFinding]:
+    """Extrapolate the problems of the services of `rows`, unless `tally` has every trace."""
+    calls: defaultdict[tuple[Service, str], float] = defaultdict(float)
+    for row in rows:
+        calls[row.identity, row.operation] += row.durations.weight
+    services = {service for service, _ in calls}
+    weighted = {row.identity for row in rows if row.durations.is_estimate}
+    requests = {(each.service, each.operation): each for each in tally.requests}
+    ranked: list[RankedFinding] = []
+    for problem in (each for each in tally.problems if each.service in services):
+        service, operation, kind, _ = problem.key
+        own = requests.get((service, operation), Requests(service, operation, 0, 0))
+        total, analysed = float(problem.analysed), own.analysed
+        precision: Precision = "lower_bound"
+        if problem.weight and is_exact and service not in weighted:
+            precision = "exact"
+        elif problem.weight and own.weight and kind != FindingKind.INCOMPLETE_TRACE:
+            total = max(total, calls[service, operation] * problem.weight / own.weight)
+            precision = "estimated"
+        if kind == FindingKind.INCOMPLETE_TRACE:
+            analysed = _trace_count(tally, rows)
+        ranked.append(
+            {
+                **problem.example,  # type: ignore[typeddict-item]  # it lacks the optional keys
+                "service": window.name_of(service),
+                "affected": problem.analysed,
+                "analysed": max(problem.analysed, analysed),
+                "count": round(total),
+                "precision": precision,
+                "totalNano": str(round(total * problem.cost_ns)),
+                "timesUnixNano": list(map(str, problem.times_ns)),
+            }
+        )
+    return ranked

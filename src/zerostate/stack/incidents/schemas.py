@@ -1,0 +1,113 @@
+"""Result types of incidents. The rules of `derived.schemas` apply."""
+
+from typing import NotRequired, TypedDict
+
+from zerostate.stack.comparison.schemas import Cause, ExampleSpan, Reason
+from zerostate.stack.derived.schemas import Deployment
+
+
+class Mechanism(TypedDict):
+    kind: str
+    evidence: str
+
+
+class AffectedOperation(TypedDict):
+    service: str
+    operation: str
+    entry: bool
+    affected: int
+    failed: int
+    requests: int
+
+
+class PathNode(TypedDict):
+    name: str
+    operation: str
+
+
+class SignalSeries(TypedDict):
+    signal: str
+    resource: str
+    service: str
+    operation: str
+    unit: str
+    startTimeUnixNano: str
+    stepNano: str
+    values: list[float | None]
+
+
+class Episode(TypedDict):
+    startTimeUnixNano: str
+    endTimeUnixNano: str
+
+
+class Acknowledgement(TypedDict):
+    by: str
+    timeUnixNano: str
+
+
+class Hold(TypedDict):
+    rule: str
+    reason: str
+    environment: str
+    service: str
+    operation: str
+    symptom: str
+    startTimeUnixNano: str
+    endTimeUnixNano: str | None
+    untilUnixNano: str
+    active: bool
+    incident: str | None
+
+
+class Transition(TypedDict):
+    sequence: int
+    kind: str
+    timeUnixNano: str
+    detail: str
+
+
+class Transitions(TypedDict):
+    id: str
+    aliases: list[str]
+    transitions: list[Transition]
+
+
+class Incident(TypedDict):
+    id: str
+    title: NotRequired[str]
+    summary: str
+    environment: str
+    startTimeUnixNano: str
+    endTimeUnixNano: str | None
+    status: str
+    acknowledgement: NotRequired[Acknowledgement]
+    hold: NotRequired[Hold]
+    effect: str
+    symptom: NotRequired[str]
+    episodes: NotRequired[list[Episode]]
+    causes: list[Cause]
+    mechanism: Mechanism | None
+    reasons: NotRequired[list[Reason]]
+    affectedRequests: int
+    failedRequests: int
+    estimated: bool
+    operations: list[AffectedOperation]
+    path: list[PathNode]
+    example: ExampleSpan
+    healthyExample: ExampleSpan | None
+    series: SignalSeries
+
+
+class Incidents(TypedDict):
+    incidents: list[Incident]
+    holds: NotRequired[list[Hold]]
+    deployments: list[Deployment]
+    enoughData: bool
+    sparseServices: list[str]
+    analysedMinutes: int
+    screenedMinutes: int
+    complete: bool
+    notice: str
+    state: NotRequired[str]
+    lastRequestUnixNano: NotRequired[str | None]

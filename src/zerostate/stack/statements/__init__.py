@@ -1,0 +1,1 @@
+"""The counts of database statements, which the Queries view shows."""

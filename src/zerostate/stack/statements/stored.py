@@ -1,0 +1,184 @@
+"""The stored counters of database statements."""
+
+import asyncio
+import math
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from functools import cached_property
+from time import monotonic
+from typing import Final, NamedTuple, final
+
+from typing_extensions import override
+
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.feed import Entry, FeedState
+from zerostate.stack.derived.follower import MinuteDigests, is_large
+from zerostate.stack.derived.limits import FINE_S, SLICE_S
+from zerostate.stack.derived.span_reader import Reading, batches
+from zerostate.trace_analysis.incidents.measure.statement_counts import (
+    Packed,
+    StatementCounts,
+)
+
+_REVISION: Final = 1
+"""Raise it if the templates of statements or the fields of a row change."""
+
+_BRIEF_READ_S: Final = 0.5
+"""How long a client that does not wait may start reads of minutes that have no counters yet."""
+
+_MAX_SUMMED_SPANS: Final = 30_000
+"""The minutes of an old period are added up if it is so small that a part can be read again.
+The counters of a larger period take little space compared with its spans."""
+
+_MIN_SUMMED_ROWS: Final = 300
+"""Adding up fewer rows would save too little space."""
+
+
+class _Digest(NamedTuple):
+    """Counters, which have separate rows for each minute unless they are summed or merged.
+
+    Attributes:
+        summed: The minutes of a period that have been added up.
+        lacking: Those that were dropped with their sum, and have not been counted again.
+    """
+
+    packed: Packed
+    summed: frozenset[int] = frozenset()
+    lacking: frozenset[int] = frozenset()
+
+
+@final
+class StoredStatements(MinuteDigests[StatementCounts, StatementCounts, _Digest]):
+    async def counts(
+        self, minutes: range, step_minutes: int, *, waits: bool
+    ) -> tuple[StatementCounts, bool]:
+        """Return the counters of a range, and whether they cover all of its minutes.
+
+        No row crosses a multiple of `step_minutes`. Minutes without current counters are read
+        from the store, newest first, for a limited time if the store is large.
+        """
+        state = self._feed.state
+        wanted = {each for each in state.counts if each in minutes}
+        if not wanted:
+            return StatementCounts(), True
+        outdated = await self._outdated(state)
+        offered = {}
+        for minute, (sequence, offer) in self._offers.copy().items():
+            entry = state.entries.get(minute, Entry())
+            arrived = entry.arrived if waits else 0
+            if minute in wanted and sequence >= max(
+                arrived, entry.expired, entry.deleted
+            ):
+                offered[minute] = offer
+        missing = (wanted & outdated) - offered.keys()
+        limit_s = SLICE_S if waits else _BRIEF_READ_S
+        deadline_s = monotonic() + limit_s if is_large(state) else math.inf
+        offered |= await self._read(missing, state, deadline_s)
+        stored, inseparable = await asyncio.to_thread(
+            self._stored, wanted, outdated | offered.keys(), step_minutes
+        )
+        offered |= await self._read(inseparable, state, math.inf)
+        total = await asyncio.to_thread(
+            StatementCounts.join, [*stored, *offered.values()]
+        )
+        return total, missing <= offered.keys()
+
+    async def _read(
+        self, minutes: Collection[int], state: FeedState, deadline_s: float
+    ) -> dict[int, StatementCounts]:
+        found: dict[int, StatementCounts] = {}
+        for batch in batches(minutes, state.counts):
+            if monotonic() > deadline_s:
+                break
+            reading = await self._reader.read(batch, state.counts)
+            found |= await asyncio.to_thread(self._extract, batch, reading, state)
+        return found
+
+    def _stored(
+        self, minutes: set[int], replaced: set[int], step_minutes: int
+    ) -> tuple[list[StatementCounts], set[int]]:
+        """Return the counters of minutes, and the minutes that their digests cannot supply."""
+        digests = self._table.covering(
+            range(min(minutes) // PERIOD_MINUTES, max(minutes) // PERIOD_MINUTES + 1),
+            alone={each // PERIOD_MINUTES for each in replaced},
+            max_length=step_minutes // PERIOD_MINUTES,
+        )
+        wanted, stored, inseparable = minutes - replaced, [], set[int]()
+        times_s = {each * 60 for each in wanted}
+        for packed, summed, lacking in digests:
+            inseparable |= lacking
+            if summed and (step_minutes % PERIOD_MINUTES or not summed <= wanted):
+                inseparable |= summed
+            else:
+                stored.append(StatementCounts.unpack(packed).during(times_s))
+        return stored, inseparable & wanted
+
+    @override
+    def _open_table(self, database: Database) -> DigestTable[_Digest]:
+        return DigestTable(database, "statements", _REVISION, _Digest, _merge)
+
+    @override
+    def _extract(
+        self, batch: Sequence[int], reading: Reading, state: FeedState
+    ) -> dict[int, StatementCounts]:
+        found = {}
+        for minute in batch:
+            own = reading.statements.during(range(minute * 60, minute * 60 + 60))
+            found[minute] = own.summed(minute * 60, state.counts.get(minute, 0))
+        return found
+
+    @override
+    async def _analyse(
+        self, offers: Mapping[int, StatementCounts]
+    ) -> Mapping[int, StatementCounts]:
+        return offers
+
+    @override
+    def _updated(
+        self, digest: _Digest | None, minutes: Mapping[int, StatementCounts | None]
+    ) -> _Digest:
+        self._compacted.discard(min(minutes) // PERIOD_MINUTES)
+        packed, summed, lacking = digest or _Digest(StatementCounts().pack())
+        old = StatementCounts.unpack(packed)
+        kept = old.during(_times_s(old) - {each * 60 for each in (*minutes, *summed)})
+        new = StatementCounts.join([kept, *filter(None, minutes.values())])
+        return _Digest(new.pack(), lacking=(lacking | summed).difference(minutes))
+
+    @override
+    def _lacking(self, digest: _Digest, /) -> Collection[int]:
+        return digest.lacking
+
+    @cached_property
+    def _compacted(self) -> set[int]:
+        """The old periods that `_compact` has examined since their last change."""
+        return set()
+
+    @override
+    def _compact(self, unsettled: Collection[int]) -> None:
+        super()._compact(unsettled)
+        spans = Counter[int]()
+        for minute, count in self._feed.state.counts.items():
+            spans[minute // PERIOD_MINUTES] += count
+        end = (self._first_open_minute() - FINE_S // 60) // PERIOD_MINUTES
+        for period in spans.keys() - self._compacted - set(unsettled):
+            if period < end and spans[period] <= _MAX_SUMMED_SPANS:
+                self._sum_period(period)
+                self._compacted.add(period)
+
+    def _sum_period(self, period: int) -> None:
+        if (digest := self._table.get(period)) is None or digest.summed:
+            return
+        counts = StatementCounts.unpack(digest.packed)
+        if len(counts.rows) >= _MIN_SUMMED_ROWS:
+            minutes = frozenset(each // 60 for each in _times_s(counts))
+            self._table.rewrite(period, _merge([digest])._replace(summed=minutes))
+
+
+def _times_s(counts: StatementCounts) -> set[int]:
+    return {*counts.rows["at_s"].tolist(), *counts.inexact_s}
+
+
+def _merge(digests: Sequence[_Digest]) -> _Digest:
+    counts = StatementCounts.join([StatementCounts.unpack(e.packed) for e in digests])
+    return _Digest(counts.summed(min(_times_s(counts), default=0)).pack())

@@ -1,0 +1,204 @@
+"""The parts of an error that stay the same between its occurrences."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from zerostate.trace_analysis.error_groups.stack_traces import (
+    MAX_LINE_CHARS,
+    Frame,
+    parse_stack_trace,
+)
+
+MAX_MESSAGE_CHARS: Final = 200
+MAX_FRAMES: Final = 5
+"""Innermost application frames that identify an error, whichever route led to them."""
+
+_MAX_VARIABLES: Final = 8
+
+VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
+"""Quoted text, and words with a digit or ``@``. The syntax is common to `re` and RE2."""
+
+FRAME_LINE: Final = (
+    r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
+    r"|[^ \t\n]+\.(?:e?rb|go|php)[:(][0-9]+(?::in [^ \n]*)?"
+    r"|[A-Za-z0-9_$]*@[a-z-]+:[^ \n]+:[0-9]+"
+    r"|(?:\n[ |]*|by: |\]: |> |\()[A-Za-z0-9_.:$]*(?:Error|Exception)"
+)
+"""The frames and the types of causes in a stack trace, without messages, for `re` and RE2."""
+
+ERROR_CLASS: Final = "[A-Z][A-Za-z]*(?:Error|Exception)"
+"""The name of an error in a program's standard error, for `re` and RE2."""
+
+SCHEMA_OBJECT: Final = (
+    r"""(?:relation|[Cc]olumn|constraint|[Tt]able|for key) ["'][A-Za-z_.]+"""
+)
+"""A quoted name in a database's message, without a partition's number, for `re` and RE2."""
+
+# The web UI has a copy of the next two patterns, which a test compares.
+LIBRARY_FILE: Final = re.compile(
+    r"/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg/mod|go/src"
+    r"|lib(?:64)?/(?:python|ruby)[\d.t]*|Python\d*/Lib)/|^(?:node:|internal/.*\.js$|<)"
+    r"|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)/.*\.(?:go|s)$"
+    r"|^[A-Za-z]:.*/Lib/.*\.py$"
+)
+LIBRARY_FUNCTION: Final = re.compile(
+    r"^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka"
+    r"|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)"
+    r"|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients"
+    r"|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)"
+    r"|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry"
+    r"|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:/debug)?|net/http)\."
+    r"|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$"
+    r"|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#"
+)
+
+_COMPREHENSIONS: Final = ("<listcomp>", "<dictcomp>", "<setcomp>")
+"""Python has frames for these only before version 3.12."""
+
+_GENERATED: Final = re.compile(
+    r"(?<=\$)\d+"  # JVM: lambda$run$3, Shop$2
+    r"|(?:(?<=DisplayClass)|(?<=__)|(?<=\|))[\d_]+"  # .NET: <Run>b__7_3; Rails templates
+    r"|(?:(?<=\.func)|(?<=wrap)|(?<=-range))[\d.]+"  # Go: Handle.func2.1
+    r"|(?<=\{closure).*|(?<=@anonymous).*"  # PHP, with a path and a line
+    r"|^(?:(?:block|rescue|ensure) (?:\(\d+ levels\) )?in )+"  # Ruby
+    r"|^Object\.| \[as .*"  # V8
+)
+"""The parts of function names that compilers number, or that unrelated edits change."""
+
+_BUILD_ID: Final = re.compile(
+    r"\?.*|[.-](?=[\w-]*(?:\d|[A-Z][\w-]*[A-Z]))[\w-]{8}(?=\.[cm]?js\b)"
+    r"|[._-]?(?=[a-f]*\d)[0-9a-f]{6,}|^\d+(?=[.-])|-\d+(?:\.\d+)+"
+)
+"""Query strings, content hashes, chunk numbers and versions in file names."""
+
+_COMMON_FILE: Final = re.compile(
+    r"(?:__init__|views|models|tasks|utils|api|routes?|handlers?|services?|index|page)\."
+)
+"""File names that an application has in many directories."""
+
+_QUALIFIED_FILE: Final = re.compile(r"(?:^|\.(?:java|kt|scala|cs|fs|go)|Source)$")
+"""Files whose functions are qualified with a package. A build may omit their names."""
+
+_MINIFIED_COLUMN: Final = 500
+"""A frame beyond this column is in minified code, whose names change with each build."""
+
+_OVERFLOW: Final = re.compile(
+    r"StackOverflow|RecursionError|SystemStackError|Maximum call stack size"
+)
+
+_HEADER: Final = re.compile(
+    r"\[?((?:[\w$.\\`+]|::)+)(?: \[\w+\]| \(0x\w+\))?(?:: ?(.*))?$"
+)
+
+
+class RootCause(NamedTuple):
+    """The innermost exception of a chain.
+
+    Attributes:
+        frames: The innermost application frames; those of the nearest wrapping
+            exception if it has none.
+        location: The parts of `frames` that are the same in every build.
+        is_located: Whether `location` distinguishes the error without its message.
+    """
+
+    type: str
+    message: str
+    frames: list[Frame]
+    location: tuple[str, ...]
+    is_located: bool
+
+
+def normalise_message(message: str) -> str:
+    """Return the first line of a message with ``*`` in place of ids, numbers and quoted text."""
+    return "*".join(_constant_parts(message)[0])
+
+
+def message_key(message: str) -> str:
+    """Return the normalised message, or nothing if it is only a status code."""
+    template = normalise_message(message)
+    return "" if re.fullmatch(r"(?:HTTP |gRPC status )?\*?", template) else template
+
+
+def message_pattern(message: str) -> str:
+    """Return an RE2 pattern that fully matches the messages that normalise like `message`."""
+    parts, is_truncated = _constant_parts(message)
+    escaped = (re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", part) for part in parts)
+    rest = "(?s:.*)" if is_truncated else r"(?:\n(?s:.*))?"
+    return f"(?:{VARIABLE})".join(escaped) + rest
+
+
+def _constant_parts(message: str) -> tuple[list[str], bool]:
+    """Return the text around the variable parts, and whether it is truncated."""
+    line = message.partition("\n")[0]
+    parts = re.split(VARIABLE, line[:MAX_LINE_CHARS])
+    # Counted without the variable parts, so that their length does not move the cut.
+    remaining = MAX_MESSAGE_CHARS
+    for index, part in enumerate(parts):
+        if len(part) >= remaining or index == _MAX_VARIABLES:
+            return [*parts[:index], part[:remaining]], True
+        remaining -= len(part)
+    return parts, len(line) > MAX_LINE_CHARS
+
+
+def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
+    """Return the root cause of an exception, given its type, message and stack trace."""
+    chain = parse_stack_trace(stacktrace)
+    # Node.js records the numeric code of a DOMException as its type, and Celery logs a wrapper.
+    is_placeholder = kind.lstrip("-").isdigit() or kind.endswith(
+        "ExceptionWithTraceback"
+    )
+    if (
+        chain
+        and (len(chain) > 1 or not kind or is_placeholder)
+        and (own := _HEADER.match(chain[0].header))
+    ):
+        kind, message = own[1], own[2] or ""
+    for thrown in chain:
+        frames: dict[str, Frame] = {}
+        candidates = [*_application_frames(thrown.frames)]
+        if _OVERFLOW.search(kind) or _OVERFLOW.match(message):
+            candidates = _cycle(candidates) or candidates
+        # Recursion and nested lambdas count once.
+        for frame in candidates:
+            if len(frames) < MAX_FRAMES:
+                frames.setdefault(_stable_name(frame), frame)
+        if frames:
+            is_readable = next(iter(frames.values())).column < _MINIFIED_COLUMN
+            is_located = thrown.is_origin and is_readable
+            return RootCause(kind, message, [*frames.values()], (*frames,), is_located)
+    return RootCause(kind, message, [], (), is_located=False)
+
+
+def _application_frames(frames: list[Frame]) -> Iterator[Frame]:
+    for frame in frames:
+        path = frame.path.replace("\\", "/")
+        if not (
+            LIBRARY_FILE.search(path)
+            or LIBRARY_FUNCTION.search(frame.function)
+            or frame.function in _COMPREHENSIONS
+        ):
+            yield frame._replace(path=path)
+
+
+def _cycle(frames: list[Frame]) -> list[Frame]:
+    """Return the frames that recur, by name, because a stack overflows at any of them."""
+    counts = Counter(frames)
+    return sorted((frame for frame in counts if counts[frame] > 1), key=_stable_name)
+
+
+def _stable_name(frame: Frame) -> str:
+    if frame.column >= _MINIFIED_COLUMN:
+        return "minified"
+    function = _GENERATED.sub("", frame.function)
+    if _QUALIFIED_FILE.search(frame.path):
+        return function
+    *directories, name = frame.path.split("/")
+    if name.endswith("rb"):
+        # Ruby 3.4 added the class.
+        function = re.split(r"[#.]", function)[-1]
+    # Any other directory may be named after the release.
+    if _COMMON_FILE.match(name) and directories[2:] and directories[-1].isalpha():
+        name = f"{directories[-1]}/{name}"
+    return f"{_BUILD_ID.sub('', name)} {function}"

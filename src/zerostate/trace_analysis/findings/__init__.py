@@ -1,0 +1,1 @@
+"""The detectors of performance problems in one trace."""

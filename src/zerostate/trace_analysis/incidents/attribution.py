@@ -1,0 +1,281 @@
+"""The resources that explain why one set of traces is worse than another."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.blame import Blame, periods_of
+from zerostate.trace_analysis.incidents.episodes import Cause, Example, kind_of
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.log_templates import (
+    Deviation,
+    Log,
+    deviations,
+    templates_by_request,
+)
+from zerostate.trace_analysis.incidents.measure.charges import Charges, Series, Signal
+from zerostate.trace_analysis.incidents.measure.forest import charges_of
+from zerostate.trace_analysis.incidents.measure.scales import Scale
+from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, find, roots
+from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.saturation import Meters
+from zerostate.trace_analysis.incidents.search.cover import search
+from zerostate.trace_analysis.incidents.sentences import describe
+from zerostate.trace_analysis.incidents.symptoms import Symptom, label_of, measured
+from zerostate.trace_analysis.incidents.thresholds import MIN_SHARE
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.facts import fact
+
+MAX_CAUSES: Final = 10
+MIN_EVIDENCE: Final = 5.0
+"""The log-likelihood ratio from which a difference is listed; 4 of 4 against 0 of 4 reach it."""
+
+_CERTAINTY: Final = 50.0
+"""Below this evidence, a cause ranks lower in proportion, because it may be noise."""
+
+_TIME: Final = Scale(margin=0.001, ratio=1.5)
+_USUAL_QUANTILE: Final = 0.9
+_MIN_TIME_SHARE: Final = 0.1
+"""A slow step must add this share of its trace's time to be a symptom."""
+
+
+class Attribution(NamedTuple):
+    """A resource that is responsible for a part of the difference.
+
+    Attributes:
+        score: The requests that it explains, times their share of the operation's. A slow
+            one counts with the share of its time that was added, so that a stall of a few
+            requests cannot outweigh a regression of many.
+        evidence: The log-likelihood ratio against chance.
+        series: The operation and signal with the largest difference.
+        effect: None if only the log records differ.
+        step: The statement, call or span with the largest difference.
+        usual_s: The median time of `series` in the baseline.
+        added_s: How much more its slow rows take.
+        before: The median time or the failure ratio of the operation in the baseline.
+        after: The same in the selection.
+        spans: The keys of the spans at which the selection is abnormal.
+        case: What the sources of reasons need, apart from the times of the two sets.
+    """
+
+    cause: Cause
+    score: float
+    evidence: float
+    series: Series
+    effect: Effect | None
+    step: str
+    usual_s: float
+    added_s: float
+    before: float
+    after: float
+    example: Example
+    spans: Array
+    case: Case | None = None
+
+
+def attribute(
+    selection: Spans, baseline: Spans, logs: Sequence[Sequence[Log]] = ((), ())
+) -> list[Attribution]:
+    """Rank the causes of the selection's slow and failed requests, most likely first.
+
+    `logs` are the records of the two sets. They reveal faults that no span reports.
+    """
+    parts = charges_of(selection), charges_of(baseline)
+    both, size = Charges.join(parts), len(parts[0].rows)
+    now, before = (
+        Timeline(replace(both, rows=rows), is_continuous=False)
+        for rows in (both.rows[:size], both.rows[size:])
+    )
+    found = list(_symptoms(now, before))
+    losses = [Loss([symptom]) for symptom, _, _ in found]
+    blames = search(now, losses, Meters())
+    candidates = [
+        _of_symptom(now, before, blames[loss], *each)
+        for loss, each in zip(losses, found, strict=True)
+    ]
+    if all(logs):
+        templates = list(map(templates_by_request, (selection, baseline), logs))
+        candidates += _of_logs(now, list(deviations((now, before), templates)))
+    by_cause = defaultdict(list)
+    for each in candidates:
+        by_cause[each.cause.name].append(each)
+    ranked = [
+        max(own, key=lambda each: (each.effect is not None, each.score))._replace(
+            score=sum(each.score for each in own),
+            evidence=max(each.evidence for each in own),
+        )
+        for own in by_cause.values()
+    ]
+    ranked.sort(
+        key=lambda each: (-each.score * min(each.evidence, _CERTAINTY), each.cause.name)
+    )
+    return ranked[:MAX_CAUSES]
+
+
+def _entry_times_s(timeline: Timeline) -> tuple[Array, Array]:
+    """Return the keys of all requests, and the longest time of each and its topmost caller."""
+    rows = timeline.rows.take(timeline.requests)
+    callers = find(rows["request"], rows["caller"])
+    tops = roots(np.where(callers < 0, np.arange(len(rows)), callers))
+    times_s = rows["request_time_s"]
+    return rows["request"], np.maximum(times_s, times_s[tops])
+
+
+class _Test(NamedTuple):
+    """The abnormal rows of a series.
+
+    Attributes:
+        counts: The abnormal and all observations of the selection, then of the baseline.
+        shares: The share of its trace's time that each abnormal row added.
+        surprise: The sum of the logarithms of the factors by which they exceed the limit.
+    """
+
+    symptom: Symptom
+    counts: tuple[int, int, int, int]
+    shares: Array
+    surprise: float
+
+
+def _tests(now: Timeline, before: Timeline) -> Iterator[_Test]:
+    keys, entry_s = _entry_times_s(now)
+    for code, series in enumerate(now.series):
+        rows, usual = now.of(code), before.of(code)
+        if is_new := not len(usual):
+            usual = before.of(now.own(code)).copy()
+            usual["time_s"] = usual["calls"] = usual["failed"] = 0
+        for effect in (Effect.SLOW, Effect.FAILING):
+            (is_valid, values), (was_valid, usual_values) = (
+                measured(each, series.signal, effect) for each in (rows, usual)
+            )
+            values, usual_values = values[is_valid], np.sort(usual_values[was_valid])
+            if series.signal is Signal.RECEIPT or not (
+                len(values) and len(usual_values)
+            ):
+                continue
+            limit, shares = 0.5, np.ones(len(values))
+            if effect is Effect.SLOW:
+                middle = median(usual_values)
+                high = usual_values[int(_USUAL_QUANTILE * (len(usual_values) - 1))]
+                limit = max(float(_TIME.limit(middle)), high)
+                total_s = entry_s[np.searchsorted(keys, rows["request"][is_valid])]
+                shares = (values - middle) / np.maximum(total_s, values + 1e-9)
+            is_hit = values > limit
+            count = len(now.of(now.own(code))) if is_new else len(values)
+            usual_hits = int((usual_values > limit).sum())
+            factors = np.maximum(values[is_hit] / max(limit, usual_values[-1]), 1)
+            hits = rows[is_valid][is_hit]
+            yield _Test(
+                Symptom(code, series, effect, hits, usual[was_valid]),
+                (len(hits), count, usual_hits, len(usual_values)),
+                shares[is_hit],
+                np.log(factors).sum() * (effect is Effect.SLOW and not is_new),
+            )
+
+
+def _symptoms(
+    now: Timeline, before: Timeline
+) -> Iterator[tuple[Symptom, float, float]]:
+    """Yield symptoms with their scores and evidence, which the users of a resource pool."""
+    pools = defaultdict(list)
+    for test in _tests(now, before):
+        pools[test.symptom.series[3:], test.symptom.effect].append(test)
+    for pool in pools.values():
+        pooled = _evidence(pool)
+        for test in pool:
+            hits, count, usual_hits, base = test.counts
+            rise = hits / count - usual_hits / base
+            if rise >= MIN_SHARE and test.shares.mean() >= _MIN_TIME_SHARE:
+                strength = max(pooled, _evidence([test]))
+                if strength >= MIN_EVIDENCE:
+                    yield test.symptom, float(test.shares.sum() * rise), strength
+
+
+def _evidence(tests: Sequence[_Test]) -> float:
+    """Return a log-likelihood ratio. Magnitudes count as if tails fell as slowly as 1/x."""
+    hits, count, usual, base = np.sum([each.counts for each in tests], axis=0)
+    rise = hits / count - usual / base
+    if rise < MIN_SHARE or hits == 1:
+        return 0
+    surprise = sum(each.surprise for each in tests)
+    return float(evidence(hits, count, usual, base) + surprise * rise)
+
+
+def _of_symptom(  # noqa: PLR0917  # private
+    now: Timeline,
+    before: Timeline,
+    blamed: Blame,
+    symptom: Symptom,
+    score: float,
+    strength: float,
+) -> Attribution:
+    blamed = blamed._replace(symptom=symptom)
+    series, server = symptom.series, blamed.server
+    name = series.resource if server == series.server else server
+    clause = describe(now.labels, symptom)
+    usual, requests = (each.of(now.own(symptom.code)) for each in (before, now))
+    if symptom.effect is Effect.FAILING:
+        figures = [float(each["request_failed"].mean()) for each in (usual, requests)]
+    else:
+        figures = [median(each["request_time_s"]) for each in (usual, requests)]
+    return Attribution(
+        Cause(name, kind_of(now, name, series), clause),
+        score,
+        strength,
+        series,
+        symptom.effect,
+        label_of(now.labels, symptom.rows).text,
+        symptom.usual_s,
+        symptom.added_s,
+        figures[0],
+        figures[1],
+        Example.of(symptom.rows),
+        symptom.rows["span"],
+        Case(
+            timeline=now,
+            blame=blamed,
+            symptoms=[symptom],
+            periods=periods_of([symptom]),
+            meters=Meters(),
+        ),
+    )
+
+
+def _of_logs(timeline: Timeline, found: Sequence[Deviation]) -> Iterator[Attribution]:
+    """Blame the deviating request that ends first in each trace; the others may follow from it."""
+    if not found:
+        return
+    found = sorted(found, key=lambda each: (-each.evidence, each.is_missing))
+    rows = np.concatenate([each.rows for each in found])
+    owners = np.repeat(np.arange(len(found)), [len(each.rows) for each in found])
+    order = np.argsort(rows["request_start_s"] + rows["request_time_s"], kind="stable")
+    traces = rows["trace_high"] ^ rows["trace_low"]
+    firsts = order[np.unique(traces[order], return_index=True)[1]]
+    for at in np.unique(owners[firsts]).tolist():
+        series, template, is_missing, _, strength, share = found[at]
+        own = rows.take(firsts[owners[firsts] == at])
+        clause = fact(
+            "log_deviation",
+            operation=series.operation,
+            is_missing=is_missing,
+            template=template,
+        )
+        cause = Cause(series.service, kind_of(timeline, series.service, series), clause)
+        yield Attribution(
+            cause,
+            len(own) * share,
+            strength,
+            series,
+            None,
+            template,
+            0,
+            0,
+            0,
+            0,
+            Example.of(own),
+            own["span"],
+        )

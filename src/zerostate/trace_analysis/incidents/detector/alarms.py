@@ -1,0 +1,191 @@
+"""The test that opens a change: whether recent steps differ from the healthy past.
+
+For each step, the windows that end with it are compared with the steps before them, at every
+level that is far above the usual value. The test is a likelihood ratio of two proportions,
+so it assumes no distribution and needs more evidence where the baseline is short.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple, final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.measure.scales import Scale
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import (
+    Shares,
+    weighted_evidence,
+)
+from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED
+
+
+class Alarm(NamedTuple):
+    """The observations of a window and its baseline, and the lowest abnormal level."""
+
+    window: slice
+    baseline: slice
+    level: int
+    evidence: float
+
+
+class Test(NamedTuple):
+    """The parameters of the test.
+
+    Attributes:
+        first_step: Only the steps from this one on can raise an alarm.
+        is_timed: Whether the values are times, of which a few long ones may outweigh many.
+    """
+
+    scale: Scale
+    min_rise: float
+    first_step: int
+    is_timed: bool = False
+
+
+def alarms(tracks: Array, steps: Array, cells: Array, test: Test) -> Iterator[Alarm]:
+    """Yield the alarms of cells that are sorted by track and step, strongest first in a step.
+
+    An alarm depends only on its own and earlier steps, so later data never withdraws it.
+    """
+    if not len(cells):
+        return
+    table = _Histograms(tracks, steps, cells)
+    firsts, ends, columns = table.candidates(test)
+    now = table.shares(firsts, ends, columns)
+    before = table.shares(table.baselines[firsts], firsts, columns)
+    scores = weighted_evidence(now, before) + table.surprise(
+        firsts, columns, test.scale
+    )
+    is_alarm = (scores >= thresholds.MIN_EVIDENCE) & (now.hits >= MIN_AFFECTED)
+    order, shares = np.lexsort((-scores.round(6), ends)), now.share
+    seen = set()
+    for at in order[is_alarm[order]].tolist():
+        first, end, column = firsts[at], ends[at], columns[at]
+        if (first, end) in seen:
+            continue
+        seen.add((first, end))
+        if not table.has_bursts(first, column, shares[at]):
+            window = slice(table.bounds[first], table.bounds[end])
+            baseline = slice(table.bounds[table.baselines[first]], window.start)
+            # The lowest abnormal level that the window has, whatever other steps have.
+            levels = cells["level"][window]
+            level = int(levels[levels >= table.levels[column]].min())
+            yield Alarm(window, baseline, level, float(scores[at]))
+
+
+@final
+class _Histograms:
+    """A row for each step with observations, and a column for each level that occurs.
+
+    Attributes:
+        bounds: The index of the first cell of each row, and the number of cells.
+        baselines: The first row of the baseline of a window that starts at each row.
+    """
+
+    def __init__(self, tracks: Array, steps: Array, cells: Array) -> None:
+        is_first = np.diff(steps, prepend=-1) | np.diff(tracks, prepend=-1) != 0
+        self.bounds = np.append(np.flatnonzero(is_first), len(steps))
+        self._steps = steps[is_first]
+        # With the tracks laid far apart on one time axis, no search leaves its track.
+        distance = np.ptp(self._steps) + 2 * thresholds.LOOKBACK_STEPS
+        self._axis = self._steps + tracks[is_first] * distance
+        self.baselines = np.searchsorted(
+            self._axis, self._axis - thresholds.BASELINE_STEPS
+        )
+        is_used = np.bincount(cells["level"]) > 0
+        self.levels = np.flatnonzero(is_used)
+        rows, columns = np.cumsum(is_first) - 1, (is_used.cumsum() - 1)[cells["level"]]
+        positions = rows * len(self.levels) + columns
+        self._counts = self._weights = self._totals(positions, cells["count"])
+        if (cells["weight"] != cells["count"]).any():
+            self._weights = self._totals(positions, cells["weight"])
+
+    def _totals(self, positions: Array, values: Array) -> Array:
+        """Return the sums before each row of the observations at or above each level."""
+        width = len(self.levels)
+        sums = np.bincount(positions, values, len(self._steps) * width).reshape(
+            -1, width
+        )
+        tails = sums[:, ::-1].cumsum(1)[:, ::-1]
+        return np.vstack([np.zeros(width), tails.cumsum(0)])
+
+    def _windows(self, first_step: int) -> tuple[Array, Array]:
+        """Return the first and last rows of the windows that have a baseline."""
+        rows = np.flatnonzero(self._steps >= first_step)
+        lasts = np.repeat(rows, len(thresholds.WINDOW_STEPS))
+        firsts = lasts + 1 - np.tile(thresholds.WINDOW_STEPS, len(rows))
+        firsts, lasts = firsts[firsts >= 0], lasts[firsts >= 0]
+        axis, counts, starts = self._axis, self._counts[:, 0], self.baselines[firsts]
+        is_tested = (
+            (axis[lasts] - axis[firsts] < thresholds.MAX_WINDOW_STEPS)
+            & (axis[firsts] - axis[starts] >= thresholds.MIN_BASELINE_STEPS)
+            & (counts[firsts] - counts[starts] >= thresholds.MIN_BASELINE)
+        )
+        return firsts[is_tested], lasts[is_tested]
+
+    def candidates(self, test: Test) -> tuple[Array, Array, Array]:
+        """Return the first row, the end and the column of each rise that is large enough."""
+        values, weights = test.scale.value(self.levels), self._weights
+        usual = weights[:-1] - weights[self.baselines]
+        medians = values[np.maximum((2 * usual > usual[:, :1]).sum(1) - 1, 0)]
+        lowest = np.searchsorted(values, test.scale.limit(medians) * 0.999)
+        highest = (np.diff(self._counts, axis=0) > 0).sum(1) - 1
+        firsts, lasts = self._windows(test.first_step)
+        # Only a step with an abnormal observation can raise an alarm.
+        is_tested = highest[lasts] >= lowest[firsts]
+        firsts, lasts = firsts[is_tested], lasts[is_tested]
+        hits, usual = weights[lasts + 1] - weights[firsts], usual[firsts]
+        share, usual_share = hits / hits[:, :1], usual / usual[:, :1]
+        rise, columns = share - usual_share, np.arange(len(values))
+        is_large = rise >= test.min_rise
+        if test.is_timed:
+            means_s = (usual_share * np.diff(values, prepend=0)).sum(1, keepdims=True)
+            is_costly = rise * values >= thresholds.MIN_ADDED_TIME_RATIO * means_s
+            is_large |= is_costly & (
+                values
+                >= np.maximum(thresholds.STALL_S, thresholds.MINOR_RATIO * means_s)
+            )
+        at, column = np.nonzero(
+            (columns >= lowest[firsts, None])
+            & (columns <= highest[lasts, None])
+            & is_large
+            & (
+                (share >= thresholds.MIN_RISK_RATIO * usual_share)
+                | (rise >= thresholds.CERTAIN_SHARE)
+            )
+        )
+        return firsts[at], lasts[at] + 1, column
+
+    def shares(self, firsts: Array, ends: Array, columns: Array) -> Shares:
+        counts, weights = self._counts, self._weights
+        return Shares(
+            hits=counts[ends, columns] - counts[firsts, columns],
+            size=counts[ends, 0] - counts[firsts, 0],
+            hit_weight=weights[ends, columns] - weights[firsts, columns],
+            weight=weights[ends, 0] - weights[firsts, 0],
+        )
+
+    def surprise(self, firsts: Array, columns: Array, scale: Scale) -> Array:
+        """Return the further evidence from values far above the baseline's maximum.
+
+        Callers that wait send no further requests, so a stall has few observations. Even
+        with a Pareto tail, one that is k times the maximum is k times as rare.
+        """
+        values = scale.value(self.levels)
+        is_reached = self._counts[firsts] > self._counts[self.baselines[firsts]]
+        largest = np.maximum(values[is_reached.sum(1) - 1], scale.margin)
+        excess = np.log(values[columns] / largest / scale.ratio)
+        return np.asarray(MIN_AFFECTED * np.maximum(excess, 0))
+
+    def has_bursts(self, first: int, column: int, share: float) -> bool:
+        """Return whether such bursts, like garbage collections, keep recurring in the baseline."""
+        counts, weights = (
+            np.diff(totals[self.baselines[first] : first + 1], axis=0)
+            for totals in (self._counts, self._weights)
+        )
+        is_burst = (counts[:, column] >= MIN_AFFECTED) & (
+            weights[:, column] >= weights[:, 0] * share / 2
+        )
+        starts = np.diff(is_burst, prepend=False) & is_burst
+        return bool(np.count_nonzero(starts) >= MIN_AFFECTED)

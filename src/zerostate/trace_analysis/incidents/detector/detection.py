@@ -1,0 +1,275 @@
+"""Detection of the periods in which a track differs from its healthy past.
+
+The result depends only on the summaries, and not on how time is divided among the calls.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.detector import checks, silences, traffic_loss
+from zerostate.trace_analysis.incidents.detector.alarms import Alarm, Test, alarms
+from zerostate.trace_analysis.incidents.detector.materiality import (
+    Suspicion,
+    is_material,
+)
+from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.progress import (
+    abnormal_of,
+    acceptance_s,
+    follow,
+    open_change,
+)
+from zerostate.trace_analysis.incidents.detector.records import IGNORED, Change, Status
+from zerostate.trace_analysis.incidents.measure.scales import Scale
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import quantile
+from zerostate.trace_analysis.incidents.measure.summaries import (
+    CELL,
+    Summary,
+    concatenate,
+)
+from zerostate.trace_analysis.incidents.tracks import (
+    HIT,
+    Effect,
+    Observer,
+    Track,
+    effects_at,
+    min_rise,
+    scale_of,
+)
+
+_BATCH_CELLS: Final = 20_000
+"""Short tracks are first tested together, which takes a fraction of the time."""
+
+
+def _differences(changes: Sequence[Change], period: Period) -> list[Change]:
+    """Advance the changes in the share of abnormal observations, for each effect."""
+    effects = effects_at(period.step_s)
+    result, by_effect = [], defaultdict(list)
+    for change in changes:
+        if change.track.effect in effects and not change.track.symptom:
+            by_effect[change.track.effect].append(change)
+        else:
+            result.append(change)
+    for effect in effects:
+        result += _Detector(period.summary, effect, period).advance(by_effect[effect])
+    return result
+
+
+SYMPTOMS: Final[Sequence[Callable[[Sequence[Change], Period], list[Change]]]] = (
+    _differences,
+    silences.advance,
+    traffic_loss.advance,
+)
+"""Each function updates and adds its own changes, and returns the others unchanged."""
+
+
+def advance(changes: Sequence[Change], period: Period) -> list[Change]:
+    """Return the changes of a resolution after a period, given those before it."""
+    past = [each for each in changes if each.closed_s <= period.first_s]
+    recent = [each for each in changes if each.closed_s > period.first_s]
+    for symptom in SYMPTOMS:
+        with period.problems.isolate("the detection of a symptom"):
+            recent = symptom(recent, period)
+    return past + recent
+
+
+@final
+class _Detector:
+    """The detection of one effect in one period."""
+
+    def __init__(self, summary: Summary, effect: Effect, period: Period) -> None:
+        self._period, self._series = period, summary.series
+        self._observer = Observer(summary, effect)
+        self._checks = checks.by_pool(summary, effect, period.step_s)
+        self._finer: defaultdict[int, list[Change]] = defaultdict(list)
+        for change in period.finer:
+            if change.closed_s > period.first_s and change.start_s < period.until_s:
+                for code in self._observer.members.get(change.track, ()):
+                    self._finer[code].append(change)
+
+    def advance(self, changes: Sequence[Change]) -> Iterator[Change]:
+        by_track = defaultdict(list)
+        for change in sorted(changes, key=lambda each: each.alarm_s):
+            by_track[change.track].append(change)
+        active = self._observer.active(self._period.since_s)
+        tracks = [each for each in active if each not in by_track]
+        isolate, part = self._period.problems.isolate, "the detection in a series"
+        # If the joint test fails, each track is tested alone.
+        with isolate(part):
+            tracks = list(self._suspects(tracks))
+        for track in dict.fromkeys([*by_track, *tracks, *self._checks]):
+            own = by_track[track]
+            with isolate(part):
+                own = self._scan(track, list(own))
+            yield from own
+
+    def _cells(self, track: Track) -> Array:
+        """Return the observations of a track, except in the steps of finer changes."""
+        cells, step_s = self._observer.of(track), self._period.step_s
+        members = self._observer.members.get(track, ())
+        if not (codes := [code for code in members if code in self._finer]):
+            return cells
+        steps_s = cells["start_s"] // step_s * step_s
+        is_covered = np.zeros(len(cells), bool)
+        for code in codes:
+            is_own = (cells["series"] == code) | (track.effect is Effect.LOGGING)
+            for change in self._finer[code]:
+                first = np.searchsorted(steps_s, change.start_s - step_s, "right")
+                end = np.searchsorted(steps_s, change.closed_s)
+                is_covered[first:end] |= is_own[first:end]
+        return cells.compress(~is_covered)
+
+    def _test(self, track: Track, since_s: float) -> Test:
+        step_s = self._period.step_s
+        scale = scale_of(track.series.signal, track.effect, step_s)
+        is_timed = (
+            track.effect is Effect.SLOW and step_s in thresholds.RESOLUTIONS_S[:2]
+        )
+        return Test(scale, min_rise(track, step_s), int(since_s // step_s), is_timed)
+
+    def _steps(self, cells: Array) -> Array:
+        return np.asarray(cells["start_s"] // self._period.step_s, np.int64)
+
+    def _suspects(self, tracks: Sequence[Track]) -> Iterator[Track]:
+        """Yield the tracks that have an alarm, material or not."""
+        by_test = defaultdict(list)
+        for track in tracks:
+            by_test[self._test(track, self._period.since_s)].append(track)
+        for test, own in by_test.items():
+            batch, parts, size = [], [], 0
+            for track in own:
+                batch.append(track)
+                parts.append(_known(self._cells(track), track))
+                size += len(parts[-1])
+                if size >= _BATCH_CELLS or track is own[-1]:
+                    owners = np.repeat(np.arange(len(batch)), list(map(len, parts)))
+                    cells = concatenate(parts)
+                    found = alarms(owners, self._steps(cells), cells, test)
+                    yield from (
+                        batch[at] for at in {owners[a.window.start] for a in found}
+                    )
+                    batch, parts, size = [], [], 0
+
+    def _scan(self, track: Track, changes: list[Change]) -> list[Change]:
+        """Follow the open change of a track, and find those that come after it."""
+        cells, period = self._cells(track), self._period
+        while True:
+            if changes and changes[-1].is_open:
+                accepted_s = acceptance_s(changes[-1], period.accepted)
+                followed = follow(
+                    changes.pop(), cells, self._series, accepted_s, period.until_s
+                )
+                changes += followed
+                if len(followed) > 1:
+                    continue
+                if changes[-1].is_open:
+                    return changes
+            if (
+                new := self._next(track, cells, changes[-1] if changes else None)
+            ) is None:
+                return changes
+            changes.append(new)
+
+    def _next(self, track: Track, cells: Array, last: Change | None) -> Change | None:
+        since_s, earliest_s = float(self._period.since_s), -math.inf
+        cells = _known(cells, track)
+        steps = self._steps(cells)
+        if last is not None:
+            since_s, earliest_s = max(since_s, last.closed_s), last.progress.last_s
+            if last.progress.status is Status.RECOVERED:
+                cells, steps = self._after(last, cells, steps)
+            else:
+                is_kept = cells["start_s"] >= last.start_s
+                cells, steps = cells[is_kept], steps[is_kept]
+        failure = None
+        # Failures that an operator has accepted are the baseline.
+        is_accepted = last is not None and last.progress.status is Status.ADOPTED
+        if track in self._checks and not is_accepted:
+            failure = checks.first_failure(track, cells, self._checks[track], since_s)
+        test = self._test(track, since_s)
+        for alarm in alarms(np.zeros(len(cells), np.int64), steps, cells, test):
+            window, baseline = cells[alarm.window], cells[alarm.baseline]
+            if failure and failure.window["start_s"][-1] <= window["start_s"][-1]:
+                break
+            if self._is_accepted(track, baseline, window):
+                continue
+            if not (limits := self._limits(track, alarm, window, baseline, test.scale)):
+                continue
+            is_abnormal, _ = abnormal_of(window, *limits)
+            suspicion = Suspicion(
+                track,
+                self._period.step_s,
+                alarm.evidence,
+                window,
+                window[is_abnormal],
+                baseline,
+                is_aftermath=window["start_s"][0]
+                < earliest_s + thresholds.RECURRENCE_S,
+            )
+            if is_material(suspicion):
+                return open_change(suspicion, limits, self._series, earliest_s)
+        return failure and open_change(failure, (HIT, {}), self._series, earliest_s)
+
+    def _after(self, last: Change, cells: Array, steps: Array) -> tuple[Array, Array]:
+        """Replace the steps up to the end of a change with the baseline that it froze."""
+        step = int(last.progress.last_s // last.step_s)
+        frozen = np.frombuffer(last.baseline, CELL).copy()
+        codes = {each: code for code, each in enumerate(self._series)}
+        owners = np.array([*(codes.get(each, -1) for each, _ in last.limits), -1])
+        frozen["series"] = owners[frozen["series"]]
+        frozen["start_s"] = (step + 1) * last.step_s - last.baseline_s
+        frozen_steps = np.full(len(frozen), step - thresholds.MIN_BASELINE_STEPS)
+        is_later = steps > step
+        return concatenate([frozen, cells[is_later]]), np.append(
+            frozen_steps, steps[is_later]
+        )
+
+    def _is_accepted(self, track: Track, baseline: Array, window: Array) -> bool:
+        """Return whether a finer change became normal after the start of the baseline."""
+        return any(
+            change.progress.status is Status.ADOPTED
+            and baseline["start_s"].min() < change.closed_s <= window["start_s"][-1]
+            for code in self._observer.members.get(track, ())
+            for change in self._finer.get(code, ())
+        )
+
+    @staticmethod
+    def _limits(
+        track: Track, alarm: Alarm, window: Array, baseline: Array, scale: Scale
+    ) -> tuple[int, dict[int, int]] | None:
+        """Return the lowest abnormal level, and its exceptions by series.
+
+        In a pool, each series is judged by its own past. Otherwise more requests to an
+        operation that is always slow, or always fails, would look like a change.
+        """
+        if not track.is_pooled:
+            return alarm.level, {}
+        is_slow, limits = track.effect is Effect.SLOW, {}
+        for code in np.unique(baseline["series"][baseline["series"] >= 0]).tolist():
+            own = baseline[baseline["series"] == code]
+            usual = quantile(own["level"], own["weight"])
+            if is_slow:
+                highest = quantile(own["level"], own["weight"], 0.9)
+                limit = scale.level(scale.limit(scale.value(usual + 1)))
+                limits[code] = max(int(limit), int(highest) + 1)
+            elif usual >= HIT:
+                limits[code] = IGNORED
+        level = IGNORED if is_slow else alarm.level
+        is_abnormal, is_known = abnormal_of(window, level, limits)
+        hits = window["weight"][is_abnormal].sum()
+        is_mixture = hits < window["weight"][window["level"] >= alarm.level].sum() / 2
+        is_single = len(np.union1d(window["series"], baseline["series"])) == 1
+        return (
+            None if is_mixture or is_single or not is_known.any() else (level, limits)
+        )
+
+
+def _known(cells: Array, track: Track) -> Array:
+    """Drop the unconsumed messages that have no wait; see `with_queue_cells`."""
+    return cells[cells["is_timed"] > 0] if track.effect is Effect.SLOW else cells

@@ -1,0 +1,211 @@
+"""The conditions under which a statistically certain difference is worth an incident."""
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import (
+    quantile,
+    rate_evidence,
+)
+from zerostate.trace_analysis.incidents.measure.summaries import (
+    Flag,
+    has_flag,
+    last_starts_s,
+)
+from zerostate.trace_analysis.incidents.thresholds import STEP_S
+from zerostate.trace_analysis.incidents.tracks import Effect, Track
+
+_MIN_LOGGED: Final = 10
+"""The fewest records of a new error, and the factor by which a known one must multiply.
+Anything less is a matter for the error groups."""
+
+_MIN_TAILLESS_COUNT: Final = 50
+"""A step with this many observations almost surely has one of the slowest tenth."""
+
+_MIN_TAILLESS_SHARE: Final = 1 / 3
+
+
+class Suspicion(NamedTuple):
+    """An alarm of a track, with the cells of its window, the abnormal ones and its baseline.
+
+    Attributes:
+        is_aftermath: Whether its track has just recovered from a change.
+    """
+
+    track: Track
+    step_s: int
+    evidence: float
+    window: Array
+    abnormal: Array
+    baseline: Array
+    is_aftermath: bool = False
+
+
+def is_material(suspicion: Suspicion) -> bool:
+    effect = suspicion.track.effect
+    if not _persists(suspicion):
+        return False
+    if effect is Effect.FAILING:
+        return True
+    if effect is Effect.LOGGING:
+        return _is_new_record(suspicion)
+    if effect is Effect.REJECTING:
+        return _displaces_successes(suspicion)
+    if effect is Effect.HANGING:
+        # Long requests are unfinished for several steps.
+        longest_s = suspicion.baseline["request_time_s"].max()
+        is_short = thresholds.MIN_GAP_RATIO * longest_s < suspicion.step_s
+        # Spans also lack their parent if a new job is still running, or a filter drops it.
+        codes = np.unique(suspicion.baseline["series"]).tolist()
+        scopes = [None, *codes]
+        return bool(is_short) and any(
+            _displaces_successes(suspicion, e) for e in scopes
+        )
+    is_queue = suspicion.track.series.signal is Signal.QUEUE
+    return is_queue or (_is_noticeable(suspicion) and not _is_within_tail(suspicion))
+
+
+def _median(cells: Array, name: str) -> float:
+    return quantile(cells[name], cells["weight"])
+
+
+def _persists(suspicion: Suspicion) -> bool:
+    cells, step_s = suspicion.abnormal, suspicion.step_s
+    if step_s == STEP_S:
+        starts_s = np.floor(cells["start_s"])
+        ends_s = np.floor(last_starts_s(cells) + cells["time_s"]) + 1
+        reach_s = np.maximum.accumulate(np.append(0, ends_s))[:-1]
+        covered_s = np.maximum(ends_s - np.maximum(starts_s, reach_s), 0)
+        # The observations of a cell need not fill the time between its first and its last.
+        most_s = cells["count"] * (np.floor(cells["time_s"]) + 1)
+        return bool(min(covered_s.sum(), most_s.sum()) >= thresholds.MIN_SECONDS)
+    _, steps = np.unique(cells["start_s"] // step_s, return_inverse=True)
+    weights = np.bincount(steps, cells["weight"])
+    # After a pause in the traffic, finer steps have no baseline and cannot see an outage.
+    pause_s = suspicion.window["start_s"][0] - last_starts_s(suspicion.baseline).max()
+    is_total = (
+        weights.sum() >= thresholds.CERTAIN_SHARE * suspicion.window["weight"].sum()
+    )
+    if suspicion.track.effect is Effect.FAILING and is_total and pause_s > step_s:
+        return bool(
+            last_starts_s(cells).max() - cells["start_s"][0] >= thresholds.QUIET_S
+        )
+    is_spread = weights.max() <= thresholds.CERTAIN_SHARE * weights.sum()
+    return len(weights) >= thresholds.MIN_LASTING_STEPS and bool(is_spread)
+
+
+def _lengths_s(suspicion: Suspicion) -> tuple[float, float]:
+    """Return the durations of the window and of its baseline."""
+    window, baseline = suspicion.window, suspicion.baseline
+    first_s = window["start_s"][0] // suspicion.step_s * suspicion.step_s
+    last_s = last_starts_s(window).max()
+    return max(last_s - first_s, 1), max(first_s - baseline["start_s"].min(), 1)
+
+
+def _is_new_record(suspicion: Suspicion) -> bool:
+    """Compare rates too, because sampling removes requests but not their log records."""
+    baseline, lengths_s = suspicion.baseline, _lengths_s(suspicion)
+    counts = (
+        suspicion.abnormal["count"].sum(),
+        baseline["count"][baseline["level"] > 0].sum(),
+    )
+    rate, usual = np.divide(counts, lengths_s)
+    return bool(
+        counts[0] >= _MIN_LOGGED
+        and rate >= _MIN_LOGGED * usual
+        and rate_evidence(counts, lengths_s) >= thresholds.MIN_PERIOD_EVIDENCE
+    )
+
+
+def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> bool:
+    """Return whether the abnormal requests replace successful ones, unlike a crawler's.
+
+    With `series`, the successes of that operation must account for most of them.
+    """
+    window, baseline = suspicion.window, suspicion.baseline
+    lengths_s = _lengths_s(suspicion)
+
+    def successes(cells: Array) -> Array:
+        flags = Flag.REQUEST_FAILED | Flag.REQUEST_REJECTED
+        is_success = (cells["level"] == 0) & ~has_flag(cells, flags)
+        if series is not None:
+            is_success &= cells["series"] == series
+        return cells.compress(is_success)
+
+    now, before = successes(window), successes(baseline)
+    rate, usual = (
+        now["weight"].sum() / lengths_s[0],
+        before["weight"].sum() / lengths_s[1],
+    )
+    abnormal_rate = suspicion.abnormal["weight"].sum() / lengths_s[0]
+    usual_abnormal = baseline["weight"][baseline["level"] > 0].sum() / lengths_s[1]
+    # Clients that retry add more rejections than there were successes.
+    expected_drop = abnormal_rate - usual_abnormal
+    if series is None:
+        expected_drop = min(expected_drop, usual)
+    unit = max(
+        each["weight"].sum() / each["count"].sum() for each in (window, baseline)
+    )
+    counts = now["weight"].sum() / unit, before["weight"].sum() / unit
+    return bool(
+        abnormal_rate >= thresholds.MIN_RISK_RATIO * usual_abnormal
+        and usual - rate >= expected_drop / 2
+        and rate_evidence(counts, lengths_s) >= thresholds.MIN_EVIDENCE * 2 / 3
+    )
+
+
+def _is_noticeable(suspicion: Suspicion) -> bool:
+    slow, usual = suspicion.abnormal, suspicion.baseline
+    now_s, usual_s = (_median(each, "request_time_s") for each in (slow, usual))
+    if now_s < usual_s * thresholds.MIN_REQUEST_SLOWDOWN:
+        return False
+    if suspicion.track.effect is Effect.MORE_CALLS:
+        return True
+    added_s = _median(slow, "time_s") - _median(usual, "time_s")
+    length_s = max(last_starts_s(slow).max() - slow["start_s"][0], STEP_S)
+    lost_ratio = added_s * slow["weight"].sum() / length_s
+    # Caches and compilers warm up after an incident, and a whole request sums up many
+    # small delays. Both matter only if a user notices them.
+    if suspicion.is_aftermath or suspicion.track.series.signal is Signal.REQUEST:
+        lost_ratio = 0
+    return bool(
+        added_s >= thresholds.MIN_CALL_DELAY_S * _median(usual, "calls")
+        and (
+            added_s >= thresholds.NOTICEABLE_S
+            or lost_ratio >= thresholds.MIN_LOST_RATIO
+        )
+    )
+
+
+def _is_within_tail(suspicion: Suspicion) -> bool:
+    """Return whether durations that depend on their input, like a model's, may be usual."""
+    slow, usual = suspicion.abnormal, suspicion.baseline
+    times_s, weights = usual["time_s"], usual["weight"]
+    median_s, high_s = quantile(times_s, weights), quantile(times_s, weights, 0.9)
+    is_heavy = high_s >= max(1, thresholds.HEAVY_TAIL_RATIO * median_s)
+    if suspicion.track.effect is not Effect.SLOW or not (
+        is_heavy or has_flag(usual, Flag.IS_MODEL).any()
+    ):
+        return False
+    if _is_concentrated(usual, high_s / 2, suspicion.step_s):
+        return False
+    is_certain = (
+        suspicion.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
+    )
+    return not is_certain or _median(slow, "time_s") < 2 * high_s
+
+
+def _is_concentrated(cells: Array, limit_s: float, step_s: int) -> bool:
+    """Return whether the times above a limit are absent from many steps, unlike a tail.
+
+    They then belong to an earlier slowdown, which came too soon for an alarm of its own.
+    """
+    _, steps = np.unique(cells["start_s"] // step_s, return_inverse=True)
+    counts = np.bincount(steps, cells["count"])
+    has_tail = np.bincount(steps, cells["time_s"] >= limit_s) > 0
+    is_tailless = ~has_tail & (counts >= _MIN_TAILLESS_COUNT)
+    return bool(counts[is_tailless].sum() >= _MIN_TAILLESS_SHARE * counts.sum())

@@ -1,0 +1,45 @@
+"""The steps that detection evaluates together, with their summaries."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from zerostate.trace_analysis.incidents.detector.records import Change, History
+from zerostate.trace_analysis.incidents.detector.traffic import Traffic
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.measure.summaries import Summary
+from zerostate.trace_analysis.incidents.thresholds import LOOKBACK_STEPS
+
+
+@dataclass(frozen=True, kw_only=True)
+class Period:
+    """The steps of one resolution from `since_s`, a step's start, until `until_s`.
+
+    Attributes:
+        finer: The changes that finer resolutions found. Their steps are skipped.
+        accepted: The times at which operators accepted changes, by `digest_of` their track.
+    """
+
+    step_s: int
+    since_s: int
+    until_s: float
+    history: History
+    finer: Sequence[Change] = ()
+    accepted: Mapping[str, Sequence[float]]
+    problems: Problems = field(default_factory=Problems)
+
+    @property
+    def first_s(self) -> int:
+        return self.since_s - LOOKBACK_STEPS * self.step_s
+
+    @cached_property
+    def summary(self) -> Summary:
+        """The cells from `first_s` on."""
+        summary = self.history.summary(self.step_s, self.first_s, self.until_s)
+        starts_s = summary.cells["start_s"]
+        is_inside = (starts_s >= self.first_s) & (starts_s < self.until_s)
+        return summary._replace(cells=summary.cells[is_inside])
+
+    @cached_property
+    def traffic(self) -> Traffic:
+        return Traffic(self.summary)

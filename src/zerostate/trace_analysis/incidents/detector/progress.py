@@ -1,0 +1,302 @@
+"""The start of a change and its progress until it ends, both found with cumulative sums."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
+from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.records import (
+    IGNORED,
+    Change,
+    Progress,
+    Status,
+    digest_of,
+)
+from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
+from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, Scale
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import quantile
+from zerostate.trace_analysis.incidents.measure.summaries import (
+    CELL,
+    Flag,
+    concatenate,
+    has_flag,
+    last_starts_s,
+    merge_cells,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect, min_rise, scale_of
+
+
+def abnormal_of(
+    cells: Array, level: int, limits: Mapping[int, int]
+) -> tuple[Array, Array]:
+    """Return masks of the abnormal cells and of those that count, given limits by series."""
+    lowest = np.full(len(cells), level)
+    for code, limit in limits.items():
+        lowest[cells["series"] == code] = limit
+    return cells["level"] >= lowest, lowest != IGNORED
+
+
+def acceptance_s(change: Change, accepted: Mapping[str, Sequence[float]]) -> float:
+    """Return the time at which an operator accepted a change as normal, or infinity."""
+    times_s = accepted.get(digest_of(change.track), ())
+    return min((each for each in times_s if each >= change.start_s), default=math.inf)
+
+
+def with_acceptance(change: Change, accepted: Mapping[str, Sequence[float]]) -> Change:
+    """Close an accepted change, although the step of that decision has not been evaluated."""
+    if not change.is_open or (at_s := acceptance_s(change, accepted)) == math.inf:
+        return change
+    progress = change.progress._replace(status=Status.ADOPTED)
+    if change.track.effect is Effect.SILENT:
+        progress = progress._replace(last_s=at_s, end_s=at_s, seen_s=at_s)
+    return change.continued([progress])
+
+
+def ended(
+    change: Change,
+    resumed_s: float,
+    proven_s: float,
+    period: Period,
+    adopted_s: float = math.inf,
+) -> Change:
+    """Close a change of missing requests, if its recovery or adoption falls into a period."""
+    known_s = min(proven_s, adopted_s, acceptance_s(change, period.accepted))
+    if known_s >= period.until_s:
+        return change
+    at_s = max(change.progress.at_s, (known_s // change.step_s + 1) * change.step_s)
+    status = Status.RECOVERED if known_s == proven_s else Status.ADOPTED
+    end_s = resumed_s if status is Status.RECOVERED else known_s
+    return change.continued([Progress(at_s, end_s, end_s, end_s, status=status)])
+
+
+def open_change(
+    suspicion: Suspicion,
+    limits: tuple[int, dict[int, int]],
+    series: Sequence[Series],
+    earliest_s: float,
+) -> Change:
+    """Return the change that an alarm reveals. It starts after `earliest_s`."""
+    track, step_s, _, window, abnormal, baseline, _ = suspicion
+    level, exceptions = limits
+    cells = concatenate([baseline, window])
+    is_window = np.arange(len(cells)) >= len(baseline)
+    is_new = (
+        cells["start_s"] // step_s > earliest_s // step_s if earliest_s > 0 else True
+    )
+    is_abnormal, is_known = abnormal_of(cells, level, exceptions)
+    unit = (
+        cells["weight"][is_abnormal & is_window].sum()
+        / suspicion.abnormal["count"].sum()
+    )
+
+    def locate(
+        is_during: Array, is_before: Array
+    ) -> tuple[float, float, tuple[float, float]]:
+        """Return the most likely start, the share of abnormal cells, and their odds."""
+        weights = cells["weight"].astype(float) * is_known / unit
+        usual = (weights[is_before & is_abnormal].sum() + 0.5) / (
+            weights[is_before].sum() + 1
+        )
+        share = weights[is_during & is_abnormal].sum() / weights[is_during].sum()
+        rise = max(share - usual, (1 - usual) * min(share, min_rise(track, step_s)))
+        odds = math.log1p(rise / 2 / usual), math.log1p(-rise / 2 / (1 - usual))
+        # Within a step, the normal cells are taken to precede the abnormal ones.
+        order = np.lexsort((cells["start_s"], is_abnormal, cells["start_s"] // step_s))[
+            ::-1
+        ]
+        order = order[(is_new & is_known)[order]]
+        order = order[is_abnormal[order].argmax() :]
+        sums = np.cumsum(weights[order] * np.where(is_abnormal[order], *odds))
+        return float(cells["start_s"][order[sums.argmax()]]), share, odds
+
+    start_s, share, odds = locate(is_window, ~is_window)
+    is_before = ~is_window & (cells["start_s"] < start_s // step_s * step_s)
+    if cells["count"][is_before].sum() < thresholds.MIN_BASELINE:
+        is_before = ~is_window
+    if track.effect in (Effect.SLOW, Effect.MORE_CALLS) and not track.is_pooled:
+        # The best evidence may be in the worst requests, but milder ones are affected too.
+        scale, usual = (
+            scale_of(track.series.signal, track.effect, step_s),
+            cells[is_before],
+        )
+        middle, high = (
+            quantile(usual["level"], usual["weight"], s) for s in (0.5, 0.99)
+        )
+        limit = scale.level(scale.limit(scale.value(middle + 0.5)))
+        level = min(level, max(int(limit), int(high)) + 1)
+        if track.effect is Effect.SLOW:
+            level = max(level, _lowest_relevant_level(scale, middle, abnormal))
+        is_abnormal = cells["level"] >= level
+        start_s, share, odds = locate(last_starts_s(cells) >= start_s, is_before)
+
+    usual = cells[is_before]
+    baseline_s = float(last_starts_s(usual).max() - usual["start_s"].min())
+    baseline_s = max(min(baseline_s, thresholds.BASELINE_STEPS * step_s), step_s)
+    hits = cells[is_abnormal & (cells["start_s"] >= start_s)]
+    alarm_s = float(window["start_s"][-1] // step_s * step_s)
+    seen_s = float(last_starts_s(window).max())
+    named = sorted(exceptions, key=series.__getitem__)
+    is_certain = share >= thresholds.CERTAIN_SHARE
+    return Change(
+        track=track,
+        step_s=step_s,
+        start_s=start_s,
+        alarm_s=alarm_s,
+        checkpoints=(_with_hits(Progress(alarm_s + step_s, 0, 0, seen_s), hits),),
+        usual_gap_s=baseline_s / int(usual["count"].sum()),
+        level=level,
+        limits=tuple((series[code], exceptions[code]) for code in named),
+        odds=(odds[0] / float(unit), odds[1] / float(unit)),
+        recovery=thresholds.RECOVERY_EVIDENCE
+        if is_certain
+        else thresholds.PARTIAL_RECOVERY_EVIDENCE,
+        baseline=_frozen(usual, named),
+        baseline_s=baseline_s,
+        is_sampled=bool(unit > 1),
+        share=float(share),
+    )
+
+
+def _lowest_relevant_level(scale: Scale, usual_level: float, abnormal: Array) -> int:
+    """Return the level below which a delay is both unnoticeable and small for this change."""
+    usual_s = float(scale.value(usual_level))
+    added_s = quantile(abnormal["time_s"], abnormal["weight"]) - usual_s
+    return int(scale.level(usual_s + min(thresholds.NOTICEABLE_S, added_s / 4)))
+
+
+def _frozen(cells: Array, named: list[int]) -> bytes:
+    """Merge a baseline into one step. Series become indexes into `named`, or -1."""
+    indexes = np.full(len(cells), -1)
+    for index, code in enumerate(named):
+        indexes[cells["series"] == code] = index
+    cells["series"], cells["start_s"], cells["length_s"] = indexes, 0, 0
+    return merge_cells(cells, 1).tobytes()
+
+
+def _with_hits(progress: Progress, hits: Array) -> Progress:
+    """Extend a change to the abnormal cells `hits`."""
+    weights, last_s = hits["weight"].astype(float), last_starts_s(hits)
+    is_timed = (hits["is_timed"] > 0) & (hits["level"] < MAX_LEVEL)
+    return progress._replace(
+        last_s=float(last_s.max()),
+        end_s=max(progress.end_s, float((last_s + hits["time_s"]).max())),
+        weight=progress.weight + progress.later_weight + float(weights.sum()),
+        later_weight=0,
+        recent_s=quantile(hits["time_s"][is_timed], weights[is_timed])
+        or progress.recent_s,
+    )
+
+
+def follow(
+    change: Change,
+    cells: Array,
+    series: Sequence[Series],
+    accepted_s: float,
+    until_s: float,
+) -> list[Change]:
+    """Apply the cells after the last checkpoint, until they show a recovery.
+
+    If rare failures become frequent, the change ends, and is returned with its successor.
+    """
+    step_s, progress, (track, effect, *_) = change.step_s, change.progress, change.track
+    if accepted_s < math.inf:
+        accepted_s = max(progress.at_s, (accepted_s // step_s + 1) * step_s)
+    is_slowdown = (
+        effect in (Effect.SLOW, Effect.MORE_CALLS) and track.signal is not Signal.QUEUE
+    )
+    adopted_s = change.start_s + thresholds.ADOPTION_S if is_slowdown else math.inf
+    cells = cells[(cells["start_s"] >= progress.at_s) & (cells["start_s"] < accepted_s)]
+    codes = {each: code for code, each in enumerate(series)} if change.limits else {}
+    limits = {codes[each]: limit for each, limit in change.limits if each in codes}
+    is_abnormal, is_known = abnormal_of(cells, change.level, limits)
+    cells, is_abnormal = cells[is_known], is_abnormal[is_known]
+    steps, firsts, groups = np.unique(
+        cells["start_s"] // step_s, return_index=True, return_inverse=True
+    )
+    bounds = np.append(firsts, len(cells)).tolist()
+    hits, others = (
+        np.bincount(groups, cells["weight"] * mask).tolist()
+        for mask in (is_abnormal, ~is_abnormal & _can_show_health(change, cells))
+    )
+    gains = np.bincount(groups, _worsening(change, cells, is_abnormal)).tolist()
+    seen_s = (
+        np.maximum.reduceat(last_starts_s(cells), firsts).tolist() if len(cells) else []
+    )
+    later: list[Progress] = []
+    for at, step in enumerate(steps.tolist()):
+        own = slice(bounds[at], bounds[at + 1])
+        worsening = max(0, progress.worsening + gains[at])
+        if hits[at] and worsening >= thresholds.MIN_EVIDENCE:
+            ended = progress._replace(at_s=(step + 1) * step_s, status=Status.RECOVERED)
+            return [
+                change.continued([*later, ended]),
+                _successor(change, cells[own], is_abnormal[own]),
+            ]
+        # Within a step, the abnormal cells are taken to precede the normal ones.
+        recovery = max(0, progress.recovery - hits[at] * change.odds[0])
+        if hits[at] and not recovery:
+            progress = _with_hits(progress, cells[own][is_abnormal[own]])
+        else:
+            progress = progress._replace(later_weight=progress.later_weight + hits[at])
+        recovery -= others[at] * change.odds[1]
+        # Other requests prove no recovery while abnormal ones are still waiting.
+        busy_s = progress.end_s if is_slowdown else progress.last_s
+        is_quiet = seen_s[at] - busy_s > max(thresholds.QUIET_S, step_s)
+        status = Status.ADOPTED if progress.last_s >= adopted_s else Status.ONGOING
+        if is_quiet and recovery >= change.recovery:
+            status = Status.RECOVERED
+        progress = progress._replace(
+            at_s=(step + 1) * step_s,
+            seen_s=seen_s[at],
+            recovery=recovery,
+            status=status,
+            worsening=worsening,
+        )
+        later.append(progress)
+        if status is not Status.ONGOING:
+            return [change.continued(later)]
+    if accepted_s <= until_s:
+        later.append(progress._replace(at_s=accepted_s, status=Status.ADOPTED))
+    return [change.continued(later) if later else change]
+
+
+def _can_show_health(change: Change, cells: Array) -> Array:
+    """Return a mask without the rejected requests, if they replace failed ones."""
+    baseline = np.frombuffer(change.baseline, CELL)
+    rejected = baseline["weight"][has_flag(baseline, Flag.REQUEST_REJECTED)].sum()
+    is_usual = rejected >= thresholds.CERTAIN_SHARE * baseline["weight"].sum()
+    if change.track.effect is not Effect.FAILING or is_usual:
+        return np.ones(len(cells), bool)
+    return ~has_flag(cells, Flag.REQUEST_REJECTED)
+
+
+def _worsening(change: Change, cells: Array, is_abnormal: Array) -> Array:
+    """Return the evidence of each cell that most requests fail, if at first few did."""
+    worse = max(thresholds.CERTAIN_SHARE, thresholds.MIN_RISK_RATIO * change.share)
+    if change.track.effect is not Effect.FAILING or worse >= 1 or not change.share:
+        return np.zeros(len(cells))
+    odds = math.log(worse / change.share), math.log((1 - worse) / (1 - change.share))
+    # The spans that explain a change already show what happens in its first minutes.
+    is_later = cells["start_s"] >= change.start_s + thresholds.EXPLAINED_S
+    # Tail sampling prefers failures, so only the others count with their weight.
+    gains = np.where(is_abnormal, cells["count"] * odds[0], cells["weight"] * odds[1])
+    return np.asarray(gains * is_later)
+
+
+def _successor(change: Change, cells: Array, is_abnormal: Array) -> Change:
+    """Return a change that starts with the cells of one step, and keeps the frozen baseline."""
+    hits, step_s = cells[is_abnormal], change.step_s
+    alarm_s = float(cells["start_s"][0] // step_s * step_s)
+    first = Progress(alarm_s + step_s, 0, 0, float(last_starts_s(cells).max()))
+    return replace(
+        change,
+        start_s=float(hits["start_s"][0]),
+        alarm_s=alarm_s,
+        checkpoints=(_with_hits(first, hits),),
+        share=1,
+    )

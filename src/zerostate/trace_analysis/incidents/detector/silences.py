@@ -1,0 +1,105 @@
+"""The gaps in the requests of a steady service, or in the runs of a periodic job.
+
+Every unusual gap is a change. The package `holds` decides whether it is an outage.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.detector.gaps import (
+    Gap,
+    may_be_missed_run,
+    may_be_silence,
+    missed_runs,
+    resumption,
+    steady_gap,
+)
+from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.progress import ended
+from zerostate.trace_analysis.incidents.detector.records import Change, Progress
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.summaries import last_starts_s
+from zerostate.trace_analysis.incidents.tracks import Effect, Track
+
+
+def advance(changes: Sequence[Change], period: Period) -> list[Change]:
+    """Return the changes after a period, with the silences that it ends or reveals."""
+    result = [each for each in changes if not _is_silence(each)]
+    own, finer = _by_track(changes), _by_track(period.finer)
+    for track in dict.fromkeys([*own, *period.traffic.watched()]):
+        found = own.get(track, [])
+        with period.problems.isolate("the detection of missing requests"):
+            found = _scan(track, found, finer.get(track, []), period)
+        result += found
+    return result
+
+
+def _is_silence(change: Change) -> bool:
+    return change.track.effect is Effect.SILENT and not change.track.symptom
+
+
+def _by_track(changes: Sequence[Change]) -> dict[Track, list[Change]]:
+    silences = sorted(filter(_is_silence, changes), key=lambda e: (e.track, e.start_s))
+    return {key: list(own) for key, own in groupby(silences, lambda e: e.track)}
+
+
+def _scan(
+    track: Track, changes: Sequence[Change], finer: Sequence[Change], period: Period
+) -> list[Change]:
+    cells = period.traffic.requests(track)
+
+    def followed(change: Change) -> Change:
+        if not change.is_open:
+            return change
+        later = cells[cells["start_s"] > change.start_s + 1]
+        return ended(change, *resumption(change, later), period)
+
+    found = list(map(followed, changes))
+    for at, last_s, next_s, is_suspect in _long_gaps(track, cells, period):
+        earlier = [each for each in (*finer, *found) if each.start_s <= last_s + 1]
+        # The quick test cannot tell the track's usual gaps from its earlier silences.
+        if not (is_suspect or earlier) or any(
+            each.is_open or last_s < each.progress.end_s - 1 for each in earlier
+        ):
+            continue
+        judge = missed_runs if track.series.operation else steady_gap
+        if gap := judge(cells[: at + 1], earlier, period.step_s):
+            change = _change(track, gap, period.step_s)
+            if period.since_s <= change.alarm_s and last_s + gap.wait_s < next_s:
+                found.append(followed(change))
+    return found
+
+
+def _long_gaps(
+    track: Track, cells: Array, period: Period
+) -> Iterator[tuple[int, float, float, bool]]:
+    """Yield the cell before each gap, its two ends, and whether a quick test suspects it."""
+    if not len(cells):
+        return
+    lasts_s = np.maximum.accumulate(last_starts_s(cells))
+    nexts_s = np.append(cells["start_s"][1:], period.until_s)
+    gaps_s = nexts_s - lasts_s
+    is_long = gaps_s >= max(thresholds.MIN_GAP_S, 2 * period.step_s)
+    if not (is_long := is_long & (nexts_s >= period.since_s)).any():
+        return
+    may_be_unusual = may_be_missed_run if track.series.operation else may_be_silence
+    is_suspect = may_be_unusual(cells, gaps_s, period.step_s)
+    for at in np.flatnonzero(is_long).tolist():
+        yield at, float(lasts_s[at]), float(nexts_s[at]), bool(is_suspect[at])
+
+
+def _change(track: Track, gap: Gap, step_s: int) -> Change:
+    alarm_s = (gap.last_s + gap.wait_s) // step_s * step_s
+    return Change(
+        track=track,
+        step_s=step_s,
+        start_s=gap.last_s,
+        alarm_s=alarm_s,
+        checkpoints=(Progress(alarm_s + step_s, gap.last_s, gap.last_s, gap.last_s),),
+        usual_gap_s=gap.usual_s,
+        baseline_s=float(gap.last_s - gap.first_s),
+        wait_s=gap.wait_s,
+    )

@@ -1,0 +1,92 @@
+"""The requests and calls of a summary, by the services and operations that may fall silent."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.measure.arrays import encode
+from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
+from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
+from zerostate.trace_analysis.incidents.measure.summaries import (
+    OTHER_OPERATIONS,
+    Flag,
+    Summary,
+    has_flag,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect, Track
+
+_PROBE: Final = re.compile(conventions.PROBE_NAMES)
+
+
+def is_probe(series: Series) -> bool:
+    return bool(_PROBE.search(series.operation))
+
+
+def silence_track(series: Series, operation: str = "") -> Track:
+    """Return the track of an operation, or without one, that of the whole service."""
+    environment, service = series[:2]
+    own = Series(environment, service, operation, Signal.OWN, service, service)
+    return Track(own, Effect.SILENT)
+
+
+@final
+class Traffic:
+    """The cells of one resolution.
+
+    Attributes:
+        members: The series of the requests of each track, without health checks.
+    """
+
+    def __init__(self, summary: Summary) -> None:
+        self.series: Final = summary.series
+        is_used = summary.has_signal(
+            Signal.REQUEST, Signal.TRANSIT, Signal.CALL, Signal.RECEIPT
+        )
+        cells = summary.cells[is_used[summary.cells["series"]]]
+        # Spans without a parent are the remains of unfinished requests, unless their service
+        # has no others, like a worker that polls under the span of its process.
+        services = encode((each[:2] for each in self.series), {})[cells["series"]]
+        is_request = summary.has_signal(Signal.REQUEST)[cells["series"]]
+        is_served = is_request & ~has_flag(cells, Flag.IS_ORPHAN | Flag.IS_JOB)
+        has_requests = np.isin(services, services[is_served])
+        cells = cells[~(has_flag(cells, Flag.IS_ORPHAN) & has_requests)]
+        self.cells: Final = cells.take(np.argsort(cells["series"], kind="stable"))
+        self._bounds = np.searchsorted(
+            self.cells["series"], np.arange(len(self.series) + 1)
+        )
+        members: defaultdict[Track, list[int]] = defaultdict(list)
+        for code, series in enumerate(self.series):
+            if series.signal is Signal.REQUEST and not is_probe(series):
+                members[silence_track(series)].append(code)
+                if series.operation not in ("", OTHER_OPERATIONS):
+                    members[silence_track(series, series.operation)].append(code)
+        self.members: Final = dict(members)
+
+    def of(self, codes: Iterable[int]) -> Array:
+        """Return the cells of series, by start."""
+        parts = (np.arange(*self._bounds[code : code + 2]) for code in codes)
+        at = np.concatenate([np.empty(0, int), *parts])
+        return by_start(self.cells.take(at))
+
+    def requests(self, track: Track) -> Array:
+        """Return the cells of the service or operation of a track, by start."""
+        own = silence_track(track.series, track.series.operation)
+        return self.of(self.members.get(own, ()))
+
+    def watched(self) -> list[Track]:
+        """Return the tracks outside of the environments in which developers stop programs."""
+        return [
+            each
+            for each in self.members
+            if each.series.environment.lower() not in conventions.LOCAL_ENVIRONMENTS
+        ]
+
+
+def totals(cells: Array, edges_s: Array, name: str = "weight") -> Array:
+    """Return the sum of a field between consecutive times, for cells that are sorted by start."""
+    sums = np.append(0, np.cumsum(cells[name], dtype=float))
+    return np.asarray(np.diff(sums[np.searchsorted(cells["start_s"], edges_s)]))

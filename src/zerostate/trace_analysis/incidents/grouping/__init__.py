@@ -1,0 +1,1 @@
+"""The grouping of symptoms by their cause."""

@@ -1,0 +1,148 @@
+"""Symptoms that their spans show to be no incident: stray requests, and processes that warm up."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    MAX_WARM_UP_DELAY_S,
+    MIN_AFFECTED,
+    MIN_BASELINE,
+    MIN_LOST_RATIO,
+    NOTICEABLE_S,
+    WARM_UP_S,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+_MIN_YOUNG_SHARE: Final = 0.7
+"""The other slow requests are the usual stalls."""
+
+_WARM_UP_REQUESTS: Final = 5
+"""The requests of each operation that load its code, however long after the start they come."""
+
+_MIN_MILD_SHARE: Final = 0.9
+"""The very first requests of a process may take longer."""
+
+_MIN_FADING_RATIO: Final = 1.5
+"""A fault ends abruptly if at all, whereas the delay of a warm-up keeps falling."""
+
+
+def excuse_of(
+    timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
+) -> str:
+    """Return why the symptoms of one cause are no incident, given those of every cause, or ''."""
+    if _are_strays(timeline, own, groups) or _are_bystanders(own):
+        return "minor"
+    return "warm_up" if _is_warm_up(timeline, own) else ""
+
+
+def _are_bystanders(own: Sequence[Symptom]) -> bool:
+    """Return whether delays were found only in a pool, and are too slight to matter alone."""
+    loss = Loss(own)
+    return (
+        all(each.change and each.change.track.is_pooled for each in own)
+        and loss.is_delay
+        and loss.delay_s < NOTICEABLE_S
+        and loss.lost_s
+        < MIN_LOST_RATIO * max(loss.end_s - loss.start_s, AFTERMATH_S) / 2
+    )
+
+
+def _are_few(symptoms: Sequence[Symptom]) -> bool:
+    return sum(len(each.rows) for each in symptoms) < MIN_AFFECTED
+
+
+def _are_strays(
+    timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
+) -> bool:
+    """Return whether there are only a few requests, and no more of their changes will follow."""
+
+    def is_minor(symptom: Symptom) -> bool:
+        change = symptom.change
+        parts = [(e, group) for group in groups for e in group if e.change is change]
+        # If requests are rare, each one of a slowdown may be a group of its own.
+        scattered = sum(e.rows["weight"].sum() for e, group in parts if _are_few(group))
+        is_brief_slowdown = (
+            change is not None
+            and symptom.effect is Effect.SLOW
+            and not change.is_open
+            and change.progress.last_s <= timeline.end_s
+            and scattered < MIN_AFFECTED
+        )
+        return is_brief_slowdown or any(len(e.rows) >= MIN_AFFECTED for e, _ in parts)
+
+    return _are_few(own) and all(map(is_minor, own))
+
+
+def _is_warm_up(timeline: Timeline, own: Sequence[Symptom]) -> bool:
+    """Return whether only new processes were slow, mildly, and less so as they aged."""
+    for each in own:
+        # The spans cannot show what happens in the rest of a longer change.
+        is_seen = each.change and each.change.progress.last_s <= timeline.end_s + 1
+        is_mild = each.effect is Effect.SLOW and each.added_s < MAX_WARM_UP_DELAY_S
+        if not (is_seen and is_mild):
+            return False
+    births_s = _births_s(timeline)
+    ranks = [_ranks(timeline, each, births_s) for each in own]
+    # An age of 1 is the end of the warm-up, by time or, where those are rare, by requests.
+    parts = [
+        np.minimum(_ages_s(each.rows, births_s) / WARM_UP_S, rank / _WARM_UP_REQUESTS)
+        for each, rank in zip(own, ranks, strict=True)
+    ]
+    # The warm-up of a busy operation must not outnumber the fault of a rare one.
+    for is_young in (each <= 1 for each in parts):
+        if (~is_young).sum() >= MIN_BASELINE and is_young.mean() < _MIN_YOUNG_SHARE:
+            return False
+    ages = np.concatenate(parts)
+    count = np.count_nonzero(ages <= 1)
+    if count < max(MIN_AFFECTED, _MIN_YOUNG_SHARE * len(ages)):
+        return False
+    added_s = np.concatenate([each.rows["time_s"] - each.usual_s for each in own])
+    by_age = np.argsort(ages, kind="stable")[:count]
+    younger_s, older_s = map(median, np.array_split(added_s[by_age], 2))
+    # The very first requests of each operation cannot show yet whether the delay falls.
+    is_early = np.mean(np.concatenate(ranks) < MIN_AFFECTED) >= _MIN_YOUNG_SHARE
+    long_count = np.count_nonzero(added_s >= MAX_WARM_UP_DELAY_S)
+    return bool(
+        (is_early or younger_s >= _MIN_FADING_RATIO * older_s)
+        and long_count < max(MIN_AFFECTED, (1 - _MIN_MILD_SHARE) * len(added_s))
+    )
+
+
+def _ranks(timeline: Timeline, symptom: Symptom, births_s: Array) -> Array:
+    """Return how many requests of its operation a new process had served before each row."""
+    rows, served = symptom.rows, timeline.of(timeline.own(symptom.code))
+    ranks = np.full(len(rows), np.inf)
+    for origin in np.unique(rows["origin"][births_s[rows["origin"]] > -np.inf]):
+        starts_s = served["request_start_s"][served["origin"] == origin]
+        is_own = rows["origin"] == origin
+        ranks[is_own] = np.searchsorted(starts_s, rows["request_start_s"][is_own])
+    return ranks
+
+
+def _births_s(timeline: Timeline) -> Array:
+    """Return the first request of each origin that joined its service, or else -inf.
+
+    The last element stands for the origin -1.
+    """
+    births_s = np.full(len(timeline.origins) + 1, -np.inf)
+    for service in timeline.services:
+        rows = timeline.served({service}, -np.inf, np.inf)
+        codes, firsts = np.unique(rows["origin"], return_index=True)
+        # Every process serves its first request of the timeline at some point.
+        is_new = firsts >= MIN_BASELINE * len(codes)
+        births_s[codes[is_new]] = rows["start_s"][firsts[is_new]]
+    return births_s
+
+
+def _ages_s(rows: Array, births_s: Array) -> Array:
+    """Return the age of the younger of the processes on both sides of each row."""
+    born_s = np.maximum(births_s[rows["origin"]], births_s[rows["callee"]])
+    return np.asarray(rows["start_s"] - born_s)

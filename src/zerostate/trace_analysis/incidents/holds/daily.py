@@ -1,0 +1,70 @@
+"""The hold for a slowdown or a logged error that also occurred at this time on earlier days."""
+
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.situation import Situation
+from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
+from zerostate.trace_analysis.incidents.measure.statistics import quantile
+from zerostate.trace_analysis.incidents.thresholds import DAY_S
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+_REASON: Final = define(
+    "held_as_daily",
+    "The same happened at this time on the previous day{days:s}. It becomes an incident if"
+    " it is twice as bad, or lasts more than {length_s:length}.",
+)
+
+_SLACK_S: Final = 600
+_MAX_LENGTH_S: Final = DAY_S / 2
+
+
+def judge(situation: Situation) -> Hold | None:
+    change, usual = situation.change, situation.baseline
+    length_s = situation.now_s - change.start_s
+    if length_s > _MAX_LENGTH_S or not len(cells := situation.abnormal):
+        return None
+    lowest = max(
+        quantile(cells["level"], cells["weight"]) - LEVELS_PER_OCTAVE,
+        quantile(usual["level"], usual["weight"]) + LEVELS_PER_OCTAVE,
+    )
+    usual_share = np.average(usual["level"] >= lowest, weights=usual["weight"])
+    # Hours follow the daily load, so one day suffices for them. A short fault needs two.
+    days, lengths_s = 1 if change.step_s >= _SLACK_S else 2, []
+    for at_s in (change.start_s - (1 + each) * DAY_S for each in range(days)):
+        earlier = situation.observations(at_s - _SLACK_S, at_s + length_s + _SLACK_S)
+        is_high = earlier["level"] >= lowest
+        excess = (earlier["weight"] * (is_high - usual_share)).sum()
+        if excess < cells["weight"].sum() / 2:
+            return None
+        lengths_s.append(_length_s(situation, at_s, lowest, float(usual_share)))
+    limit_s = min(2 * min(lengths_s) + _SLACK_S, _MAX_LENGTH_S)
+    # One earlier incident is no habit yet, so its repetition stays in the list.
+    is_listed = _was_incident(situation, 1) and not _was_incident(situation, 2)
+    reason = _REASON(days=days, length_s=limit_s)
+    return Hold("daily", reason, change.start_s + limit_s, is_listed=is_listed)
+
+
+def _was_incident(situation: Situation, days: int) -> bool:
+    """Return whether the track had an incident at the time of the change, some days earlier."""
+    first_s = situation.change.start_s - days * DAY_S - _SLACK_S
+    last_s = situation.now_s - days * DAY_S + _SLACK_S
+    return any(
+        each.start_s <= last_s and each.progress.end_s >= first_s
+        for each in situation.outages
+    )
+
+
+def _length_s(
+    situation: Situation, at_s: float, lowest: float, usual_share: float
+) -> float:
+    """Return how long the high levels lasted from a time of an earlier day."""
+    length_s = situation.now_s - situation.change.start_s
+    cells = situation.observations(at_s - _SLACK_S, at_s + 2 * length_s + 6 * _SLACK_S)
+    is_high = cells["level"] >= lowest
+    middle = (usual_share + situation.change.share / 2) / 2
+    sums = np.cumsum(cells["weight"] * (is_high - middle))
+    last = np.argmax(sums - np.minimum.accumulate(sums))
+    return max(0, float(cells["start_s"][last] + cells["length_s"][last] - at_s))

@@ -1,0 +1,46 @@
+"""The holds of the changes whose spans show no incident."""
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold
+from zerostate.trace_analysis.incidents.episodes import Episode
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.thresholds import EXPLAINED_S
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+_REASONS: Final = {
+    "minor": define(
+        "held_as_minor",
+        "Its spans show only a few stray requests, or delays that nobody notices. It is"
+        " examined again while it lasts.",
+    ),
+    "warm_up": define(
+        "held_as_warm_up",
+        "Only new processes were slow, mildly, and less so as they aged. It becomes an"
+        " incident if that does not end.",
+    ),
+    "no_impact": define(
+        "held_without_impact",
+        "Its spans show only expected outcomes, or requests that were never faster. It is"
+        " examined again while it lasts.",
+    ),
+}
+"""The results of `harmless.excuse_of`. The last is for changes without any symptom."""
+
+
+def excused(
+    changes: Mapping[str, Change],
+    incidents: Iterable[Incident],
+    episodes: Iterable[Episode],
+) -> list[tuple[Change, Hold]]:
+    """Return the holds of the explained changes that belong to none of the incidents."""
+    reported = {change.key for each in incidents for change in each.changes}
+    rules = {key: e.excuse for e in episodes for key in e.changes if e.excuse}
+    found = []
+    for key, change in changes.items():
+        if key not in reported:
+            rule = rules.get(key, "no_impact")
+            until_s = change.progress.last_s + EXPLAINED_S
+            found.append((change, Hold(rule, _REASONS[rule](), until_s)))
+    return found

@@ -1,0 +1,75 @@
+"""The hold for a silence while nothing shows that the service was needed.
+
+The demand for a service is the successful requests of the operations that called it. If it
+has no callers, its health checks and the other services without callers take their place.
+"""
+
+import math
+from collections.abc import Collection
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.detector.traffic import totals
+from zerostate.trace_analysis.incidents.holds.situation import PAST_STEP_S, Situation
+from zerostate.trace_analysis.incidents.holds.surroundings import cells_of
+from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+_REASON: Final = define(
+    "held_while_idle",
+    "{has_callers:?The requests of its callers}{has_callers:^All other requests} stopped"
+    " too. It becomes an incident if they return without it.",
+)
+
+_HOUR_S: Final = 3_600
+
+
+def judge(situation: Situation) -> Hold | None:
+    change, around = situation.change, situation.surroundings
+    # The remaining requests of a partial loss show that the telemetry works.
+    if change.share < 1:
+        return None
+    groups = [around.demand] if around.calls else list(around.others.values())
+    is_called = bool(around.calls)
+    if any(around.continues(each, of_successes=is_called) for each in groups):
+        return None
+    is_established = (
+        situation.is_relapse or change.baseline_s >= thresholds.MIN_SERVICE_PRESENCE_S
+    )
+    # If the other requests became rare too, sampling may have dropped a job's runs.
+    may_be_sampled = bool(change.track.series.operation and groups)
+    is_witnessed = situation.signs.of_environment and is_established
+    if is_witnessed and not (is_called or may_be_sampled):
+        return None
+    # A program that has run for only an hour may simply not be started again.
+    past = situation.requests(change.start_s - thresholds.DAY_S, change.start_s)
+    presence_s = len(np.unique(past["start_s"] // PAST_STEP_S)) * PAST_STEP_S
+    until_s = change.start_s + change.wait_s + max(_HOUR_S, presence_s)
+    reason = _REASON(has_callers=is_called)
+    for step_s, last_s in ((60, change.start_s + _HOUR_S), (PAST_STEP_S, until_s)):
+        if returned_s := _return_s(situation, groups, step_s, last_s):
+            return Hold("idle", reason, returned_s)
+    return Hold("idle", reason, until_s, is_final=True)
+
+
+def _return_s(
+    situation: Situation, groups: Collection[set[Series]], step_s: int, last_s: float
+) -> float:
+    """Return when one of the groups had been back at half its rate for long enough, or 0."""
+    change, around = situation.change, situation.surroundings
+    half_s = math.ceil(max(change.wait_s, thresholds.BASELINE_S) / 2 / step_s) * step_s
+    first_s = (change.start_s // step_s + 1) * step_s
+    edges_s = np.arange(first_s, min(last_s, situation.now_s) + 1, half_s)
+    if len(edges_s) <= 2 or not groups:  # noqa: PLR2004  # two halves
+        return 0
+    traffic, found = situation.traffic(step_s, edges_s[0], edges_s[-1]), []
+    for group in groups:
+        usual = around.rates(group, of_successes=bool(around.calls))[0] * half_s
+        cells = cells_of(traffic, group, of_successes=bool(around.calls))
+        is_back = totals(cells, edges_s) >= max(usual / 2, thresholds.MIN_AFFECTED)
+        found += edges_s[2:][is_back[:-1] & is_back[1:]].tolist()
+    # The silence must outlast this time, so it lies just before the evidence is complete.
+    return float(min(found) - half_s) if found else 0

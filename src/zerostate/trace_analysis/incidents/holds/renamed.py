@@ -1,0 +1,68 @@
+"""The hold for a service or an operation whose requests continue under a new name."""
+
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.detector.traffic import Traffic, totals
+from zerostate.trace_analysis.incidents.holds.situation import Situation
+from zerostate.trace_analysis.incidents.thresholds import (
+    BASELINE_S,
+    DAY_S,
+    EXPORT_DELAY_S,
+)
+from zerostate.trace_analysis.incidents.tracks import Track
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+_REASON: Final = define(
+    "held_as_renamed",
+    "A new {is_operation:?operation}{is_operation:^service} began at the same time. It is"
+    " taken for a new name, provided that it carries half of the missing requests.",
+)
+
+_TRIAL_WAITS: Final = 4
+"""A successor is observed for this many times the wait for the alarm."""
+
+
+def judge(situation: Situation) -> Hold | None:
+    change, around = situation.change, situation.surroundings
+    start_s, step_s = change.start_s, change.step_s
+    until_s = start_s + max(_TRIAL_WAITS * change.wait_s, BASELINE_S)
+    end_s = max(min(until_s, situation.now_s - EXPORT_DELAY_S), change.alarm_s)
+    end_s = end_s // step_s * step_s
+    traffic = situation.traffic(step_s, around.first_s, end_s)
+    missing = change.share * (end_s - start_s) / change.usual_gap_s
+    earliest_s = max(start_s - BASELINE_S, around.first_s + change.wait_s)
+    for other in traffic.members:
+        if _may_succeed(traffic, other, change.track):
+            # A burst of requests to a rare page has as many requests, but does not go on.
+            latest_s = max(earliest_s, end_s - change.wait_s)
+            edges_s = np.array([around.first_s, earliest_s, latest_s, end_s])
+            before, early, late = totals(traffic.requests(other), edges_s)
+            is_carried = not before and late and 2 * (early + late) >= missing
+            if is_carried and _is_new(situation, traffic, other, earliest_s):
+                reason = _REASON(is_operation=bool(other.series.operation))
+                return Hold("renamed", reason, until_s, is_final=True)
+    return None
+
+
+def _is_new(
+    situation: Situation, traffic: Traffic, track: Track, since_s: float
+) -> bool:
+    """Return whether a track had no requests in the day before a time."""
+    series = {traffic.series[code] for code in traffic.members[track]}
+    return not len(situation.requests(since_s - DAY_S, since_s, series))
+
+
+def _may_succeed(traffic: Traffic, other: Track, track: Track) -> bool:
+    """Return whether a track is another operation of a service, or shares operations with it."""
+    new, old = other.series, track.series
+    is_alike = bool(new.operation) == bool(old.operation)
+    if new == old or new.environment != old.environment or not is_alike:
+        return False
+    names, old_names = (
+        {traffic.series[code].operation for code in traffic.members.get(each, ())}
+        for each in (other, track._replace(symptom=""))
+    )
+    return new.service == old.service or not names.isdisjoint(old_names)

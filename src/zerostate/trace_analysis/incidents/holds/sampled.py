@@ -1,0 +1,49 @@
+"""The holds for missing requests that a lower sampling rate explains, if no span records it."""
+
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.situation import Situation
+from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, MIN_BASELINE
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+_REASON: Final = define(
+    "held_as_sampled",
+    "Its health checks became just as rare, so a smaller share of its traces is probably"
+    " being sampled. Failures, slowdowns and a complete stop are still incidents.",
+)
+
+_JOB: Final = define(
+    "held_as_sampled_job",
+    "Its runs became rare together with all other requests, so most of their traces are"
+    " probably not being sampled.",
+)
+
+_MAX_RATIO: Final = 3
+"""The remaining shares of requests and of health checks agree within this factor."""
+
+
+def judge(situation: Situation) -> Hold | None:
+    change, around = situation.change, situation.surroundings
+    usual, *later = around.rates(around.probes)
+    remaining = 1 - change.share
+    if not remaining or usual * change.wait_s < MIN_BASELINE:
+        return None
+    share = sum(later) / len(later) / usual
+    is_alike = remaining / _MAX_RATIO <= share <= min(_MAX_RATIO * remaining, 0.6)
+    return (
+        Hold("sampled", _REASON(), change.alarm_s, is_final=True) if is_alike else None
+    )
+
+
+def judge_job(situation: Situation) -> Hold | None:
+    """Hold the gap after a stray run, which ended a gap that was no outage."""
+    change, earlier = situation.change, situation.earlier[-1:]
+    if (
+        not (change.track.series.operation and earlier)
+        or earlier[0] in situation.outages
+    ):
+        return None
+    runs = (change.start_s - earlier[0].progress.end_s) / change.usual_gap_s
+    hold = Hold("sampled", _JOB(), change.alarm_s, is_final=True)
+    return hold if runs < MIN_AFFECTED - 1 else None

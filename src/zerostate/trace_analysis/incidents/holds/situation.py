@@ -1,0 +1,138 @@
+"""The facts about a change from which its holds are decided."""
+
+from collections.abc import Callable, Container, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.detector.traffic import Traffic
+from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings, cells_of
+from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.summaries import CELL, concatenate
+from zerostate.trace_analysis.incidents.thresholds import (
+    BASELINE_STEPS,
+    DAY_S,
+    MIN_AFFECTED,
+    RESOLUTIONS_S,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect, Observer
+
+PAST_STEP_S: Final = 600
+"""The resolution at which earlier days are read."""
+
+PAST_S: Final = 8 * DAY_S
+"""No hold depends on telemetry from longer before its change."""
+
+
+class Signs(NamedTuple):
+    """Whether metrics, logs or hanging requests continued shortly after requests stopped."""
+
+    of_environment: bool = False
+    of_service: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class Situation:
+    """A change, as far as it is known at `now_s`. Its properties read summaries, and block.
+
+    Attributes:
+        earlier: The changes of its track that have recovered, oldest first.
+        outages: Those among them that were incidents.
+        observer: Returns the cells of a resolution in a range, for an effect.
+        traffic: Returns the traffic of a resolution in a range.
+        versions: Returns the first and last request of each version of a service in a range.
+    """
+
+    change: Change
+    now_s: float
+    observer: Callable[[int, float, float, Effect], Observer]
+    traffic: Callable[[int, float, float], Traffic]
+    versions: Callable[[str, str, float, float], Mapping[str, tuple[float, float]]]
+    earlier: Sequence[Change] = ()
+    outages: Sequence[Change] = ()
+    signs: Signs = Signs()  # noqa: RUF009  # immutable
+
+    @cached_property
+    def surroundings(self) -> Surroundings:
+        """The other traffic around the start of missing requests."""
+        return Surroundings(self.change, self.traffic)
+
+    @cached_property
+    def is_relapse(self) -> bool:
+        """Whether the track has only just recovered from an incident."""
+        oldest_s = self.change.start_s - BASELINE_STEPS * self.change.step_s
+        return any(each.progress.end_s > oldest_s for each in self.outages)
+
+    @cached_property
+    def baseline(self) -> Array:
+        return np.frombuffer(self.change.baseline, CELL)
+
+    @cached_property
+    def step_s(self) -> int:
+        """The finest resolution, from minutes on, at which the change has few steps."""
+        length_s = self.now_s - self.change.start_s
+        return next(
+            each
+            for each in RESOLUTIONS_S[1:]
+            if each >= self.change.step_s
+            and (length_s <= 2 * BASELINE_STEPS * each or each == RESOLUTIONS_S[-1])
+        )
+
+    @cached_property
+    def abnormal(self) -> Array:
+        """The abnormal observations so far, unless requests are missing."""
+        change = self.change
+        cells = self.observations(change.start_s, self.now_s)
+        lowest = min([change.level, *(level for _, level in change.limits)])
+        is_during = cells["start_s"] + cells["length_s"] >= change.start_s
+        is_during &= cells["start_s"] <= self.now_s
+        return np.asarray(cells[is_during & (cells["level"] >= lowest)])
+
+    def observations(self, first_s: float, end_s: float) -> Array:
+        """Return the cells of the track in the steps that overlap a range."""
+        track, step_s = self.change.track, self.step_s
+        # Aligned, so that concurrent changes share what has been read.
+        block_s = 10 * step_s
+        aligned_s = first_s // block_s * block_s, (end_s // block_s + 1) * block_s
+        cells = self.observer(step_s, *aligned_s, track.effect).of(track)
+        steps = cells["start_s"] // step_s
+        return np.asarray(
+            cells[(steps >= first_s // step_s) & (steps <= end_s // step_s)]
+        )
+
+    @cached_property
+    def is_alive(self) -> bool:
+        """Whether the health checks, metrics or logs of the service continue."""
+        around = self.surroundings
+        return self.signs.of_service or bool(around.rates(around.probes)[2])
+
+    @cached_property
+    def has_lost_probes(self) -> bool:
+        """Whether health checks stop now, although they went on through its earlier pauses."""
+        change, around = self.change, self.surroundings
+        usual, _, now = around.rates(around.probes)
+        if now or usual * change.wait_s / 2 < MIN_AFFECTED:
+            return False
+        probes = self.requests(
+            change.start_s - PAST_S / 2, change.start_s, around.probes
+        )
+        return bool(np.diff(probes["start_s"]).max(initial=0) < 2 * PAST_STEP_S)
+
+    def requests(
+        self, first_s: float, end_s: float, series: Container[Series] | None = None
+    ) -> Array:
+        """Return the cells of the track, or of series, that start in a range, in `PAST_STEP_S`."""
+        days = range(int(first_s // DAY_S), int(end_s // DAY_S) + 1)
+        parts = (self.traffic(PAST_STEP_S, n * DAY_S, (n + 1) * DAY_S) for n in days)
+        cells = concatenate(
+            [
+                e.requests(self.change.track) if series is None else cells_of(e, series)
+                for e in parts
+            ]
+        )
+        starts_s = cells["start_s"]
+        return np.asarray(cells[(starts_s >= first_s) & (starts_s < end_s)])

@@ -1,0 +1,45 @@
+"""The hold for a service that still works, and of which only the spans are missing."""
+
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.detector.traffic import is_probe
+from zerostate.trace_analysis.incidents.holds.situation import Situation
+from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+RULE: Final = "spans_missing"
+
+_REASON: Final = define(
+    "held_without_spans",
+    "Its spans are missing, but {has_callers:?calls to it succeed}{has_callers:^its calls"
+    " still arrive}. If that ends, its {has_callers:?callers}{has_callers:^callees} show it.",
+)
+
+
+def judge(situation: Situation) -> Hold | None:
+    change, around = situation.change, situation.surroundings
+    if change.track.series.operation:
+        return None
+    if around.calls:
+        is_working = around.continues(around.attempts, of_successes=True)
+    else:
+        is_working = _still_calls(around, change.track.series.service)
+    reason = _REASON(has_callers=bool(around.calls))
+    return Hold(RULE, reason, change.alarm_s, is_final=True) if is_working else None
+
+
+def _still_calls(around: Surroundings, service: str) -> bool:
+    """Return whether the callees of a service go on serving calls that no caller records."""
+    calls = {each for each in around.before if each.signal is Signal.TRANSIT}
+    own = {each for each in calls if each.service == service}
+    callees = {each.resource for each in own}
+    served = {
+        e
+        for e in around.before
+        if e.signal is Signal.REQUEST and e.service in callees and not is_probe(e)
+    }
+    recorded = {each for each in calls if each.resource in callees}
+    unrecorded = around.rates(served) - around.rates(recorded)
+    return bool(2 * (unrecorded[1:].min() - unrecorded[0]) >= around.rates(own)[0] > 0)

@@ -1,0 +1,92 @@
+"""The hold on the notification of a stall that is over before anybody could react."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.thresholds import (
+    EXPLAINED_S,
+    MIN_AFFECTED,
+    MIN_BASELINE,
+    QUIET_S,
+    STALL_S,
+)
+from zerostate.trace_analysis.incidents.tracks import DELAYS
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+_RULE: Final = "brief_stall"
+
+_REASON: Final = define(
+    "held_as_brief_stall",
+    "Nothing failed{count:?, and {count} earlier stalls ended by themselves}. A stall"
+    " is notified if it lasts more than {length_s:length}.",
+)
+
+_SCATTERED: Final = define(
+    "held_as_scattered",
+    "Nothing failed, and {count} of {total:,} requests were slow. A notification needs"
+    " more than {limit} slow ones.",
+)
+
+_MAX_SCATTERED_SHARE: Final = 0.25
+
+_MAX_COMPARED: Final = 50
+
+_MAX_USUAL_S: Final = 45
+"""A longer slowdown does not become usual by recurring."""
+
+_FEW_REQUESTS: Final = 20
+_MAX_SMALL_S: Final = 60
+"""A stall of at most this many requests may last this long, even if it is the first."""
+
+
+def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
+    """Judge an incident, given the earlier ones of its environment."""
+    if not _is_mild(incident):
+        return None
+    lengths_s = [
+        length_s
+        for each in earlier[-_MAX_COMPARED:]
+        if _is_mild(each)
+        and not each.is_open
+        and (length_s := _longest_s(each)) <= _MAX_USUAL_S
+    ]
+    limit_s = QUIET_S + max(lengths_s, default=0)
+    if incident.requests[0] <= _FEW_REQUESTS:
+        # The period also includes the wait of its last request.
+        limit_s = max(limit_s, _MAX_SMALL_S + min(incident.main.time_s, QUIET_S))
+    total_s = sum(end_s - start_s for start_s, end_s in incident.periods_s)
+    # Stalls in quick succession are one incident, and add up to an intermittent fault.
+    if _longest_s(incident) > limit_s or total_s > MIN_AFFECTED * limit_s:
+        return _scattered(incident)
+    reason = _REASON(count=len(lengths_s), length_s=limit_s)
+    until_s = incident.periods_s[-1][0] + limit_s
+    return Hold(_RULE, reason, until_s, is_listed=True)
+
+
+def _scattered(incident: Incident) -> Hold | None:
+    """Hold a few slow requests that were only slightly late, or were among many healthy ones."""
+    affected, total = incident.requests[0], sum(e.total for e in incident.operations)
+    is_slight = all(each.time_s < STALL_S for each in incident.episodes)
+    is_scattered = affected <= _MAX_SCATTERED_SHARE * total
+    if not (0 < affected <= MIN_BASELINE and (is_slight or is_scattered)):
+        return None
+    reason = _SCATTERED(count=affected, total=total, limit=MIN_BASELINE)
+    # Only further requests can decide it, and those of a quiet service are far apart.
+    return Hold(_RULE, reason, incident.end_s + EXPLAINED_S, is_listed=True)
+
+
+def prolonged(hold: Hold, incident: Incident, now_s: float) -> Hold:
+    """Extend the hold of a stall that has ended in time, until requests confirm that end."""
+    if hold.rule == _RULE and hold.until_s < now_s <= incident.ongoing_until_s:
+        return hold._replace(until_s=incident.ongoing_until_s)
+    return hold
+
+
+def _is_mild(incident: Incident) -> bool:
+    return all(e.effect in DELAYS and not e.failed_requests for e in incident.episodes)
+
+
+def _longest_s(incident: Incident) -> float:
+    return max(end_s - start_s for start_s, end_s in incident.periods_s)

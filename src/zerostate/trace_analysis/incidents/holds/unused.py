@@ -1,0 +1,45 @@
+"""The hold for a healthy service or an operation that its callers no longer need."""
+
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.situation import Situation
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, SIGNS_S
+from zerostate.trace_analysis.incidents.wording.facts import define
+
+_REASON: Final = define(
+    "held_as_unused",
+    "No caller tries to reach it{is_alive:?, and it is still running}{is_released:?, since"
+    " a release}. Calls that fail or messages that wait would be an incident.",
+)
+
+
+def judge(situation: Situation) -> Hold | None:
+    change, around = situation.change, situation.surroundings
+    if not around.calls:
+        return None
+    operation = change.track.series.operation
+    # One operation follows its callers, and the queue shows a consumer that has stopped.
+    if operation or all(each.signal is Signal.RECEIPT for each in around.calls):
+        return Hold("unused", _REASON(), change.alarm_s, is_final=True)
+    if around.rates(around.attempts)[1:].any() or not around.continues(around.demand):
+        return None
+    is_alive = situation.is_alive
+    is_released = not is_alive and _has_released_caller(situation)
+    reason = _REASON(is_alive=is_alive, is_released=is_released)
+    # Its metrics and logs need some time to show whether it is running.
+    until_s = max(change.alarm_s, change.start_s + SIGNS_S[0]) + SIGNS_S[1]
+    return Hold("unused", reason, until_s, is_final=is_alive or is_released)
+
+
+def _has_released_caller(situation: Situation) -> bool:
+    change = situation.change
+    first_s, end_s = change.start_s - BASELINE_S, change.alarm_s
+    for environment, caller in {each[:2] for each in situation.surroundings.calls}:
+        name = caller.rpartition("/")[2]
+        versions = situation.versions(environment, name, first_s - BASELINE_S, end_s)
+        starts_s = [start_s for start_s, _ in versions.values()]
+        if len(starts_s) > 1 and max(starts_s) >= first_s:
+            return True
+    return False

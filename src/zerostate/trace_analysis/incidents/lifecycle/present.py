@@ -1,0 +1,127 @@
+"""The comparison of a long episode with its latest minutes, so that it describes the present.
+
+The spans of its first minutes explain an episode. Later, its error or its tenant may change,
+and one of its changes may outlast the supposed cause.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.episodes import Episode
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.outlines import outline
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    DAY_S,
+    EXPLAINED_REQUESTS,
+    EXPORT_DELAY_S,
+    MIN_AFFECTED,
+    MIN_BASELINE,
+    MIN_GAP_RATIO,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+_MIN_LATEST_S: Final = 120
+_MAX_AGE_S: Final = 300
+"""The latest period moves by a minute at first, and by this much after an hour."""
+
+
+def latest_period(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, int]]:
+    """Return the last entire minutes of a long cluster, and the changes that they show."""
+    timed = [
+        each
+        for each in cluster
+        if each.track.effect not in (Effect.SILENT, Effect.LOGGING, Effect.HANGING)
+    ]
+    last_s = max((each.progress.last_s for each in timed), default=0)
+    grid_s = 60 if last_s - cluster[0].start_s < 12 * _MAX_AGE_S else _MAX_AGE_S
+    # By then, the spans of these minutes have arrived, so they are explained only once.
+    end_s = int((last_s - 2 * EXPORT_DELAY_S - 1) // grid_s) * grid_s
+    timed = [e for e in timed if e.start_s < end_s <= e.progress.last_s + _MIN_LATEST_S]
+    gap_s = min((each.usual_gap_s for each in timed), default=0)
+    length_s = (
+        int(min(max(_MIN_LATEST_S, EXPLAINED_REQUESTS * gap_s), DAY_S)) // 60 * 60
+    )
+    is_long = any(each.start_s <= end_s - 2 * length_s for each in timed)
+    return timed if is_long else [], (end_s - length_s, end_s)
+
+
+def up_to_date(
+    episodes: Sequence[Episode],
+    latest: Sequence[Episode],
+    changes: Mapping[str, Change],
+    witnessed_s: Mapping[str, float],
+) -> Iterator[Episode]:
+    """Yield the episodes of a cluster, given those of its latest period.
+
+    A change gets an episode of its own if it has outlasted its cause, or if it was harmless
+    only at first.
+    """
+    unowned = set(changes).intersection(k for each in latest for k in each.changes)
+    for episode in episodes:
+        own = [changes[key] for key in episode.changes if key in changes]
+        later = [each for each in own if _outlasts(each, episode, own, witnessed_s)]
+        silences = [
+            each
+            for each in own
+            if each.track.effect is Effect.SILENT
+            and (each in later or _is_separate(each, episode))
+        ]
+        # Without the spans of its latest period, a change stays where it is.
+        split = {each.key for each in silences} | {
+            key
+            for each in latest
+            if each.resource != episode.resource and _is_substantial(each)
+            for key in each.changes
+            if changes.get(key) in later
+        }
+        yield from map(outline, silences)
+        kept = [key for key in episode.changes if key not in split]
+        unowned.difference_update(kept)
+        yield replace(episode, changes=kept) if split else episode
+    for each in filter(_is_substantial, latest):
+        if unowned.issuperset(each.changes) and each.changes:
+            start_s = min(changes[key].start_s for key in each.changes)
+            yield replace(each, start_s=start_s, failing_s=each.failing_s and start_s)
+
+
+def _is_substantial(episode: Episode) -> bool:
+    return episode.requests >= (MIN_AFFECTED if episode.error else MIN_BASELINE)
+
+
+def _is_separate(silence: Change, episode: Episode) -> bool:
+    """Return whether a service fell silent during a minor fault of its own."""
+    is_own = silence.track.series.server == episode.resource
+    return is_own and not episode.may_lead_to_silence(silence.start_s)
+
+
+def _outlasts(
+    change: Change,
+    episode: Episode,
+    own: Sequence[Change],
+    witnessed_s: Mapping[str, float],
+) -> bool:
+    """Return whether a change went on long after those of the episode's cause."""
+    series, effect, *_ = change.track
+    servers = episode.resource, episode.track.series.server
+    is_silent = effect is Effect.SILENT
+    causes = [
+        each
+        for each in own
+        if each.track.series.server in servers
+        and not (is_silent and each.track.effect is Effect.SILENT is not episode.effect)
+    ]
+    # A backlog takes a while to drain.
+    if change in causes or not causes or series.signal is Signal.QUEUE:
+        return False
+    end_s = witnessed_s.get(change.key, 0) if change.is_open else 0
+    end_s = max(end_s, change.progress.end_s)
+    slack_s = AFTERMATH_S + is_silent * MIN_GAP_RATIO * change.usual_gap_s
+    # The other changes of a service that has died stay open, for lack of requests.
+    has_died = is_silent and series.server == episode.resource
+    return all(
+        (has_died or not each.is_open) and each.progress.end_s + slack_s < end_s
+        for each in causes
+    )

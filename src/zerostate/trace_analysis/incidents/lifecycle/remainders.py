@@ -1,0 +1,204 @@
+"""What secondary changes add to incidents: their recovery, and the parts that none accounts for."""
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.detector.records import Change, History, Status
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S
+from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect, Observer
+
+_MIN_WEIGHTS: Final = {
+    Effect.SLOW: thresholds.MIN_BASELINE,
+    Effect.LOGGING: thresholds.MIN_BASELINE,
+}
+
+
+class _Cover(NamedTuple):
+    """A period in which an incident affected an operation; any operation if that is None."""
+
+    start_s: float
+    end_s: float
+    operation: str | None
+    has_failures: bool
+    has_long_requests: bool
+    is_open: bool
+
+    def coincides(self, change: Change) -> bool:
+        """Return whether a change that describes itself starts and ends with this period."""
+        slack_s = thresholds.RECURRENCE_S
+        if abs(self.start_s - change.start_s) > slack_s:
+            return False
+        return self.is_open or change.closed_s <= self.end_s + 3 * slack_s
+
+    def accounts_for(self, change: Change) -> bool:
+        series, effect, *_ = change.track
+        # Requests that begin to hang later, during a mild slowdown, are another fault.
+        is_same_onset = change.start_s <= self.start_s + 2 * AFTERMATH_S
+        is_as_severe = {
+            Effect.FAILING: self.has_failures,
+            Effect.HANGING: self.has_failures
+            or self.has_long_requests
+            or is_same_onset,
+        }
+        return (
+            (
+                self.operation is None
+                or series.operation in ("", self.operation)
+                or effect is Effect.LOGGING
+            )
+            and is_as_severe.get(effect, True)
+            and self.start_s <= change.progress.end_s + QUIET_S
+            and self.end_s >= change.start_s - QUIET_S
+        )
+
+
+def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
+    """Yield the services that an incident names, with what it accounts for in each."""
+    main = incident.main
+    is_silent = main.effect is Effect.SILENT
+    end_s = np.inf if incident.is_open and is_silent else incident.end_s
+    longest_s = max(
+        [main.time_s, *(each.progress.recent_s for each in incident.changes)]
+    )
+    cover = _Cover(
+        incident.start_s,
+        end_s,
+        "",
+        is_open=incident.is_open,
+        has_failures=False,
+        has_long_requests=is_silent or longest_s >= thresholds.LONG_WAIT_S,
+    )
+    for cause in incident.causes:
+        yield cause.name, cover
+    for each in incident.operations:
+        # The first minutes of a long incident need not show every operation that it affects.
+        operation = None if incident.outlasts_spans else each.operation
+        yield (
+            each.service,
+            cover._replace(operation=operation, has_failures=each.failed > 0),
+        )
+    if not incident.operations and not all(
+        each.is_secondary for each in incident.changes
+    ):
+        # Without spans, only its track shows who suffered.
+        yield (
+            main.track.series.service,
+            cover._replace(
+                operation=main.track.series.operation,
+                has_failures=main.effect in FAILURES,
+            ),
+        )
+
+
+def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
+    """Mark an open incident whose failed requests have recovered, given those changes.
+
+    Failed calls are tracked by address. If an instance is replaced, or a database fails
+    over, nobody calls that address again, so its own track never shows the recovery.
+    """
+    if not incident.is_open:
+        return incident
+    failed = {
+        (each.service.rpartition("/")[2], each.operation)
+        for each in incident.operations
+        if each.failed
+    }
+    own = [
+        each.progress
+        for each in changes
+        for series, effect, *_ in [each.track]
+        if (series.signal, effect) == (Signal.REQUEST, Effect.FAILING)
+        and series.environment == incident.main.environment
+        and (series.service.rpartition("/")[2], series.operation) in failed
+        and each.start_s <= incident.end_s <= each.progress.end_s + QUIET_S
+    ]
+    is_bypassed = bool(own) and all(each.status is Status.RECOVERED for each in own)
+    return replace(incident, is_bypassed=is_bypassed)
+
+
+def unexplained(
+    changes: Iterable[Change], incidents: Sequence[Incident], history: History
+) -> Iterator[Change]:
+    """Yield the parts of secondary changes that none of the incidents accounts for."""
+    covers = defaultdict(list)
+    for incident in incidents:
+        for service, cover in _covers(incident):
+            covers[incident.main.environment, service.rpartition("/")[2]].append(cover)
+    times_s = {key: np.array([e[:2] for e in own]).T for key, own in covers.items()}
+    for change in changes:
+        series = change.track.series
+        key = series.environment, series.server.rpartition("/")[2]
+        # A service may have thousands of incidents, of which few are near in time.
+        starts_s, ends_s = times_s.get(key, np.empty((2, 0)))
+        is_near = (starts_s <= change.progress.end_s + thresholds.RECURRENCE_S) & (
+            ends_s >= change.start_s - thresholds.RECURRENCE_S
+        )
+        own = [covers[key][at] for at in np.flatnonzero(is_near)]
+        if change.track.symptom:
+            # Clients that wait or give up send fewer requests, but only while a fault lasts.
+            if not any(each.coincides(change) for each in own):
+                yield change
+            continue
+        periods_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
+        yield from _remainders(change, sorted(periods_s), history)
+
+
+def _remainders(
+    change: Change, covers: Sequence[tuple[float, float]], history: History
+) -> Iterator[Change]:
+    if not covers:
+        yield change
+        return
+    # The ends of a change are uncertain, by more if it is small or its requests are rare.
+    odds = change.odds[1]
+    slack_s = max(
+        AFTERMATH_S, 3 * change.step_s, -change.recovery * change.usual_gap_s / odds
+    )
+    first_s, last_s = change.start_s, change.progress.last_s
+    for start_s, end_s in [*covers, (np.inf, np.inf)]:
+        until_s = min(start_s - QUIET_S, last_s)
+        is_known = change.alarm_s + change.step_s < until_s or first_s > change.start_s
+        if is_known and until_s - first_s > slack_s:
+            # The usual few stalls or logged errors can prolong a change beyond its fault.
+            part = _part(change, first_s, until_s, history)
+            if part.progress.weight >= _MIN_WEIGHTS.get(
+                change.track.effect, thresholds.MIN_AFFECTED
+            ):
+                yield part
+        first_s = max(first_s, end_s + QUIET_S)
+
+
+def _weight_by(change: Change, at_s: float, history: History) -> float:
+    """Return the weight of the abnormal observations of a change up to a time."""
+    times_s = [change.start_s - 1, *(each.last_s for each in change.checkpoints)]
+    weights = [0, *(each.weight for each in change.checkpoints)]
+    at = bisect_right(times_s, at_s) - 1
+    if at_s <= change.start_s or at == len(times_s) - 1:
+        return 0 if at_s <= change.start_s else weights[at]
+    summary = history.summary(change.step_s, times_s[at], at_s)
+    cells = Observer(summary, change.track.effect).of(change.track)
+    if not len(cells):  # The summaries have expired.
+        return float(np.interp(at_s, times_s, weights))
+    is_counted = (cells["start_s"] > times_s[at]) & (cells["start_s"] <= at_s)
+    is_counted &= cells["level"] >= change.level
+    return min(weights[at] + float(cells["weight"][is_counted].sum()), weights[at + 1])
+
+
+def _part(change: Change, first_s: float, last_s: float, history: History) -> Change:
+    """Return a change that is cut to a period."""
+    earlier, total = (_weight_by(change, each, history) for each in (first_s, last_s))
+    progress = change.progress._replace(weight=total - earlier)
+    if last_s < progress.last_s:
+        progress = progress._replace(
+            last_s=last_s, end_s=last_s, status=Status.RECOVERED
+        )
+    alarm_s = max(change.alarm_s, first_s // change.step_s * change.step_s)
+    return replace(change, start_s=first_s, alarm_s=alarm_s, checkpoints=(progress,))

@@ -1,0 +1,378 @@
+"""The lifecycle of incidents: the only code that opens, merges, splits and closes them.
+
+Each round assembles the incidents from their changes again. A record gives one of them its
+lasting identity, and stores the transitions from which notifications are sent.
+"""
+
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Final, NamedTuple, final
+
+from zerostate.trace_analysis.incidents.detector.records import Status, digest_of
+from zerostate.trace_analysis.incidents.episodes import Episode
+from zerostate.trace_analysis.incidents.incident import Incident, Severity, digest
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    CERTAIN_SHARE,
+    DAY_S,
+    RECURRENCE_S,
+)
+from zerostate.trace_analysis.incidents.tracks import DELAYS
+
+SETTLE_S: Final = 60
+"""How long an incident must be over or undetected, because late spans may extend it."""
+
+UNCONFIRMED_S: Final = DAY_S
+"""An outage whose data has stopped is closed only after this time."""
+
+_WORSE_RATIO: Final = 4
+_MIN_WORSE_SHARE: Final = 0.2
+"""A share of failed requests below this is not much worse than any other."""
+
+_RELAPSE_MEMORY_S: Final = 3_600
+
+_MAX_TOPICS: Final = 4
+_MAX_ALIASES: Final = 100
+_MAX_TRANSITIONS: Final = 200
+"""Of an incident that keeps recurring, the oldest transitions and aliases are dropped."""
+
+
+class Kind(StrEnum):
+    OPENED = "opened"
+    ESCALATED = "escalated"
+    WORSENED = "worsened"
+    REVISED = "revised"
+    CLOSED = "closed"
+    MERGED = "merged"
+    WITHDRAWN = "withdrawn"
+
+
+UPDATES: Final = (Kind.ESCALATED, Kind.WORSENED, Kind.REVISED)
+"""The transitions of an incident that stays open, most important first."""
+
+_WAITS_S: Final = {
+    Kind.OPENED: 15,
+    Kind.ESCALATED: 30,
+    Kind.WORSENED: 30,
+    Kind.REVISED: 120,
+    Kind.WITHDRAWN: SETTLE_S,
+}
+"""How long a transition must be due, because the newest traces are still incomplete."""
+
+
+class Transition(NamedTuple):
+    """An event of an incident.
+
+    Attributes:
+        sequence: A number that grows with each transition, also after a loss of the records.
+        detail: The status at the end, or the id of the incident that it left or joined.
+    """
+
+    sequence: int
+    kind: Kind
+    at_s: float
+    detail: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Record:
+    """The identity and the history of an incident. Only `last_seen` has text from telemetry.
+
+    Attributes:
+        aliases: The other ids that its episodes have suggested, or that were merged into it.
+        marks: Digests of its cause and its tracks, by which a replay's incident is recognised.
+        origin: The id of the incident from which it was split.
+        reported: Its severity at the last transition.
+        topics: Digests of the causes and reasons that its transitions have announced.
+        due: The transition that is due, since `due_s`.
+        relieved_s: Since when it has been far less severe than reported, or 0.
+        last_seen: Its description, if it is no longer found.
+    """
+
+    id: str
+    start_s: float
+    end_s: float
+    aliases: tuple[str, ...] = ()
+    marks: tuple[str, ...] = ()
+    origin: str = ""
+    transitions: tuple[Transition, ...] = ()
+    reported: Severity = Severity()  # noqa: RUF009  # immutable
+    topics: tuple[str, ...] = ()
+    due: Kind | None = None
+    due_s: float = 0
+    relieved_s: float = 0
+    last_seen: Episode | None = None
+
+    @property
+    def state(self) -> Kind | None:
+        return self.transitions[-1].kind if self.transitions else None
+
+    @property
+    def is_open(self) -> bool:
+        return self.state in (Kind.OPENED, *UPDATES)
+
+    def last(self, kind: Kind) -> Transition | None:
+        return next((e for e in reversed(self.transitions) if e.kind is kind), None)
+
+
+@final
+class Round:
+    """One update of the records.
+
+    `is_current` means that all telemetry has been evaluated. Otherwise nothing ends.
+    """
+
+    def __init__(
+        self, records: Mapping[str, Record], now_s: float, *, is_current: bool
+    ) -> None:
+        self._old, self._now_s, self._is_current = records, now_s, is_current
+        sequences = (e.transitions[-1].sequence for e in records.values() if e.state)
+        self._sequence = max([int(now_s * 1_000), *sequences])
+        self.records: Final = dict(records)
+
+    def advance(
+        self, incidents: Sequence[Incident], previous: Iterable[Incident]
+    ) -> list[Incident]:
+        """Update `records`, and return the incidents under their lasting ids."""
+        keys = _derived_ids(incidents)
+        owners, result = self._owners(incidents, keys), []
+        for at, incident in enumerate(incidents):
+            record = (
+                self.records[owners[at]]
+                if at in owners
+                else self._new(incident, keys[at])
+            )
+            self.records[record.id] = self._advanced(
+                _seen(record, incident, keys[at]), incident
+            )
+            result.append(incident.named(record.id))
+        found, last_seen = {e.id for e in result}, {e.id: e for e in previous}
+        for key, record in self.records.items():
+            if key not in found and record.state not in (Kind.MERGED, Kind.WITHDRAWN):
+                self.records[key] = self._missing(record, last_seen.get(key))
+        return result
+
+    def _owners(
+        self, incidents: Sequence[Incident], keys: Sequence[str]
+    ) -> dict[int, str]:
+        """Return the record that each incident continues, by index, and merge the others."""
+        live = [each for each in self._old.values() if each.state is not Kind.MERGED]
+        ids = {alias: each.id for each in live for alias in each.aliases}
+        ids |= {each.id: each.id for each in live}
+        places: dict[str, int] = {}
+        for at, derived in enumerate(keys):
+            key = ids.get(derived)
+            if key and (key not in places or key == derived):
+                places[key] = at
+        owners = {at: key for key, at in places.items()}
+        orphans = [e for e in live if e.id not in places and e.state != Kind.WITHDRAWN]
+        for orphan in sorted(orphans, key=_seniority):
+            if (found := _successor(orphan, incidents)) is None:
+                continue
+            if found in owners:
+                rivals = orphan, self.records[owners[found]]
+                survivor, merged = sorted(rivals, key=_seniority)
+                self._merge(merged, survivor)
+                owners[found] = survivor.id
+            else:
+                owners[found] = orphan.id
+        return owners
+
+    def _merge(self, merged: Record, survivor: Record) -> None:
+        self.records[merged.id] = self._with(merged, Kind.MERGED, survivor.id)
+        aliases = (*survivor.aliases, merged.id, *merged.aliases)
+        self.records[survivor.id] = replace(survivor, aliases=aliases[-_MAX_ALIASES:])
+
+    def _new(self, incident: Incident, key: str) -> Record:
+        old = self.records.get(key)
+        if old and old.state is Kind.MERGED:
+            return replace(old, origin=old.transitions[-1].detail)
+        tracks = set(_marks(incident)[1:])
+        origins = (
+            each.id
+            for each in self._old.values()
+            if each.is_open and _overlaps(each, incident) and tracks & set(each.marks)
+        )
+        return Record(
+            id=_unused(key, self.records), start_s=0, end_s=0, origin=next(origins, "")
+        )
+
+    def _advanced(self, record: Record, incident: Incident) -> Record:
+        status = incident.status(self._now_s)
+        is_over = (
+            status is not Status.ONGOING
+            and self._now_s - incident.end_s >= _settling_s(incident, status)
+        )
+        # An incident that is already over, as in an import, keeps the times of its telemetry.
+        is_past = is_over and not record.is_open
+        if not record.is_open:
+            # A closed incident opens again only if it has gone on since.
+            is_news = record.state is not Kind.CLOSED or (
+                status is Status.ONGOING
+                or incident.end_s > record.transitions[-1].at_s + is_over * SETTLE_S
+            )
+            # The time for which a fault has gone on under a hold already confirms it.
+            is_due = is_news and (status is Status.ONGOING or not incident.hold)
+            record = self._awaiting(record, Kind.OPENED if is_due else None)
+            if incident.hold or not self._has_waited(record):
+                return record
+            at_s = incident.episodes[0].alarm_s if is_past and not record.state else 0
+            record = self._with(record, Kind.OPENED, record.origin, at_s)
+            record = replace(
+                record, reported=incident.severity, topics=(incident.topic,), origin=""
+            )
+        if is_over and self._is_current:
+            at_s = incident.end_s if is_past else 0
+            return self._with(record, Kind.CLOSED, status.value, at_s)
+        if status is not Status.ONGOING:
+            return self._awaiting(record, None)
+        return self._updated(record, incident)
+
+    def _updated(self, record: Record, incident: Incident) -> Record:
+        now, reported = incident.severity, record.reported
+        # The first figures of a fault include the time in which it built up.
+        is_young = self._now_s < record.transitions[-1].at_s + SETTLE_S
+        if now.is_failing is reported.is_failing and (
+            is_young or not any(reported[1:])
+        ):
+            reported = reported.at_least(now)
+        record = self._relieved(replace(record, reported=reported), now)
+        reported = record.reported
+        kind = _worsening(reported, now)
+        is_new_topic = incident.topic not in record.topics
+        if not kind and is_new_topic and len(record.topics) < _MAX_TOPICS:
+            kind = Kind.REVISED
+        record = self._awaiting(record, kind)
+        if not (kind and self._has_waited(record)):
+            return record
+        return replace(
+            self._with(record, kind),
+            reported=reported.at_least(now),
+            topics=tuple(dict.fromkeys([*record.topics, incident.topic])),
+        )
+
+    def _relieved(self, record: Record, now: Severity) -> Record:
+        """Lower the reported severity after a lasting relief, so that a relapse is news."""
+        if not _worsening(now, record.reported):
+            return replace(record, relieved_s=0)
+        since_s = record.relieved_s or self._now_s
+        # The wait doubles with each recent relapse, so that an intermittent fault does not flap.
+        relapses = sum(
+            each.kind in (Kind.ESCALATED, Kind.WORSENED)
+            and each.at_s > self._now_s - _RELAPSE_MEMORY_S
+            for each in record.transitions
+        )
+        if self._now_s - since_s < SETTLE_S * 2 ** max(0, relapses - 2):
+            return replace(record, relieved_s=since_s)
+        return replace(record, reported=now, relieved_s=0)
+
+    def _missing(self, record: Record, incident: Incident | None) -> Record:
+        if incident:
+            main = replace(incident.main, start_s=record.start_s, end_s=record.end_s)
+            record = replace(record, last_seen=main)
+        record = self._awaiting(record, Kind.WITHDRAWN)
+        is_due = self._is_current and (not record.is_open or self._has_waited(record))
+        return self._with(record, Kind.WITHDRAWN) if is_due else record
+
+    def _awaiting(self, record: Record, kind: Kind | None) -> Record:
+        if kind is record.due:
+            return record
+        return replace(record, due=kind, due_s=self._now_s)
+
+    def _has_waited(self, record: Record) -> bool:
+        return bool(record.due and self._now_s - record.due_s >= _WAITS_S[record.due])
+
+    def _with(
+        self, record: Record, kind: Kind, detail: str = "", at_s: float = 0
+    ) -> Record:
+        self._sequence += 1
+        new = Transition(self._sequence, kind, at_s or self._now_s, detail)
+        transitions = (*record.transitions, new)[-_MAX_TRANSITIONS:]
+        return replace(record, transitions=transitions, due=None)
+
+
+def _derived_ids(incidents: Sequence[Incident]) -> list[str]:
+    """Return distinct ids. Two incidents of a resource may have their alarms in one step."""
+    keys: dict[str, None] = {}
+    for each in incidents:
+        keys[_unused(each.derived_id, keys)] = None
+    return list(keys)
+
+
+def _unused(key: str, used: Container[str]) -> str:
+    while key in used:
+        key = f"{int(key[:8], 16) + 1:08x}{key[8:]}"
+    return key
+
+
+def _worsening(reported: Severity, now: Severity) -> Kind | None:
+    is_outage = now.failed_share >= max(CERTAIN_SHARE, 2 * reported.failed_share)
+    if now.is_failing and (is_outage or not reported.is_failing):
+        return Kind.ESCALATED
+    has_more_failures = now.failed_share >= max(
+        _MIN_WORSE_SHARE, _WORSE_RATIO * reported.failed_share
+    )
+    is_slower = (
+        not reported.is_failing and 0 < _WORSE_RATIO * reported.delay_s <= now.delay_s
+    )
+    return Kind.WORSENED if has_more_failures or is_slower else None
+
+
+def _settling_s(incident: Incident, status: Status) -> float:
+    """Return how long after its last abnormal request an incident is closed."""
+    if status is Status.NO_DATA and incident.main.effect not in DELAYS:
+        return UNCONFIRMED_S
+    is_intermittent = status is Status.RECOVERED and len(incident.periods_s) > 1
+    return SETTLE_S + is_intermittent * RECURRENCE_S
+
+
+def _marks(incident: Incident) -> tuple[str, ...]:
+    tracks = sorted({digest_of(each.track) for each in incident.changes})
+    return digest(incident.main.environment, incident.main.resource), *tracks
+
+
+def _seen(record: Record, incident: Incident, key: str) -> Record:
+    """Bring the attributes by which an incident is recognised up to date."""
+    period_s = incident.start_s, incident.end_s
+    is_known = key == record.id or key in record.aliases
+    marks = _marks(incident)
+    if is_known and (record.start_s, record.end_s, record.marks) == (*period_s, marks):
+        return replace(record, last_seen=None) if record.last_seen else record
+    return replace(
+        record,
+        start_s=incident.start_s,
+        end_s=incident.end_s,
+        aliases=record.aliases if is_known else (*record.aliases, key)[-_MAX_ALIASES:],
+        marks=marks,
+        last_seen=None,
+    )
+
+
+def _overlaps(record: Record, incident: Incident) -> bool:
+    return (
+        incident.start_s - AFTERMATH_S <= record.end_s
+        and record.start_s - AFTERMATH_S <= incident.end_s
+    )
+
+
+def _seniority(record: Record) -> tuple[bool, bool, float, str]:
+    """Of two records of one incident, that which receivers know survives."""
+    return not record.is_open, not record.state, record.start_s, record.id
+
+
+def _successor(record: Record, incidents: Sequence[Incident]) -> int | None:
+    """Return the index of the concurrent incident that shares most marks with a record."""
+
+    def candidates() -> Iterator[tuple[int, float, int]]:
+        for at, incident in enumerate(incidents):
+            if not _overlaps(record, incident):
+                continue
+            shared = len(set(record.marks).intersection(_marks(incident)))
+            # Late spans may show that the supposed cause only suffers from another.
+            names = (digest(incident.main.environment, e) for e in incident.names)
+            if shared or record.marks[0] in names:
+                yield -shared, abs(incident.start_s - record.start_s), at
+
+    best = min(candidates(), default=None)
+    return best[2] if best else None

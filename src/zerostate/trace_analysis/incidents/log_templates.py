@@ -1,0 +1,117 @@
+"""The operations whose requests started or stopped writing a kind of log record."""
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.measure.forest import request_keys
+from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, find, keys_of
+from zerostate.trace_analysis.incidents.measure.statistics import evidence
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.log_messages import message_of
+
+_MAX_READ_CHARS: Final = 300
+_TEMPLATE_WORDS: Final = 6
+"""Values usually follow the constant words of a message."""
+
+_LOCATION: Final = re.compile(r"[A-Za-z][\w$]*(?:\.[a-z]{1,5}:|#)[0-9]{1,5}\b")
+"""A source location, such as ``cart.go:12`` or ``Cart#12``, identifies the statement."""
+
+_VALUE: Final = re.compile(r"""'[^']*'|"[^"]*"(?!:)|=\S+|[\w.:/-]*[0-9@][\w.:/-]*""")
+_WORD: Final = re.compile(r"[^\W\d]+")
+
+_MIN_EVIDENCE: Final = 4.0
+_MAX_RARE_SHARE: Final = 0.1
+"""An event is a deviation if at most this share of the baseline's requests has it."""
+
+Log: TypeAlias = tuple[bytes, bytes, str, bool]
+"""The trace id, span id and text of a log record, and whether it is a warning or worse."""
+
+_Templates: TypeAlias = dict[int, set[tuple[str, bool]]]
+
+
+class Deviation(NamedTuple):
+    """Requests of an operation that write a new warning, or omit a usual record.
+
+    Attributes:
+        rows: Their rows of `Signal.OWN`.
+    """
+
+    series: Series
+    template: str
+    is_missing: bool
+    rows: Array
+    evidence: float
+    share: float
+
+
+def template_of(text: str) -> str:
+    line = (
+        message_of(text).text
+        if text.startswith("{") or "msg=" in text
+        else text[:_MAX_READ_CHARS]
+    )
+    if location := _LOCATION.search(line):
+        return location[0]
+    return " ".join(_WORD.findall(_VALUE.sub(" ", line))[:_TEMPLATE_WORDS])
+
+
+def templates_by_request(spans: Spans, logs: Sequence[Log]) -> _Templates:
+    at = find(spans.rows["key"], keys_of([log[:2] for log in logs]))
+    requests = np.append(request_keys(spans), np.uint64(0))[at].tolist()
+    templates = defaultdict(set)
+    for request, (_, _, text, is_problem) in zip(requests, logs, strict=True):
+        if request:
+            templates[request].add((template_of(text), is_problem))
+    return dict(templates)
+
+
+def deviations(
+    timelines: tuple[Timeline, Timeline], templates: Sequence[_Templates]
+) -> Iterator[Deviation]:
+    """Compare a selection with a baseline, whose timelines have the same series."""
+    selection, baseline = timelines
+    # The records of other traces may be sampled out, late, or beyond a limit.
+    logged = [
+        each.find_requests(np.array(list(written), np.uint64))["trace_low"]
+        for each, written in zip(timelines, templates, strict=True)
+    ]
+    for code in np.unique(selection.rows["series"][selection.requests]).tolist():
+        rows, usual_rows = (
+            each.of(code)[np.isin(each.of(code)["trace_low"], traces)]
+            for each, traces in zip(timelines, logged, strict=True)
+        )
+        now, before = (
+            [written.get(key, ()) for key in each["request"].tolist()]
+            for each, written in zip((rows, usual_rows), templates, strict=True)
+        )
+        counts, usual_counts = (
+            Counter(template for own in each for template in own)
+            for each in (now, before)
+        )
+        for template in sorted(counts | usual_counts) if now and before else ():
+            hits, usual = counts[template], usual_counts[template]
+            if is_missing := hits * len(before) < usual * len(now):
+                hits, usual = len(now) - hits, len(before) - usual
+            score = float(evidence(hits, len(now), usual, len(before)))
+            # A new informational record mostly reflects new data, such as a first order.
+            is_sign = is_missing or template[1]
+            if (
+                is_sign
+                and score >= _MIN_EVIDENCE
+                and usual <= _MAX_RARE_SHARE * len(before)
+            ):
+                deviates = [(template in own) != is_missing for own in now]
+                series = baseline.series[code]
+                yield Deviation(
+                    series,
+                    template[0],
+                    is_missing,
+                    rows[deviates],
+                    score,
+                    hits / len(now),
+                )

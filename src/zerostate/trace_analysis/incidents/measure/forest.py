@@ -1,0 +1,389 @@
+"""The division of each request's time and failures among the resources that it used."""
+
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.calls import TimedCall, duplicate_calls
+from zerostate.trace_analysis.incidents.measure.arrays import (
+    combine,
+    encode,
+    largest_of,
+    union_lengths,
+)
+from zerostate.trace_analysis.incidents.measure.charges import (
+    CHARGE,
+    Charges,
+    Label,
+    Series,
+    Signal,
+)
+from zerostate.trace_analysis.incidents.measure.spans import (
+    Array,
+    Kind,
+    Origin,
+    Shape,
+    Spans,
+    find,
+    roots,
+    span_keys,
+)
+from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
+from zerostate.units import NS_PER_S
+
+_MAX_DETACHED_DEPTH: Final = 3
+_MAX_DEPTH: Final = 64
+
+
+def charges_of(spans: Spans) -> Charges:
+    """Charge the requests of any number of traces."""
+    return _Forest(spans).charges()
+
+
+def request_keys(spans: Spans) -> Array:
+    """Return the key of the request that each span belongs to."""
+    return np.asarray(spans.rows["key"][_Forest(spans).request])
+
+
+def queries_of(spans: Spans) -> tuple[Array, Array]:
+    """Return the indices of the queries that do not wait by design, and of their requests.
+
+    A query that both an ORM and its driver record is returned once.
+    """
+    forest = _Forest(spans)
+    is_query = forest.fact("is_query") > 0
+    is_query[forest.parent[is_query & forest.has_parent]] = False
+    at = np.flatnonzero(
+        is_query & ~forest.are_copies() & (forest.fact("is_blocking") == 0)
+    )
+    return at, forest.request[at]
+
+
+class _Forest:
+    """Spans as arrays. A span without a parent is its own parent."""
+
+    def __init__(self, spans: Spans) -> None:
+        self.spans, self.rows, self.parent = spans, spans.rows, spans.parents
+        self.index = np.arange(len(self.rows))
+        self.start_s, self.time_s = self.rows["start_s"], self.rows["time_s"]
+        self.kind = self.fact("kind")
+        self.parent = self._with_adoptions()
+        self.has_parent = self.parent != self.index
+        self.is_call = (self.kind == Kind.CLIENT) | (self.kind == Kind.PRODUCER)
+        services = encode((each.service for each in spans.origins), {})
+        service = services[self.rows["origin"]]
+        self.is_foreign = service != service[self.parent]
+        self.is_entry = (
+            ~self.has_parent
+            | (self.kind == Kind.CONSUMER)
+            # Middleware may record a second server span inside the first.
+            | ((self.kind == Kind.SERVER) & (self.kind[self.parent] != Kind.SERVER))
+            # Some programs record a call to a database under the database's name.
+            | (self.is_foreign & ((self.kind != Kind.CLIENT) | self._has_children()))
+        )
+        self.request = roots(np.where(self.is_entry, self.index, self.parent))
+        self.is_served = self.is_entry & self.has_parent & (self.kind != Kind.CONSUMER)
+        self.server = np.full(len(self.rows), -1)
+        self.server[self.parent[self.is_served]] = self.index[self.is_served]
+        self.series: dict[Series, int] = {}
+        self.labels: dict[Label, int] = {}
+
+    def fact(self, name: str) -> Array:
+        values = np.array([getattr(shape, name) for shape in self.spans.shapes], int)
+        return np.asarray(values[self.rows["shape"]])
+
+    def _with_adoptions(self) -> Array:
+        """Return the parents, with the enclosing request in place of one that is missing.
+
+        A filter may drop a span, and the handler of an aborted request may never end its own.
+        """
+        rows, parent = self.rows, self.parent.copy()
+        is_request = np.isin(self.kind, (Kind.SERVER, Kind.CONSUMER))
+        orphans = np.flatnonzero((parent == self.index) & ~is_request)
+        orphans = orphans[
+            np.isin(rows["trace_low"][orphans], rows["trace_low"][is_request])
+        ]
+        if not len(orphans):
+            return parent
+        orphans = orphans[find(rows["key"], rows["parent"][orphans]) < 0]
+        requests = np.flatnonzero(is_request & (self.time_s <= MAX_REQUEST_S))
+        processes = span_keys(
+            rows["trace_high"], rows["trace_low"], rows["origin"].astype(np.uint64)
+        )
+        # Rows are in time order, so each orphan follows the latest request of its process.
+        both = np.union1d(requests, orphans)
+        both = both[np.argsort(processes[both], kind="stable")]
+        latest = both[np.maximum.accumulate(np.arange(len(both)) * is_request[both])]
+        is_adopted = (
+            (is_request[latest] & ~is_request[both])
+            & (processes[latest] == processes[both])
+            & (self.start_s[both] <= (self.start_s + self.time_s)[latest])
+            # This rules out cycles, whatever the clocks say.
+            & (roots(parent)[latest] < both)
+        )
+        parent[both[is_adopted]] = latest[is_adopted]
+        return parent
+
+    def _has_children(self) -> Array:
+        counts = np.bincount(self.parent[self.has_parent], minlength=len(self.rows))
+        return counts > 0
+
+    def charges(self) -> Charges:
+        # Skew must not move a server span out of the span that waits for it.
+        slack_s = self.time_s[self.parent] - self.time_s
+        is_awaited = self.is_served & (self.is_call[self.parent] | (slack_s >= 0))
+        first_s = self.start_s[self.parent]
+        inside_s = np.clip(self.start_s, first_s, first_s + np.maximum(slack_s, 0))
+        start_s = np.where(is_awaited, inside_s, self.start_s)
+        is_child = self.has_parent & (self.kind != Kind.CONSUMER)
+        self_s = self._uncovered_s(is_child, self.parent, start_s)
+        is_below = self.is_entry & self.has_parent
+        owner = self.request[np.where(is_below, self.parent, self.index)]
+        own_s = self._uncovered_s(self.is_call | is_below, owner, start_s)
+        calls, has_failed_call = self._calls(self_s)
+        parts = [self._own(own_s, self_s, has_failed_call), calls, *self._messages()]
+        rows = np.concatenate([part.view(np.uint8) for part in parts]).view(CHARGE)
+        # Rounding errors depend on the other traces, and must not change a bucket.
+        rows["time_s"] = rows["time_s"].astype(float).round(6)
+        return Charges(rows, list(self.series), list(self.labels), self.spans.origins)
+
+    def _uncovered_s(self, covers: Array, owners: Array, start_s: Array) -> Array:
+        """Return the time of each span that none of the spans it owns covers."""
+        owner = owners[covers]
+        length_s = self.time_s[owner]
+        begin_s = start_s[covers] - self.start_s[owner]
+        end_s = np.clip(begin_s + self.time_s[covers], 0, length_s)
+        covered_s = union_lengths(
+            owner, np.clip(begin_s, 0, length_s), end_s, len(self.rows)
+        )
+        return np.asarray(np.maximum(self.time_s - covered_s, 0))
+
+    def _own(self, own_s: Array, self_s: Array, has_failed_call: Array) -> Array:
+        inner = np.flatnonzero(~self.is_call | self.is_entry)
+        failed = self.rows["failed"]
+        largest = inner[largest_of(self.request[inner], self_s[inner])]
+        entries = self.request[largest]
+        failures = self._own_failures(failed & self.is_entry & ~has_failed_call)[
+            entries
+        ]
+        is_rejected, is_origin = self._rejections()
+        shown = np.where((failed | is_rejected)[entries], entries, largest)
+        rows = self._rows(np.where(failures >= 0, failures, shown), Signal.OWN)
+        rows["start_s"], rows["failed"] = self.start_s[entries], failures >= 0
+        # Repeated steps, such as the templates of a page, count together.
+        _, steps = combine(self.request[inner], self.rows["shape"][inner])
+        rows["step_s"] = np.bincount(steps, self_s[inner])[
+            steps[np.searchsorted(inner, largest)]
+        ]
+        rows["rejected"] = is_origin[entries]
+        rows["request_rejected"] = is_rejected[entries]
+        is_blocking = self.fact("is_blocking") > 0
+        rows["time_s"] = np.where(is_blocking[entries], np.nan, own_s[entries])
+        is_waiting = self._with_ancestors(is_blocking | (self.fact("is_model") > 0))
+        rows["is_open_ended"] = is_waiting[entries]
+        spans = self.rows.take(entries)
+        no_parent = span_keys(spans["trace_high"], spans["trace_low"], np.uint64(0))
+        is_inner = ~np.isin(self.kind[entries], (Kind.SERVER, Kind.CONSUMER))
+        is_inner &= ~self.has_parent[entries]
+        rows["is_job"] = is_inner & (spans["parent"] == no_parent)
+        rows["is_poll"] = rows["is_job"] & (self.fact("is_query") > 0)[entries]
+        rows["is_orphan"] = is_inner & (spans["parent"] != no_parent)
+        return rows
+
+    def _with_ancestors(self, is_marked: Array) -> Array:
+        """Extend a mask of spans to those that wait for them."""
+        is_marked, at = is_marked.copy(), np.flatnonzero(is_marked)
+        for _ in range(_MAX_DEPTH):
+            at = self.parent[at[self.kind[at] != Kind.CONSUMER]]
+            if not len(at := np.unique(at[~is_marked[at]])):
+                break
+            is_marked[at] = True
+        return np.asarray(is_marked)
+
+    def _rejections(self) -> tuple[Array, Array]:
+        """Return masks of the rejected requests, and of those at which that originated."""
+        statuses = [each.rejection for each in self.spans.shapes]
+        shapes = self.rows["shape"]
+        is_rejected = np.array(list(map(bool, statuses)), bool)[shapes] & self.is_entry
+        at = np.flatnonzero(is_rejected & self.is_served)
+        callers = self.request[self.parent[at]]
+        is_origin = is_rejected.copy()
+        is_origin[callers] = False
+        # To a caller that goes on, "not found" is a normal response.
+        is_missing = np.isin(statuses, conventions.NOT_FOUND_STATUSES)[shapes[at]]
+        is_handled = is_missing & ~(is_rejected | self.rows["failed"])[callers]
+        is_origin[at[is_handled]] = False
+        return is_rejected, is_origin
+
+    def _own_failures(self, is_unexplained: Array) -> Array:
+        """Return the span at which each request's own failure originated, or -1.
+
+        A request that fails without a failed call may have awaited work that outlived its
+        call, as after "202 Accepted". A failure inside that work is then the origin.
+        """
+        failures = np.where(is_unexplained, self.index, -1)
+        end_s = self.start_s + self.time_s
+        at = np.flatnonzero(self.rows["failed"] & ~self.is_call)
+        at = at[end_s[self.request[at]] > end_s[self.parent[self.request[at]]]]
+        above = self.request[at]
+        for _ in range(_MAX_DETACHED_DEPTH):
+            above = self.request[self.parent[above]]
+            is_cause = is_unexplained[above] & (self.start_s[at] <= end_s[above])
+            is_cause &= (above != self.request[at]) & ~self.rows["failed"][
+                self.request[at]
+            ]
+            failures[above[is_cause]] = -1
+            failures[self.request[at[is_cause]]] = at[is_cause]
+        return failures
+
+    def _calls(self, self_s: Array) -> tuple[Array, Array]:
+        """Return the rows of calls, and a mask of the requests that a call may have failed."""
+        failed, count = self.rows["failed"], len(self.rows)
+        is_propagated = self._pass_on_failures()
+        at = np.flatnonzero(self.is_call & ~self.are_copies())
+        signals = np.where(self.fact("is_connection")[at], 2, self.server[at] >= 0)
+        rows = np.empty(len(at), CHARGE)
+        for code, signal in enumerate((Signal.CALL, Signal.TRANSIT, Signal.CONNECTION)):
+            rows[signals == code] = self._rows(at[signals == code], signal)
+        texts = encode((label.text for label in self.labels), {})
+        _, steps = combine(self.request[at], rows["series"], texts[rows["label"]])
+        # Rows are in time order, so a step's last call shows whether retries succeeded.
+        has_failed = np.zeros(len(at), bool)
+        has_failed[steps] = failed[at]
+        is_failure = failed[at] & has_failed[steps]
+        has_failed_call = np.zeros(count, bool)
+        has_failed_call[self.request[at[is_failure]]] = True
+        is_direct = self.is_served & failed & ~self.is_call[self.parent]
+        has_failed_call[self.request[self.parent[is_direct]]] = True
+        # A rejection that the caller handles, such as "not found", is a normal response.
+        is_handled = (self.fact("is_rejected")[at] > 0) & (
+            ~failed[self.request[at]] | self.is_entry[at]
+        )
+        is_failure &= ~is_propagated[at] & ~is_handled
+        has_error = failed[at] & ~is_handled
+        time_s = np.where(self.fact("is_blocking")[at], 0, self_s[at])
+        _, groups = combine(self.request[at], rows["series"])
+        rows["step_s"] = step_s = np.bincount(steps, time_s)[steps]
+        # The first failure causes the later ones, as in an aborted transaction.
+        precedence = np.where(is_failure, count - at, 0)
+        rows = rows[largest_of(groups, time_s, step_s, precedence)]
+        is_outer = ~self.is_call[self.parent[at]] | self.is_entry[at]
+        rows["time_s"] = np.bincount(groups, time_s)
+        concurrency = self._concurrency(at[is_outer], groups[is_outer], len(rows))
+        rows["time_s"] /= concurrency
+        rows["step_s"] /= concurrency
+        rows["has_failed_span"] = np.bincount(groups, failed[at]) > 0
+        rows["is_model"] = np.bincount(groups, self.fact("is_model")[at]) > 0
+        rows["calls"] = np.bincount(groups, is_outer)
+        rows["failed"] = np.bincount(groups, is_failure) > 0
+        rows["has_error"] = np.bincount(groups, has_error) > 0
+        return rows, has_failed_call
+
+    def _pass_on_failures(self) -> Array:
+        """Return a mask of the spans below which a call or a request failed.
+
+        Other failed spans, such as a driver's TCP handshake, are steps of their parent.
+        """
+        failed, is_step = self.rows["failed"], ~(self.is_call | self.is_entry)
+        owners = roots(np.where(failed & is_step, self.parent, self.index))
+        is_passed_on = np.zeros(len(failed), bool)
+        is_passed_on[owners[self.parent[failed & self.has_parent & ~is_step]]] = True
+        return is_passed_on
+
+    def _concurrency(self, at: Array, groups: Array, count: int) -> Array:
+        """Return the mean number of spans that run while any span of their group does."""
+        is_several = np.bincount(groups)[groups] > 1
+        at, groups = at[is_several], groups[is_several]
+        first_s = np.full(count, np.inf)
+        np.minimum.at(first_s, groups, self.start_s[at])
+        begin_s, time_s = self.start_s[at] - first_s[groups], self.time_s[at]
+        covered_s = union_lengths(groups, begin_s, begin_s + time_s, count)
+        total_s = np.bincount(groups, time_s, count)
+        return np.asarray(np.maximum(total_s / np.maximum(covered_s, 1e-9), 1))
+
+    def are_copies(self) -> Array:
+        """Return a mask of the `duplicate_calls`."""
+        at = np.flatnonzero((self.fact("is_query") > 0) & self.has_parent)
+        shapes, shape = self.spans.shapes, self.rows["shape"][at]
+        scopes = encode((each.scope for each in shapes), {})[shape]
+        peers = encode((each.peer for each in shapes), {})[shape]
+        firsts, groups = combine(self.parent[at], peers)
+        is_mixed = np.bincount(groups, scopes != scopes[firsts][groups])[groups] > 0
+        at = at[is_mixed]
+        start_ns = (self.start_s[at] - self.start_s[self.parent[at]]) * NS_PER_S
+        calls = map(
+            TimedCall,
+            start_ns.tolist(),
+            (start_ns + self.time_s[at] * NS_PER_S).tolist(),
+            [shapes[each].scope for each in shape[is_mixed].tolist()],
+            groups[is_mixed].tolist(),
+            at.tolist(),
+        )
+        return np.isin(self.index, np.array(list(duplicate_calls(calls)), int))
+
+    def _messages(self) -> tuple[Array, Array]:
+        at = np.flatnonzero(self.kind == Kind.PRODUCER)
+        sent = self._rows(at, Signal.QUEUE)
+        sent["start_s"] += self.time_s[at]
+        links = self.spans.links
+        linking = find(self.rows["key"], links[:, 0])
+        is_consumer = self.kind == Kind.CONSUMER
+        is_known = np.append(is_consumer, False)[linking]
+        consumers = np.flatnonzero(is_consumer)
+        received = self._rows(np.append(consumers, linking[is_known]), Signal.RECEIPT)
+        received["span"] = np.append(self.rows["parent"][consumers], links[is_known, 1])
+        return sent[~self.rows["failed"][at]], received
+
+    def _rows(self, at: Array, signal: Signal) -> Array:
+        """Return a row for each of the spans `at`, without a time or a failure."""
+        spans, request = self.rows, self.request[at]
+        rows = np.zeros(len(at), CHARGE)
+        for name in ("trace_high", "trace_low", "start_s"):
+            rows[name] = spans[name][at]
+        rows["span"], rows["request"] = spans["key"][at], spans["key"][request]
+        caller = spans["key"][self.request[self.parent[request]]]
+        rows["caller"] = np.where(self.has_parent[request], caller, 0)
+        rows["request_start_s"] = self.start_s[request]
+        rows["request_time_s"] = self.time_s[request]
+        rows["request_failed"] = spans["failed"][request]
+        rows["origin"] = spans["origin"][request]
+        rows["weight"], rows["calls"] = spans["weight"][request], 1
+        other = self.server[at] if signal is Signal.TRANSIT else at
+        rows["callee"] = spans["origin"][other] if signal is Signal.TRANSIT else -1
+        shape, origin = spans["shape"], spans["origin"]
+        columns = origin[request], shape[request], shape[at], origin[other]
+        firsts, groups = combine(*columns, shape[other])
+        shapes, origins = self.spans.shapes, self.spans.origins
+        distinct = list(zip(*(each[firsts].tolist() for each in columns), strict=True))
+        series = (
+            _series(origins[a], shapes[b], shapes[c], origins[d], signal)
+            for a, b, c, d in distinct
+        )
+        labels = (
+            _label(shapes[named].text, shapes[own])
+            for named, own in zip(shape[other[firsts]], shape[at[firsts]], strict=True)
+        )
+        rows["series"] = encode(series, self.series)[groups]
+        rows["label"] = encode(labels, self.labels)[groups]
+        return rows
+
+
+def _label(text: str, step: Shape) -> Label:
+    facts = step.network
+    peer = (facts.peer, facts.peer_name) if facts and facts.peer_name else ()
+    return Label(text, step.error or step.rejection, step.tables, peer)
+
+
+def _series(
+    origin: Origin, entry: Shape, step: Shape, other: Origin, signal: Signal
+) -> Series:
+    resource = server = other.service
+    if signal not in (Signal.OWN, Signal.TRANSIT):
+        is_foreign = other.service != origin.service
+        resource = step.peer or (other.service if is_foreign else step.name)
+        server = step.server or resource
+    caller = origin.environment, origin.service, entry.name
+    relay = "" if signal is Signal.OWN else step.relay
+    address = (step.peer or step.name) if signal is Signal.TRANSIT else ""
+    return Series(*caller, signal, resource, server, relay, address)

@@ -1,0 +1,209 @@
+"""Charges by series and time, completed with the facts that span several traces."""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Sequence
+from functools import cached_property
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.measure.arrays import encode
+from zerostate.trace_analysis.incidents.measure.charges import (
+    Charges,
+    Series,
+    Signal,
+    is_running,
+)
+from zerostate.trace_analysis.incidents.measure.spans import (
+    ORIGIN_KEYS,
+    Array,
+    Origin,
+    by_start,
+    find,
+)
+from zerostate.trace_analysis.incidents.thresholds import EXPORT_DELAY_S
+from zerostate.trace_analysis.service_names import service_names
+
+_MIN_UNCONSUMED: Final = 3
+"""Messages are overdue once this many should have been consumed, at the usual share."""
+
+
+_SHORT_ID_CHARS: Final = 8
+
+
+def _named_callees(charges: Charges) -> list[Origin]:
+    """Return the peers that recorded no spans, but whose callers recorded their names."""
+    known = {each.peer for each in charges.origins}
+    named = sorted(each.peer for each in charges.labels if each.peer)
+    names = {peer: name for peer, name in named if peer not in known}
+    [key] = ORIGIN_KEYS["peer"]
+    return [Origin.of(name, {key: peer}) for peer, name in names.items()]
+
+
+def _display_names(charges: Charges, origins: Sequence[Origin]) -> dict[str, str]:
+    """Name each service. A peer that takes the name of another cannot pass for it."""
+    names = service_names((each.name, each.namespace) for each in origins)
+    shown = {each.service: names[each.name, each.namespace] for each in origins}
+    counts = Counter(shown.values())
+    # A chain, or a peer that shares no spans, is known only as a callee.
+    counts.update({each.server for each in charges.series} - shown.keys())
+    return shown | {
+        each.service: f"{each.name}@{each.peer[-_SHORT_ID_CHARS:]}"
+        for each in origins
+        if each.peer and counts[shown[each.service]] > 1
+    }
+
+
+@final
+class Timeline:
+    """Rows of `CHARGE`, sorted by series and start, with the display names of services.
+
+    A call without a server span belongs to the service that otherwise responds at its
+    address. Its time is unknown, like the wait of a message whose consumer was not recorded.
+
+    Attributes:
+        end_s: The time up to which the rows are complete.
+        sources: The code of each series of the charges.
+        peers: The names of the peers of a network, by id.
+    """
+
+    def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
+        """`is_continuous` means that the rows cover a period, at whose end spans are missing."""
+        self.is_continuous = is_continuous
+        named = [*charges.origins, *_named_callees(charges)]
+        shown = _display_names(charges, named)
+        self.origins = [o._replace(service=shown[o.service]) for o in charges.origins]
+        self.services = frozenset(shown.values())
+        self.labels = charges.labels
+        self.peers = {o.peer: shown[o.service] for o in named if o.peer}
+        by_instance = {o.instance: o.service for o in self.origins if o.instance}
+        responders = defaultdict(set)
+        for each in charges.series:
+            if each.signal is Signal.TRANSIT:
+                responders[*each[:2], each.address].add(each.resource)
+
+        def resolved(each: Series) -> Series:
+            callees = responders.get(
+                (each.environment, each.service, each.resource), ()
+            )
+            if each.signal is Signal.CALL and len(callees) == 1:
+                [callee] = callees
+                each = Series(*each[:3], Signal.TRANSIT, callee, callee, each.relay)
+            service, resource, server = (
+                shown.get(name) or self.peers.get(name, name)
+                for name in (each.service, each.resource, each.server)
+            )
+            relay = self.peers.get(each.relay) or by_instance.get(
+                each.relay, each.relay
+            )
+            return each._replace(
+                service=service,
+                resource=resource,
+                server=server,
+                relay=relay,
+                address="",
+            )
+
+        # Sorted, so that no result depends on the order in which spans were read.
+        series = list(map(resolved, charges.series))
+        self.series = sorted(set(series))
+        self.codes = {each: code for code, each in enumerate(self.series)}
+        new_codes = encode(series, self.codes)
+        self.sources = dict(zip(charges.series, new_codes.tolist(), strict=True))
+        self.display_names = shown
+        codes = new_codes[charges.rows["series"]]
+        order = np.argsort(charges.rows["start_s"], kind="stable")
+        narrow = np.uint16 if len(self.series) <= 2**16 else np.int32
+        order = order[np.argsort(codes[order].astype(narrow), kind="stable")]
+        rows = self.rows = charges.rows.take(order)
+        rows["series"] = codes[order]
+        self._bounds = np.searchsorted(codes[order], np.arange(len(self.series) + 1))
+        self.end_s = float(rows["start_s"].max(initial=0))
+        transits = self.of_signal(Signal.TRANSIT)
+        unanswered = transits[rows["callee"][transits] < 0]
+        rows["time_s"][unanswered] = np.nan
+        if len(running := np.flatnonzero(is_running(rows))):
+            at = find(rows["span"][unanswered], rows["caller"][running])
+            rows["caller"][running] = np.append(
+                rows["request"][unanswered], np.uint64(0)
+            )[at]
+        self._join_messages()
+
+    def indexes(self, code: int) -> Array:
+        return np.arange(*self._bounds[code : code + 2])
+
+    def of(self, code: int) -> Array:
+        """Return the rows of a series."""
+        return self.rows[self._bounds[code] : self._bounds[code + 1]]
+
+    def during(self, code: int, start_s: float, end_s: float) -> Array:
+        """Return the rows of a series that start in an inclusive range."""
+        rows = self.of(code)
+        first, last = np.searchsorted(rows["start_s"], (start_s, end_s + 1e-6))
+        return rows[first:last]
+
+    def of_signal(self, signal: Signal) -> Array:
+        codes = (at for at, each in enumerate(self.series) if each.signal is signal)
+        return np.concatenate([np.empty(0, int), *map(self.indexes, codes)])
+
+    def served(self, services: Collection[str], start_s: float, end_s: float) -> Array:
+        """Return a row for each request that services began in an inclusive range, by start."""
+        parts = [
+            self.during(code, start_s, end_s)
+            for code, each in enumerate(self.series)
+            if each.signal is Signal.OWN and each.service in services
+        ]
+        return by_start(np.concatenate([self.rows[:0], *parts]))
+
+    def own(self, code: int) -> int:
+        """Return the series that has a row for each request of the operation of a series."""
+        environment, service, operation, *_ = self.series[code]
+        own = Series(environment, service, operation, Signal.OWN, service, service)
+        return self.codes.get(own, code)
+
+    @cached_property
+    def requests(self) -> Array:
+        """The indexes of one row per request, sorted by its key."""
+        own = self.of_signal(Signal.OWN)
+        return own[np.argsort(self.rows["request"][own])]
+
+    @cached_property
+    def _request_keys(self) -> Array:
+        return self.rows["request"][self.requests]
+
+    def find_requests(self, keys: Array) -> Array:
+        """Return the rows of the distinct requests among `keys`."""
+        keys = np.unique(keys)
+        at = np.searchsorted(self._request_keys, keys)
+        at, keys = at[at < len(self.requests)], keys[at < len(self.requests)]
+        found: Array = self.requests[at[self._request_keys[at] == keys]]
+        return self.rows.take(found)
+
+    def _join_messages(self) -> None:
+        rows, receipts = self.rows, self.of_signal(Signal.RECEIPT)
+        # Of several deliveries of a message, the first ends its wait.
+        receipts = receipts[np.argsort(rows["start_s"][receipts], kind="stable")]
+        keys, firsts = np.unique(rows["span"][receipts], return_index=True)
+        messages, found = self.of_signal(Signal.QUEUE), np.empty(len(rows), int)
+        found[messages] = find(keys, rows["span"][messages])
+        for code in np.unique(rows["series"][messages]).tolist():
+            sent, at = self.of(code), found[self.indexes(code)]
+            consumed = np.flatnonzero(at >= 0)
+            consumers = rows.take(receipts[firsts[at[consumed]]])
+            sent["time_s"] = np.nan
+            waits_s = consumers["start_s"] - sent["start_s"][consumed]
+            sent["time_s"][consumed] = np.maximum(waits_s, 0)
+            sent["callee"][consumed] = consumers["origin"]
+            if self.is_continuous and len(consumed):
+                waiting = sent[consumed[-1] + 1 :]
+                share = len(consumed) / (consumed[-1] + 1)
+                if len(waiting) * share >= _MIN_UNCONSUMED:
+                    # A consumer is reported only after it has finished.
+                    unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
+                    waits_s = self.end_s - waiting["start_s"]
+                    waiting["time_s"] = np.where(waits_s > unseen_s, waits_s, np.nan)
+
+
+def field_of(timeline: Timeline, field: str, origins: Array) -> Array:
+    """Return a field of each of the origins, or an empty string for -1."""
+    return np.array([*(getattr(each, field) for each in timeline.origins), ""])[origins]

@@ -1,0 +1,452 @@
+"""The mechanism of an incident, if its spans prove one, and the facts that describe it."""
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.conventions import PROBE_NAMES
+from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.grouping.groups import Group, consumers
+from zerostate.trace_analysis.incidents.measure.charges import (
+    Series,
+    Signal,
+    is_running,
+)
+from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
+from zerostate.trace_analysis.incidents.measure.statistics import median, regression
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.incidents.network.descriptions import describe_fault
+from zerostate.trace_analysis.incidents.network.faults import is_of_network
+from zerostate.trace_analysis.incidents.sentences import describe, typical
+from zerostate.trace_analysis.incidents.symptoms import Symptom, measured
+from zerostate.trace_analysis.incidents.thresholds import (
+    BASELINE_S,
+    MIN_BASELINE,
+    QUIET_S,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.facts import (
+    Fact,
+    Statement,
+    fact,
+    listed,
+    shorten,
+)
+
+_MIN_CORRELATION: Final = 0.8
+_MIN_LOAD_RATIO: Final = 2
+_MIN_STOP_S: Final = 15
+_MIN_TIMEOUT_S: Final = 1
+_LEAD_S: Final = 3
+_TOTAL_SHARE: Final = 0.9
+_HELD_RATIO: Final = 0.9
+_AT_LIMIT_SHARE: Final = 0.7
+STATES: Final = {
+    Effect.SLOW: "slow",
+    Effect.MORE_CALLS: "slow",
+    Effect.FAILING: "failing",
+    Effect.REJECTING: "rejecting requests",
+    Effect.HANGING: "hanging",
+    Effect.LOGGING: "logging errors",
+    Effect.SILENT: "silent",
+}
+
+
+class Explanation(NamedTuple):
+    """The parts of a summary.
+
+    Attributes:
+        main: The symptom that stands for the incident.
+        state: The predicate after "was" or "is", such as ``slow``.
+        circumstance: The words that follow the duration.
+        evidence: A sentence about the mechanism.
+    """
+
+    main: Symptom
+    subject: Fact
+    state: Statement
+    circumstance: Fact
+    mechanism: Mechanism | None = None
+    evidence: Statement = ""
+
+
+def explain(timeline: Timeline, group: Group) -> Explanation:
+    main = group.main.symptom
+    if is_of_network(timeline, main):
+        effects = [each for member in group.explained for each in member.symptoms]
+        parts = describe_fault(
+            timeline, group.server, main, group.symptoms, effects, start_s=group.start_s
+        )
+        return Explanation(main, *parts)
+    return _explain_service(timeline, group)
+
+
+def _explain_service(timeline: Timeline, group: Group) -> Explanation:
+    main, server, mechanism, *_ = group.main
+    if main.series.signal is Signal.QUEUE:
+        return _queue(timeline, group, main)
+    if main.effect is Effect.SILENT:
+        return _silence(timeline, group, main)
+    if mechanism is Mechanism.POOL:
+        return _pool(timeline, group, main)
+    if mechanism:
+        return _of_mechanism(timeline, group, mechanism)
+    if (
+        main.effect is Effect.FAILING
+        and main.is_unanswered
+        and server == main.series.server
+    ):
+        return _unanswered(timeline, main, group.name)
+    proven = dict(_waits(timeline, group, main)) if main.effect is Effect.SLOW else {}
+    mechanism = next(iter(proven), None)
+    state = "blocked" if mechanism is Mechanism.BLOCKED else STATES[main.effect]
+    pressures = tuple(fact(each) for each in proven if each is not Mechanism.BLOCKED)
+    return Explanation(
+        main,
+        fact("resource", name=group.name),
+        fact("state", state=state, pressures=pressures),
+        fact("detail", symptom=describe(timeline.labels, main)),
+        mechanism,
+        fact("sentences", facts=tuple(proven.values())),
+    )
+
+
+def _of_mechanism(
+    timeline: Timeline, group: Group, mechanism: Mechanism
+) -> Explanation:
+    """Describe the mechanism by which a group was blamed."""
+    main, server, _, values, _ = group.main
+    symptom, place = (
+        describe(timeline.labels, main),
+        group.main.place if values else None,
+    )
+    subject = {
+        Mechanism.DEPLOYMENT: fact("release", name=group.name, versions=values),
+        Mechanism.DELAYED_CALLER: fact("network", name=server),
+        Mechanism.CACHE_MISSES: fact("resource", name=main.series.resource),
+        Mechanism.NAME_RESOLUTION: fact("name_resolution"),
+    }.get(mechanism, fact("resource", name=group.name, part=place))
+    if group.main.value == server:
+        subject = fact(
+            "shared_place", kind=str(mechanism), count=len(values), name=server
+        )
+        services = sorted({each.series.server for each in group.symptoms})
+        symptom = fact("affected_services", names=tuple(services))
+    detail = fact(
+        "detail", symptom=symptom, is_release=mechanism is Mechanism.DEPLOYMENT
+    )
+    evidence = fact(
+        "by_place" if mechanism in PLACES else f"by_{mechanism}", place=place
+    )
+    return Explanation(main, subject, STATES[main.effect], detail, mechanism, evidence)
+
+
+def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
+    """Describe calls that failed without a server span, by what the callee did meanwhile."""
+    first_s, last_s = main.rows["start_s"][[0, -1]].tolist()
+    served = timeline.served({main.series.server}, first_s - BASELINE_S, last_s)
+    count = int(np.count_nonzero(served["start_s"] > first_s + _LEAD_S))
+    state, mechanism = "unreachable", Mechanism.STOPPED
+    symptom = describe(timeline.labels, main)
+    waited_s = typical(main.rows, "step_s")
+    if waited_s >= _MIN_TIMEOUT_S:
+        # A deadlock and a host that drops packets look the same to a caller.
+        state, symptom = (
+            "unresponsive",
+            fact("timeout", time_s=waited_s, failure=symptom),
+        )
+        if count >= MIN_BASELINE:
+            state, mechanism = "hanging", Mechanism.HANGING
+    operations = np.array([each.operation for each in timeline.series])[
+        served["series"]
+    ]
+    instance, operation = (
+        _only_stopped(names, served["start_s"] - first_s)
+        for names in (field_of(timeline, "instance", served["origin"]), operations)
+    )
+    part = (
+        fact("place", kind="instance", count=1, names=(instance,))
+        if instance
+        else shorten(operation)
+    )
+    calls = timeline.during(main.code, first_s, last_s)
+    is_partial = mechanism is Mechanism.STOPPED and len(main.rows) < _TOTAL_SHARE * len(
+        calls
+    )
+    return Explanation(
+        main,
+        fact("resource", name=name, part=part),
+        fact("state", state=state, is_partial=is_partial and not part),
+        fact("detail", symptom=symptom),
+        mechanism,
+        fact("by_stopped_part", name=instance or operation, count=count)
+        if part
+        else fact(f"by_{mechanism}"),
+    )
+
+
+def _only_stopped(names: Array, offsets_s: Array) -> str:
+    """Return the one instance or operation whose requests stopped at time 0 while others went on."""
+    is_during = offsets_s > _LEAD_S
+    during, count = set(names[is_during]), np.count_nonzero(is_during)
+    stopped = [
+        name
+        for name in set(names[~is_during & (offsets_s > -QUIET_S)]) - during
+        if np.mean(names[~is_during] == name) * count >= MIN_BASELINE
+    ]
+    # The instances of a rollout also stop, but others take their place.
+    is_replaced = not during <= set(names[offsets_s < 0])
+    return str(stopped[0]) if len(stopped) == 1 and not is_replaced else ""
+
+
+def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
+    changes = [each.change for each in group.symptoms if each.change]
+    if all(each.track.series.operation for each in changes):
+        name, period_s = (
+            changes[0].track.series.operation,
+            round(changes[0].usual_gap_s),
+        )
+        symptom = fact("no_runs", operation=name, period_s=period_s)
+    else:
+        strays = timeline.served(
+            {main.series.service}, main.start_s + 1, main.last_s - 1
+        )
+        is_stray = [
+            not re.search(PROBE_NAMES, timeline.series[code].operation)
+            for code in strays["series"].tolist()
+        ]
+        symptom = fact("no_requests", has_strays=any(is_stray))
+    others = sorted(
+        e.server for e in group.with_explained()[1:] if e.loss.effect is Effect.SILENT
+    )
+    subject, detail = (
+        fact("resource", name=group.name),
+        fact("detail", symptom=symptom, stopped=tuple(others)),
+    )
+    return Explanation(
+        main, subject, "silent", detail, Mechanism.STOPPED, fact("by_silence")
+    )
+
+
+def rows_of(
+    timeline: Timeline, like: Series, start_s: float, end_s: float, **fields: object
+) -> Array:
+    """Return the rows in a range, by start, of the series that have the values `fields`."""
+    parts = [
+        timeline.during(code, start_s, end_s)
+        for code, series in enumerate(timeline.series)
+        if series.environment == like.environment
+        and all(getattr(series, name) == value for name, value in fields.items())
+    ]
+    rows = np.concatenate([timeline.rows[:0], *parts])
+    return by_start(rows)
+
+
+def _in_flight(rows: Array) -> Array:
+    """Return the number of other rows that are running when each starts."""
+    ends_s = np.sort(rows["start_s"] + np.nan_to_num(rows["time_s"]))
+    ended = np.searchsorted(ends_s, rows["start_s"], "right")
+    return np.asarray(np.maximum(np.arange(len(rows)) - ended, 0))
+
+
+def _whole(rows: Array) -> Array:
+    """Return rows that last from the end of their step to the end of their request."""
+    rows = rows.copy()
+    rows["start_s"] += rows["time_s"]
+    rows["time_s"] = rows["request_start_s"] + rows["request_time_s"] - rows["start_s"]
+    # A connection is released shortly before the response ends.
+    rows["time_s"] *= _HELD_RATIO
+    return by_start(rows)
+
+
+def _waits(
+    timeline: Timeline, group: Group, main: Symptom
+) -> Iterator[tuple[Mechanism, Fact]]:
+    """Yield the mechanisms that make requests wait, most specific first."""
+    series, start_s = main.series, group.start_s
+    rows = rows_of(
+        timeline,
+        series,
+        start_s - BASELINE_S,
+        group.end_s,
+        server=series.server,
+        signal=series.signal,
+    )
+    others = _in_flight(rows)
+    is_timed, _ = measured(rows, series.signal, Effect.SLOW)
+    is_main = (rows["series"] == main.code) & is_timed
+    is_during = is_main & (rows["start_s"] >= start_s)
+    # In a sample, the calls in flight are unknown.
+    is_complete = rows["weight"].max(initial=1) == 1
+    if is_complete and np.count_nonzero(is_during) >= MIN_BASELINE:
+        slope_s, fit = regression(others[is_main], rows["time_s"][is_main])
+        # Any slowdown raises the calls in flight, and so does each step by which it grows.
+        # The fit must therefore also hold within each half of it.
+        inner_fit = min(
+            regression(others[at], rows["time_s"][at])[1]
+            for at in np.array_split(np.flatnonzero(is_during), 2)
+        )
+        if fit >= _MIN_CORRELATION and inner_fit >= _MIN_CORRELATION / 2:
+            yield (
+                Mechanism.CONTENTION,
+                fact("by_contention", usual_s=main.usual_s, added_s=slope_s),
+            )
+    limit = []
+    if series.signal is Signal.TRANSIT and is_complete:
+        limit = list(_limit(timeline, series, series.server, start_s, group.end_s))
+    starts_s = main.rows["start_s"]
+    have_ended = not is_running(timeline.find_requests(main.rows["request"])).any()
+    ends_s = np.sort(starts_s + main.rows["time_s"])
+    gap_s = median(np.diff(starts_s))
+    # Short requests that queue behind a long one also end together.
+    if limit:
+        yield from limit
+    elif (
+        have_ended
+        and len(starts_s) >= MIN_BASELINE
+        and median(np.diff(ends_s)) < gap_s / 5
+    ):
+        yield Mechanism.BLOCKED, fact("by_blocked")
+    yield from _load(
+        rows[rows["series"] == main.code],
+        start_s,
+        max(starts_s[-1], (start_s + main.end_s) / 2),
+        "requests",
+    )
+
+
+def _limit(
+    timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
+) -> Iterator[tuple[Mechanism, Fact]]:
+    signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
+    rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
+    rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
+    rows = rows[~np.isin(rows["caller"], rows["request"])]
+    if len(rows) < MIN_BASELINE or rows["weight"].max() > 1:
+        return
+    rows["time_s"] = rows["request_time_s"]
+    running = _in_flight(rows) + 1
+    limit = int(running.max())
+    busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
+    if min(np.mean(running == limit), busy_ratio) >= _AT_LIMIT_SHARE:
+        shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
+        name = (
+            timeline.series[shares.argmax()].operation
+            if np.count_nonzero(shares) > 1
+            else ""
+        )
+        found = fact(
+            "by_limit", service=service, limit=limit, operation=name, share=shares.max()
+        )
+        yield Mechanism.CONCURRENCY_LIMIT, found
+
+
+def _load(
+    rows: Array, start_s: float, end_s: float, noun: str
+) -> Iterator[tuple[Mechanism, Fact]]:
+    is_before = rows["start_s"] < start_s - 1
+    before, during = rows[is_before], rows[~is_before & (rows["start_s"] <= end_s)]
+    if min(len(before), len(during)) < MIN_BASELINE:
+        return
+    usual = before["weight"].sum() / max(start_s - 1 - before["start_s"][0], 1)
+    rate = during["weight"].sum() / max(end_s - start_s + 1, 1)
+    if rate >= _MIN_LOAD_RATIO * usual:
+        yield Mechanism.MORE_LOAD, fact("by_rate", usual=usual, rate=rate, noun=noun)
+
+
+def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
+    series, names = main.series, consumers(timeline, main)
+    start_s, end_s = group.start_s, group.end_s
+    starts_s = [
+        rows_of(timeline, series, start_s, end_s, service=name, signal=Signal.RECEIPT)
+        for name in names
+    ]
+    ends_s = (rows["start_s"] + rows["request_time_s"] for rows in starts_s)
+    active_s = np.sort(np.concatenate([(start_s, end_s), *ends_s]))
+    longest_s = max(
+        (rows["request_time_s"].max(initial=0) for rows in starts_s), default=0
+    )
+    # A consumer is also idle while its queue is empty.
+    idle_s = min(np.diff(active_s).max() - longest_s, main.rows["time_s"].max())
+    if idle_s >= (end_s - start_s) / 2:
+        return Explanation(
+            main,
+            fact("resource", name=listed(names or [series.resource])),
+            "stopped",
+            fact("detail", symptom=fact("nothing_consumed", name=series.resource)),
+            mechanism=Mechanism.STOPPED,
+            evidence=fact("by_no_consumer"),
+        )
+    sent = rows_of(
+        timeline,
+        series,
+        start_s - BASELINE_S,
+        end_s,
+        server=series.server,
+        signal=Signal.QUEUE,
+    )
+    waits_s = np.nan_to_num(sent["time_s"]) * (sent["start_s"] >= start_s)
+    peak_s = float(sent["start_s"][waits_s.argmax()])
+    # In a sample, most of a consumer's work is missing.
+    has_stopped = idle_s >= _MIN_STOP_S * main.rows["weight"].max()
+    stop = Mechanism.STOPPED, fact("by_idle_consumer", idle_s=idle_s)
+    proven = [
+        *([stop] if has_stopped else []),
+        *_load(sent, start_s, peak_s, "messages"),
+        *(e for name in names for e in _limit(timeline, series, name, start_s, end_s)),
+    ]
+    return Explanation(
+        main,
+        fact("queue", name=series.resource),
+        "backed up",
+        fact(
+            "detail",
+            symptom=fact("backlog", time_s=waits_s.max(), consumers=tuple(names)),
+        ),
+        proven[0][0] if proven else None,
+        fact("sentences", facts=tuple(each for _, each in proven)),
+    )
+
+
+def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
+    """Name the operation whose long requests held the connections."""
+    series, start_s, end_s = main.series, group.start_s, group.end_s
+    rows = rows_of(
+        timeline,
+        series,
+        start_s - BASELINE_S,
+        end_s,
+        service=series.service,
+        server=series.server,
+        signal=Signal.CONNECTION,
+    )
+    rows = rows[~rows["failed"]]
+    acquired_s = rows["start_s"] + rows["time_s"]
+    released_s = rows["request_start_s"] + rows["request_time_s"]
+    held_s = np.maximum(
+        np.minimum(released_s, end_s) - np.maximum(acquired_s, start_s), 0
+    )
+    totals_s = np.bincount(rows["series"], held_s, minlength=1)
+    circumstance = fact("detail", symptom=describe(timeline.labels, main))
+    if totals_s.max() >= max(end_s - start_s, totals_s.sum()) / 2:
+        holders = rows[(rows["series"] == totals_s.argmax()) & (held_s > 0)]
+        name = timeline.series[int(totals_s.argmax())].operation
+        peak = int(_in_flight(_whole(holders)).max()) + 1
+        count = peak if holders["weight"].max() == 1 else None
+        circumstance = fact(
+            "pool_holders",
+            count=count,
+            is_single=count == 1,
+            operation=name,
+            is_peak=len(holders) > peak > 1,
+        )
+    return Explanation(
+        main,
+        fact("pool", name=series.service),
+        "exhausted",
+        circumstance,
+        Mechanism.POOL,
+        fact("by_pool", resource=series.resource),
+    )

@@ -1,0 +1,421 @@
+"""The value that the affected requests have in common, anywhere in their traces."""
+
+import math
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate._base.caches import memoise
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.contrast import (
+    MIN_CONFINEMENT_EVIDENCE,
+    Confinement,
+    Requests,
+    chance_of,
+    confinement,
+    typical_values,
+)
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.measure.arrays import encode
+from zerostate.trace_analysis.incidents.measure.spans import (
+    ID_IN_NAME,
+    MAX_TEXT_CHARS,
+    ORIGIN_KEYS,
+    Array,
+    Origin,
+)
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    SpanDetail,
+    any_of,
+    literal,
+    of_service,
+)
+from zerostate.trace_analysis.incidents.reasons.samples import Sample
+from zerostate.trace_analysis.incidents.selectors import attribute_filter
+from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED
+from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+
+_MAX_VALUE_CHARS: Final = 100
+_MIN_SIZE_RATIO: Final = 2
+"""Sizes that explain a slowdown differ by this factor, unlike counters and ids."""
+
+_MAX_TREND: Final = 0.6
+
+_MIN_CODE_DIGITS: Final = 4
+"""Shorter numbers often have the same number of digits by chance."""
+
+_SIMILAR_EVIDENCE: Final = 0.85
+"""Among values that separate the requests about equally well, the most useful is named."""
+
+_RESOURCE_ORDER: Final = [
+    key for name in ("version", "instance", "host", "zone") for key in ORIGIN_KEYS[name]
+]
+_CALL_KEYS: Final = frozenset(
+    (
+        *(*conventions.CALL_KEYS, *conventions.URL_PATH, *conventions.MESSAGE_ID),
+        *(*conventions.CODE_FILE, *conventions.CODE_LINE, *conventions.CODE_FUNCTION),
+    )
+)
+"""They say which calls a request made, and a failure changes that."""
+
+_CALLEE_KEYS: Final = frozenset(
+    key
+    for keys in (*conventions.PEER_KEYS.values(), conventions.HTTP_HOST)
+    for key in keys
+)
+"""On a call, they restate its resource. On a request, a host name may be a tenant's."""
+
+_SECRET: Final = re.compile(conventions.CONFIDENTIAL_WORDS, re.IGNORECASE)
+_SECRET_VALUE: Final = re.compile(
+    rf"(?:{conventions.CONFIDENTIAL_WORDS})=|://[^/]*@", re.IGNORECASE
+)
+"""They match the attributes whose values must not reach summaries and notifications."""
+
+
+class Key(NamedTuple):
+    """An attribute of a service's ``span`` or ``resource``, or a ``flag``."""
+
+    service: str
+    scope: str
+    name: str
+
+
+class Entry(NamedTuple):
+    """A value in a row of a sample. `step` is the name of its span, if it is a span's."""
+
+    row: int
+    step: str
+    value: object
+    origin: Origin
+
+
+class Column(NamedTuple):
+    """The values of a key, and one of the processes that recorded it."""
+
+    entries: set[Entry]
+    origin: Origin
+
+
+class Candidate(NamedTuple):
+    """A condition, with masks of a sample.
+
+    Attributes:
+        has_step: Whether a request has the key on a span like those that have the value.
+        chance: The further evidence that a choice of several values needs.
+        is_of_process: Whether each process has only one value, like its port.
+    """
+
+    key: Key
+    operator: str
+    values: tuple[object, ...]
+    origin: Origin
+    has_value: Array
+    has_key: Array
+    has_step: Array
+    chance: float = 0
+    is_of_process: bool = False
+
+    @property
+    def texts(self) -> tuple[str, ...]:
+        return tuple(e if isinstance(e, str) else literal(e) for e in self.values)
+
+    @property
+    def fact(self) -> Fact:
+        _, scope, name = self.key
+        return fact(
+            "condition",
+            key=name,
+            operator=self.operator,
+            values=self.texts,
+            is_flag=scope == "flag",
+        )
+
+    def conditions(self) -> list[str]:
+        _, scope, name = self.key
+        tests = [
+            f"{self.operator.replace('≥', '>=')} {literal(e)}" for e in self.values
+        ]
+        if scope != "flag":
+            # Unlike a string, a name has no escapes for control characters.
+            escaped = re.sub(r'["\\]', r"\\\g<0>", name)
+            return [
+                of_service(self.origin),
+                any_of(f'{scope}."{escaped}" {e}' for e in tests),
+            ]
+        results = " || ".join(
+            f"event.{key} {e}" for key in conventions.FLAG_RESULT for e in tests
+        )
+        flag = f"event.{conventions.FLAG_KEY} = {literal(name)}"
+        return [of_service(self.origin), flag, f"({results})"]
+
+
+def shared_value(case: Case) -> Iterator[Reason]:
+    """Yield the value that best separates the affected requests from the others."""
+    sample, tested = case.sample, list(candidates(case, case.sample))
+    is_read = case.is_read(sample)
+    requests = sample.requests._replace(operations=_operations(case))
+    requests = Requests(*(each[is_read] for each in requests))
+    # The more values are tried, the likelier it is that one fits by chance.
+    min_evidence = MIN_CONFINEMENT_EVIDENCE + math.log(len(tested) or 1)
+    found = [
+        (each, proof)
+        for each in tested
+        if (
+            proof := confinement(
+                requests,
+                each.has_value[is_read],
+                each.has_step[is_read],
+                min_evidence + each.chance,
+            )
+        )
+        and not _is_incidental(case, each, proof)
+    ]
+    found = [each for each in found if not each[1].is_against_past] or found
+    if not found:
+        return
+    enough = _SIMILAR_EVIDENCE * max(proof.evidence for _, proof in found)
+    best, proof = min(
+        (each for each in found if each[1].evidence >= enough),
+        key=lambda each: (
+            len(each[0].values),
+            _rank(case, each[0]),
+            -each[1].evidence,
+            each[0].key,
+        ),
+    )
+    service, evidence = best.key.service, case.counts(proof)
+    query = _log_query(case, best) or case.query(*best.conditions())
+    if _is_version(best.key):
+        claim = fact("shared_version", versions=best.texts, service=service)
+        cause = service if proof.is_new and service != case.blame.server else ""
+        yield Reason("version", claim, evidence, query, cause=cause)
+    else:
+        where = "" if service == case.blame.server else service
+        kind = "flag" if best.key.scope == "flag" else "attribute"
+        yield Reason(
+            kind,
+            fact("shared_value", condition=best.fact, service=where),
+            evidence,
+            query,
+        )
+
+
+def _operations(case: Case) -> Array:
+    """Return a code for the series and method of each request. Some names omit the method."""
+    rows, keys = case.sample.rows, []
+    for row, spans in zip(rows, case.spans_of(rows), strict=True):
+        own = next((e.attributes for e in spans if e.key == row["request"]), {})
+        keys.append(
+            (row["series"], conventions.first_text(own, *conventions.HTTP_METHOD))
+        )
+    return encode(keys, {})
+
+
+def _is_version(key: Key) -> bool:
+    return key.scope == "resource" and key.name in ORIGIN_KEYS["version"]
+
+
+def is_result(case: Case, key: Key) -> bool:
+    """Return whether the failures of a case would change an attribute themselves."""
+    is_span = key.scope == "span"
+    return (
+        case.is_failure and is_span and bool(re.search(conventions.RESULTS, key.name))
+    )
+
+
+def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool:
+    key = candidate.key
+    if key.scope != "resource":
+        # A failed request has a shorter response, and a new process may have new values.
+        is_added = proof.is_against_past and (
+            bool(case.blame.value) or candidate.is_of_process
+        )
+        is_its_address = key.name in _CALLEE_KEYS and bool(case.blame.value)
+        return is_result(case, key) or is_added or is_its_address
+    # The blame has tested versions and places on all requests instead of a sample.
+    value, server = case.blame.value, case.blame.server
+    is_stated = bool(value) and (
+        server in (key.service, value) or candidate.texts == case.blame.values
+    )
+    is_tested = _is_version(key) and any(
+        each.change and each.series.service == key.service for each in case.alike
+    )
+    return (
+        is_stated
+        or (is_tested and proof.is_against_past)
+        or (proof.is_against_past and not _is_version(key))
+    )
+
+
+def _rank(case: Case, candidate: Candidate) -> tuple[int, bool]:
+    key = candidate.key
+    order = len(_RESOURCE_ORDER) + 1
+    if key.scope == "flag":
+        order = -1
+    elif key.scope == "resource" and key.name in _RESOURCE_ORDER:
+        order = _RESOURCE_ORDER.index(key.name)
+    elif key.scope == "span":
+        order = len(_RESOURCE_ORDER)
+    return order, key.service != case.blame.server
+
+
+def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
+    """Yield the value of each key that is most typical of the affected requests, and large sizes."""
+    is_affected = sample.requests.is_affected
+
+    def mask(entries: Collection[Entry]) -> Array:
+        return np.bincount([e.row for e in entries], minlength=len(is_affected)) > 0
+
+    for key, (entries, origin) in sorted(_columns(case, sample).items()):
+        if len(entries) < MIN_AFFECTED or len({each.value for each in entries}) == 1:
+            continue
+        has_key = mask(entries)
+        if not has_key[is_affected].any():
+            continue
+        values = sorted({each.value for each in entries}, key=repr, reverse=True)
+        codes = {value: code for code, value in enumerate(values)}
+        pairs = np.array(list({(each.row, codes[each.value]) for each in entries}))
+        chosen = [values[code] for code in typical_values(sample.requests, *pairs.T)]
+        processes = {each.origin for each in entries}
+        is_of_process = key.scope == "span" and len({e[2:] for e in entries}) == len(
+            processes
+        )
+        for wanted in dict.fromkeys([(chosen[0],), tuple(sorted(chosen, key=repr))]):
+            own = [each for each in entries if each.value in wanted]
+            # The spans of an error handler have other values than those of any healthy request.
+            steps = {each.step for each in own}
+            masks = mask(own), has_key, mask([e for e in entries if e.step in steps])
+            chance = chance_of(len(wanted), len(values))
+            yield Candidate(key, "=", wanted, origin, *masks, chance, is_of_process)
+        if _is_identifier(key.name, values):
+            continue
+        if (large := _large(entries, is_affected, has_key)) is not None:
+            yield Candidate(key, "≥", large[:1], origin, large[1], has_key, has_key)
+
+
+def _is_identifier(name: str, values: Collection[object]) -> bool:
+    """Return whether the numbers of an attribute name things, so that their order means nothing.
+
+    Their type cannot tell: ids are often integers, and ClickHouse stores sizes as strings.
+    """
+    if re.search(conventions.IDENTIFIERS, name):
+        return True
+    if re.search(conventions.QUANTITIES, name):
+        return False
+    # Codes have a fixed width, which sizes that differ severalfold rarely have.
+    texts = [str(each) for each in values]
+    width = len(texts[0])
+    return width >= _MIN_CODE_DIGITS and all(
+        each.isdigit() and len(each) == width for each in texts
+    )
+
+
+def _large(
+    entries: Collection[Entry], is_affected: Array, has_key: Array
+) -> tuple[float, Array] | None:
+    """Return the size that best separates affected requests, if theirs are far larger."""
+    sizes: Array = np.full(len(has_key), np.nan)
+    for row, _, value, _ in entries:
+        if isinstance(value, int | float) and not isinstance(value, bool):
+            sizes[row] = np.fmax(sizes[row], value)
+    now, others = sizes[is_affected & has_key], sizes[~is_affected & has_key]
+    is_numeric = len(others) and np.isfinite(sizes[has_key]).all()
+    limits, ranks = np.unique(now, return_inverse=True)
+    if (
+        not is_numeric
+        or len(limits) == 1
+        or np.median(now) <= _MIN_SIZE_RATIO * abs(np.median(others))
+    ):
+        return None
+    # A counter, such as a sequence number, is larger in any later requests.
+    if np.corrcoef(ranks, np.arange(len(now)))[0, 1] > _MAX_TREND:
+        return None
+    gains = [np.mean(now >= each) - np.mean(others >= each) for each in limits]
+    limit = float(limits[np.argmax(gains)])
+    return int(limit) if limit.is_integer() else limit, sizes >= limit
+
+
+def _columns(case: Case, sample: Sample) -> dict[Key, Column]:
+    columns: dict[Key, Column] = {}
+    for at, spans in enumerate(case.spans_of(sample.rows)):
+        seen: set[Origin] = set()
+        for span in spans:
+            service = case.timeline.display_names.get(
+                span.origin.service, span.origin.service
+            )
+            step = re.sub(ID_IN_NAME, "", span.name[:MAX_TEXT_CHARS])
+            for scope, name, value in _values(
+                span, has_resource=span.origin not in seen
+            ):
+                key = Key(service, scope, name)
+                column = columns.setdefault(key, Column(set(), span.origin))
+                column.entries.add(
+                    Entry(at, step if scope == "span" else "", value, span.origin)
+                )
+            seen.add(span.origin)
+    return columns
+
+
+def _flag(attributes: Mapping[str, object]) -> tuple[str, str, object] | None:
+    """Return the flag that an event evaluates, the attribute of its result, and that."""
+    flag = conventions.first_text(attributes, conventions.FLAG_KEY)
+    key = next((each for each in conventions.FLAG_RESULT if each in attributes), "")
+    result = plain_value(attributes.get(key))
+    return (flag, key, result) if flag and result is not None else None
+
+
+def _log_query(case: Case, candidate: Candidate) -> Query | None:
+    """Return the search for the evaluations of a flag, if they are log records."""
+    spans = (span for each in case.spans.values() for span in each)
+    for flag in filter(None, (_flag(e) for span in spans for e in span.logged_flags)):
+        name, key, result = flag
+        if candidate.key[1:] == ("flag", name) and result in candidate.values:
+            text = result if isinstance(result, str) else literal(result)
+            tags = attribute_filter({conventions.FLAG_KEY: name, key: text})
+            return Query(
+                "logs", "", candidate.origin.name, parameters=(("attributes", tags),)
+            )
+    return None
+
+
+def _values(
+    span: SpanDetail, *, has_resource: bool
+) -> Iterator[tuple[str, str, object]]:
+    for attributes in (*(each for _, each in span.events), *span.logged_flags):
+        if flag := _flag(attributes):
+            yield "flag", flag[0], flag[2]
+    scopes = {
+        "span": span.attributes,
+        "resource": span.resource if has_resource else {},
+    }
+    for scope, attributes in scopes.items():
+        for name, recorded in attributes.items():
+            is_wanted = _may_explain(name) and (
+                span.is_request or name not in _CALLEE_KEYS
+            )
+            value = plain_value(recorded) if is_wanted else None
+            is_route = (
+                isinstance(value, str) and value.startswith("/") and value in span.name
+            )
+            if value is not None and not (is_route or _SECRET_VALUE.search(str(value))):
+                yield scope, name, value
+
+
+@memoise(max_bytes=10**6)
+def _may_explain(key: str) -> bool:
+    return conventions.is_descriptive(key) and not (
+        key in _CALL_KEYS or _SECRET.search(key)
+    )
+
+
+def plain_value(value: object) -> object:
+    """Return a short string, a number or a boolean, or None for any other value."""
+    # Headers are arrays, nearly always of one element.
+    if isinstance(value, tuple) and len(value) == 1:
+        [value] = value
+    if isinstance(value, str):
+        return value if 0 < len(value) <= _MAX_VALUE_CHARS else None
+    return value if isinstance(value, int | float) and math.isfinite(value) else None

@@ -1,0 +1,79 @@
+"""The evidence by which the search chose a version, a place or a cache."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
+from zerostate.trace_analysis.incidents.measure.timeline import field_of
+from zerostate.trace_analysis.incidents.reasons.case import Case, literal
+from zerostate.trace_analysis.incidents.wording.facts import fact
+
+
+def blamed_value(case: Case) -> Iterator[Reason]:
+    _, server, mechanism, values, proof = case.blame
+    if mechanism is Mechanism.CACHE_MISSES and proof:
+        yield Reason(
+            mechanism,
+            fact("cache_misses", cache=server, resource=case.main.series.resource),
+            fact(
+                "misses",
+                **proof.counts,
+                operation=case.main.series.operation,
+                is_sampled=case.main.rows["weight"].max() > 1,
+            ),
+            case.query(),
+        )
+    elif mechanism is Mechanism.NAME_RESOLUTION:
+        failed = [each for each in case.distinct if each.rows["failed"].any()]
+        addresses = {each.series.server for each in failed}
+        # A row represents all calls of one request to one address, however many failed.
+        rows = np.concatenate([case.timeline.rows[:0], *(e.rows for e in failed)])
+        pattern = literal(f"(?s).*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
+        yield Reason(
+            mechanism,
+            fact("unresolved", count=len(addresses)),
+            fact(
+                "in_requests",
+                count=len(np.unique(rows["request"])),
+                is_sampled=rows["weight"].max(initial=1) > 1,
+                services=tuple(sorted({each.series.service for each in failed})),
+            ),
+            Query(
+                "traces",
+                f"{{ statusMessage =~ {pattern} || span.error.type =~ {pattern} }}",
+            ),
+        )
+    elif values and (mechanism is Mechanism.DEPLOYMENT or mechanism in PLACES):
+        name = "version" if mechanism is Mechanism.DEPLOYMENT else str(mechanism)
+        tests = (
+            f"resource.{key} = {literal(each)}"
+            for key in ORIGIN_KEYS[name]
+            for each in values
+        )
+        yield Reason(
+            name,
+            fact("served_by", place=case.blame.place),
+            case.counts(proof or _of_all(case, name), is_sample=False),
+            case.query(f"({' || '.join(tests)})"),
+            is_stated=True,
+        )
+
+
+def _of_all(case: Case, field: str) -> Confinement:
+    """Count the requests of all symptoms, which span several services."""
+    timeline, values = case.timeline, case.blame.values
+    hits = size = other_hits = others = 0
+    for each in case.distinct:
+        rows = timeline.during(each.code, *each.rows["start_s"][[0, -1]])
+        sides = (field_of(timeline, field, rows[side]) for side in ("origin", "callee"))
+        is_there = np.logical_or(*(np.isin(side, values) for side in sides))
+        is_affected = np.isin(rows["span"], each.rows["span"])
+        hits += int(is_there[is_affected].sum())
+        other_hits += int(is_there[~is_affected].sum())
+        size, others = size + int(is_affected.sum()), others + int((~is_affected).sum())
+    return Confinement(hits, size, other_hits, others, 0, is_new=False)

@@ -1,0 +1,83 @@
+"""The long call behind which the other calls to a dependency waited, such as a migration."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.mechanisms import rows_of
+from zerostate.trace_analysis.incidents.reasons.case import Case, of_service
+from zerostate.trace_analysis.incidents.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    ONSET_S,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.facts import fact
+
+_RELEASE_S: Final = 0.5
+"""The waiting calls end within this time of the one that held them up."""
+
+
+def blocking_call(case: Case) -> Iterator[Reason]:
+    series, timeline = case.main.series, case.timeline
+    if (series.signal, case.main.effect) != (Signal.CALL, Effect.SLOW):
+        return
+    start_s = case.periods.during_s[0]
+    waiting = np.concatenate(
+        [each.rows for each in case.distinct if each.series.signal is Signal.CALL]
+    )
+    ends_s = waiting["start_s"] + waiting["time_s"]
+    min_count = max(MIN_AFFECTED, CERTAIN_SHARE * len(waiting))
+    calls = rows_of(
+        timeline,
+        series,
+        start_s - ONSET_S,
+        start_s,
+        server=series.server,
+        signal=Signal.CALL,
+    )
+    # A statement that others wait for is not one that is routinely made.
+    earlier = rows_of(
+        timeline,
+        series,
+        case.periods.before_s[0],
+        start_s - ONSET_S,
+        server=series.server,
+    )
+    usual = {
+        timeline.labels[code].text for code in np.unique(earlier["label"]).tolist()
+    }
+    calls, sorted_s = calls[calls["calls"] == 1], np.sort(ends_s)
+    firsts, lasts = (
+        np.searchsorted(sorted_s, calls["start_s"] + calls["time_s"] + offset_s)
+        for offset_s in (-_RELEASE_S, _RELEASE_S)
+    )
+    for call in calls[lasts - firsts >= min_count]:
+        text = timeline.labels[call["label"]].text
+        if not earlier.size or text in usual:
+            continue
+        is_released = np.abs(ends_s - call["start_s"] - call["time_s"]) <= _RELEASE_S
+        is_other = np.array([each.text != text for each in timeline.labels])
+        count = int((is_released & is_other[waiting["label"]]).sum())
+        if count >= min_count:
+            origin, time_s = timeline.origins[call["origin"]], float(call["time_s"])
+            proof = fact(
+                "released_calls",
+                time_s=time_s,
+                hits=count,
+                size=len(waiting),
+                is_sampled=waiting["weight"].max() > 1,
+            )
+            yield Reason(
+                "blocker",
+                fact("blocker", step=text, service=origin.service),
+                proof,
+                Query(
+                    "traces",
+                    f"{{ {of_service(origin)} && duration >= {int(time_s * 990)}ms }}",
+                ),
+            )
+            return

@@ -1,0 +1,297 @@
+"""What the sources of evidence examine: affected and healthy requests, and their telemetry."""
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.conventions import SDK_LOGGERS
+from zerostate.trace_analysis.incidents.blame import Blame
+from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.detector.records import Query
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.reasons.samples import (
+    Sample,
+    load_sample,
+    longest_sample,
+    sample_of,
+)
+from zerostate.trace_analysis.incidents.saturation import Meters, Periods
+from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S, STEP_S
+from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
+from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+
+_MAX_ORIGINS: Final = 50
+_MAX_ALTERNATIVES: Final = 10
+"""More conditions would make the URL of a query too long."""
+
+_UNTIMED: Final = (*FAILURES, Effect.SILENT)
+
+
+class SpanDetail(NamedTuple):
+    """A span with its attributes. `key` and `parent` are results of `span_keys`."""
+
+    key: int
+    parent: int
+    name: str
+    origin: Origin
+    failed: bool
+    attributes: Mapping[str, object]
+    resource: Mapping[str, object]
+    events: Sequence[tuple[str, Mapping[str, object]]]
+    logged_flags: Sequence[Mapping[str, object]] = ()
+    is_request: bool = False
+
+
+class LogChange(NamedTuple):
+    """The records of a service that have one template and type of exception.
+
+    Attributes:
+        example: The message of the first record of the fault, or else of an earlier one.
+        words: Search terms that match the records.
+        times_s: The times of the records of the fault, from shortly before its start.
+        traces: The last 64 bits of the trace id of each record of the fault, or 0.
+        rates: The records per second, during the fault and before.
+        usual: The number of earlier records.
+        exception: The type, the message and the stack trace of the example, if it has any.
+        is_event: Whether they are Kubernetes events.
+        scope: The name of the example's logger.
+        is_partial: Whether there were too many records to read all of the fault's, and all
+            earlier ones.
+        parameters: The conditions of the search, besides `words`, that the fault's records meet.
+    """
+
+    service: str
+    template: str
+    example: str
+    words: Sequence[str]
+    is_warning: bool
+    times_s: Sequence[float]
+    traces: Sequence[int]
+    rates: tuple[float, float]
+    usual: int
+    evidence: float
+    exception: tuple[str, ...] = ()
+    is_event: bool = False
+    scope: str = ""
+    is_partial: tuple[bool, bool] = (False, False)
+    parameters: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        return self.template, *self.exception[:1]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Case:
+    """The symptoms of one resource. `spans` and `logs` are read for its `traces` and `origins`.
+
+    Attributes:
+        blame: The symptom that stands for the others, with its cause.
+        spans: The spans of each trace, by the last 64 bits of its id.
+    """
+
+    timeline: Timeline
+    blame: Blame
+    symptoms: Sequence[Symptom]
+    periods: Periods
+    meters: Meters
+    spans: Mapping[int, Sequence[SpanDetail]] = field(default_factory=dict)
+    logs: Sequence[LogChange] = ()
+
+    @property
+    def main(self) -> Symptom:
+        return self.blame.symptom
+
+    @property
+    def service(self) -> str:
+        """The blamed service, or else the one that waited for the blamed dependency."""
+        server = self.blame.server
+        return server if server in self.timeline.services else self.main.series.service
+
+    @property
+    def is_failure(self) -> bool:
+        return self.main.effect in FAILURES
+
+    @cached_property
+    def distinct(self) -> list[Symptom]:
+        """The symptoms without repetitions, which arise if a series and its pool both change."""
+        by_size = sorted(self.symptoms, key=lambda each: len(each.rows))
+        return list({(each.code, each.effect): each for each in by_size}.values())
+
+    @cached_property
+    def alike(self) -> list[Symptom]:
+        """The symptoms that are failures if the main one is, or else slowdowns."""
+        return [
+            each
+            for each in self.symptoms
+            if (each.effect in FAILURES) is self.is_failure
+            and each.effect is not Effect.SILENT
+        ]
+
+    @cached_property
+    def sample(self) -> Sample:
+        return sample_of(self.timeline, self.alike)
+
+    @cached_property
+    def load(self) -> Sample:
+        """The requests to the resource during the fault and before, if their rate has risen."""
+        return load_sample(self.timeline, self.main, self.periods)
+
+    @cached_property
+    def longest(self) -> Sample:
+        """The longest requests of a service that was busy, and earlier ones."""
+        return longest_sample(self.timeline, self.service, self.periods)
+
+    @cached_property
+    def served_by(self) -> Array:
+        """For each affected request, the origin of the blamed service's side, or else -1."""
+        server, parts = self.blame.server, [np.empty(0, int)]
+        for each in self.symptoms:
+            is_callee = each.series.service != server == each.series.server
+            is_callee &= each.series.signal in (Signal.TRANSIT, Signal.QUEUE)
+            parts.append(each.rows["callee" if is_callee else "origin"])
+        codes = np.concatenate(parts)
+        if codes.max(initial=-1) < 0:
+            # Calls without a response do not show which process they were sent to.
+            start_s, end_s = self.periods.during_s
+            rows = self.timeline.served({server}, start_s - AFTERMATH_S, end_s)
+            lead_s, lag_s = np.minimum((STEP_S, QUIET_S), (end_s - start_s) / 3)
+            times_s = rows["start_s"]
+            is_during = (times_s > start_s + lead_s) & (times_s < end_s - lag_s)
+            has_stopped = ~np.isin(rows["origin"], rows["origin"][is_during])
+            return np.asarray(rows["origin"][has_stopped | ~has_stopped.any()])
+        return codes
+
+    @cached_property
+    def origins(self) -> list[Origin]:
+        """The processes whose logs may explain the fault, the most affected first."""
+        codes = np.append(
+            self.served_by, self.main.rows["origin"] if self.is_failure else []
+        )
+        counts = np.bincount(codes[codes >= 0].astype(int))
+        order = np.argsort(-counts, kind="stable")[: np.count_nonzero(counts)]
+        found = [self.timeline.origins[code] for code in order.tolist()]
+        return sorted(found, key=lambda each: each.service != self.blame.server)[
+            :_MAX_ORIGINS
+        ]
+
+    def with_telemetry(
+        self, spans: Mapping[int, Sequence[SpanDetail]], logs: Sequence[LogChange]
+    ) -> "Case":
+        logs = [e for e in logs if not re.match(SDK_LOGGERS, e.scope)]
+        return replace(self, spans=spans, logs=logs)
+
+    def traces(self) -> list[bytes]:
+        """Return the ids of the traces to read, the most important first."""
+        rows = np.concatenate([self.sample.rows, self.load.rows, self.longest.rows])
+        rows = rows[np.argsort(rows["trace_low"], kind="stable")]
+        pairs = zip(
+            rows["trace_high"].tolist(), rows["trace_low"].tolist(), strict=True
+        )
+        return list(
+            dict.fromkeys(high.to_bytes(8) + low.to_bytes(8) for high, low in pairs)
+        )
+
+    def spans_of(self, rows: Array) -> Iterator[Sequence[SpanDetail]]:
+        """Yield the trace of each row, which is empty if it was not read."""
+        return (self.spans.get(low, ()) for low in rows["trace_low"].tolist())
+
+    def is_read(self, sample: Sample) -> Array:
+        return np.array([bool(each) for each in self.spans_of(sample.rows)], bool)
+
+    def is_sampled(self, is_counted: Array) -> bool:
+        """Return whether only some of such requests of the `sample` were recorded and read."""
+        rows, requests = self.sample
+        is_partial = (rows["weight"] > 1) | (requests.weights > 1)
+        is_partial |= ~self.is_read(self.sample)
+        return bool(is_partial[is_counted].any())
+
+    def counts(self, found: Confinement, *, is_sample: bool = True) -> Fact:
+        requests = self.sample.requests
+        is_other = ~requests.is_affected & (
+            requests.is_earlier == found.is_against_past
+        )
+        is_past = self.periods.before_s[1] <= self.periods.during_s[0]
+        return fact(
+            "contrast",
+            **found.counts,
+            is_failure=self.is_failure,
+            is_sampled=is_sample and self.is_sampled(requests.is_affected),
+            are_others_sampled=is_sample and self.is_sampled(is_other),
+            is_against_past=found.is_against_past and is_past,
+        )
+
+    def of_failed(self, hits: int, size: int, noun: str = "requests") -> Fact:
+        is_sampled = self.is_sampled(self.sample.requests.is_affected)
+        return fact(
+            "of_failed",
+            hits=hits,
+            size=size,
+            noun=noun,
+            is_rejected=self.main.effect is Effect.REJECTING,
+            is_sampled=is_sampled,
+        )
+
+    def query(self, *conditions: str) -> Query:
+        """Return the search for the affected traces that have a span with the conditions."""
+        own = any_of(map(self._condition, [self.main, *self.alike]))
+        filters = [own, " && ".join(conditions)] if conditions else [own]
+        return Query("traces", " && ".join(f"{{ {each} }}" for each in filters))
+
+    def log_query(self, change: LogChange) -> Query:
+        # Logs are searched by plain name.
+        names = {each.service: each.name for each in self.origins}
+        service = "" if change.is_event else names.get(change.service, change.service)
+        return Query(
+            "logs", " ".join(change.words), service, parameters=change.parameters
+        )
+
+    def _condition(self, symptom: Symptom) -> str:
+        service = of_service(self.timeline.origins[symptom.rows["origin"][0]])
+        if symptom.effect is Effect.FAILING:
+            return f"{service} && status = error"
+        if symptom.series.signal is Signal.QUEUE or symptom.effect in _UNTIMED:
+            return service
+        times_s = (
+            each.rows["request_time_s"].min()
+            for each in (symptom, *self.alike)
+            if each.series.service == symptom.series.service
+        )
+        # Times have only 7 digits, and may have been rounded up.
+        return f"{service} && duration >= {int(float(min(times_s)) * 999.999)}ms"
+
+
+def literal(value: object) -> str:
+    """Return a string, a number or a boolean in TraceQL."""
+    return json.dumps(value, ensure_ascii=False)
+
+
+def pattern_of(template: str, suffix: str = "") -> str:
+    """Return a TraceQL pattern for a name or a path in which ``?`` may stand for an id."""
+    return literal("[^/]+".join(map(re.escape, template.split("?"))) + suffix)
+
+
+def any_of(conditions: Iterable[str]) -> str:
+    distinct = list(dict.fromkeys(conditions))[:_MAX_ALTERNATIVES]
+    return f"({' || '.join(distinct)})" if len(distinct) > 1 else distinct[0]
+
+
+def of_service(origin: Origin) -> str:
+    conditions = [f"resource.service.name = {literal(origin.name)}"]
+    if origin.namespace:
+        conditions.append(f"resource.service.namespace = {literal(origin.namespace)}")
+    if origin.environment:
+        name = literal(origin.environment)
+        conditions.append(
+            f"(resource.deployment.environment.name = {name}"
+            f" || resource.deployment.environment = {name})"
+        )
+    return " && ".join(conditions)

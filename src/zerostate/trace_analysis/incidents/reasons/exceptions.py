@@ -1,0 +1,150 @@
+"""The root exception of the failed requests."""
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    message_key,
+    normalise_message,
+    root_cause,
+)
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
+from zerostate.trace_analysis.incidents.symptoms import label_of
+from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE, MIN_AFFECTED
+from zerostate.trace_analysis.incidents.wording.facts import fact, shorten_error
+
+_HEADING: Final = re.compile(r":$|^\d+ (?:\w+ )?errors?\b")
+_MAX_LINES: Final = 3
+_MAX_DEPTH: Final = 64
+MAX_MESSAGE_CHARS: Final = 500
+
+_MIN_SECOND_SHARE: Final = 0.2
+"""An exception with this share of the failures is a fault of its own, rather than noise."""
+
+
+def exception_text(fields: Sequence[str]) -> str:
+    """Describe the root cause, given the values of `conventions.EXCEPTION`."""
+    root = root_cause(*fields)
+    # The package takes the room that the message needs, and a numeric type says nothing.
+    kind = "" if root.type.isdigit() else root.type.rpartition(".")[2]
+    message, *details = root.message.strip().split("\n")[:_MAX_LINES]
+    # Further lines, and their brackets above all, tend to quote the data of the request.
+    if _HEADING.search(message):
+        message = " ".join([message, *(e.partition(" [")[0].strip() for e in details)])
+    return shorten_error(": ".join(filter(None, (kind, message))), MAX_MESSAGE_CHARS)
+
+
+def is_response(error: str) -> bool:
+    return bool(re.match(conventions.RESPONSE_EXCEPTIONS, error))
+
+
+def root_exception(case: Case) -> Iterator[Reason]:
+    if case.is_failure:
+        found = filter(None, (_of_spans(case), _of_logs(case)))
+        yield from sorted(found, key=lambda each: is_response(each.value("error")))[:1]
+
+
+def _of_spans(case: Case) -> Reason | None:
+    rows, counts = case.sample.affected, Counter[str]()
+    examples: dict[str, Sequence[str]] = {}
+    read = 0
+    for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True):
+        read += 1 if spans else 0
+        if found := _nearest(spans, key):
+            counts[template := normalise_message(exception_text(found))] += 1
+            examples.setdefault(template, found)
+    healthy = [set(_templates(e)) for e in case.spans_of(case.sample.healthy) if e]
+
+    def explains(template: str, share: float) -> bool:
+        count, usual = counts[template], sum(template in each for each in healthy)
+        # An exception that healthy requests handle as often is not why these failed.
+        is_rare = usual * read <= count * len(healthy) / 2
+        return bool(template) and is_rare and count >= max(MIN_AFFECTED, share * read)
+
+    first, second, *_ = *(each for each, _ in counts.most_common(2)), "", ""
+    if not explains(first, CERTAIN_SHARE):
+        return None
+    proof = case.of_failed(counts[first], read)
+    if explains(second, _MIN_SECOND_SHARE):
+        error = exception_text(examples[second])
+        proof = fact("second_exception", proof=proof, hits=counts[second], error=error)
+    kind, *_ = fields = examples[first]
+    conditions = [f"event.{conventions.EXCEPTION[0]} = {literal(kind)}"] if kind else []
+    claim = fact("exception", error=exception_text(fields))
+    return Reason("exception", claim, proof, case.query(*conditions))
+
+
+def _of_logs(case: Case) -> Reason | None:
+    """Frameworks that turn an exception into a response often only log it."""
+    failed = {low for each in case.alike for low in each.rows["trace_low"].tolist()}
+    status = label_of(case.timeline.labels, case.main.rows).error
+    # Without a trace id, a record is weaker evidence than any message of the spans.
+    is_explained = case.main.is_unanswered or (
+        message_key(status) and not is_response(status)
+    )
+    by_error = defaultdict(list)
+    for each in case.logs:
+        is_own = any(each.traces) and not failed.isdisjoint(each.traces)
+        is_new = not (any(each.traces) or each.usual or is_explained)
+        if any(each.exception) and each.traces and (is_own or is_new):
+            by_error[normalise_message(exception_text(each.exception))].append(each)
+    own = max(
+        by_error.values(), key=lambda own: sum(len(e.traces) for e in own), default=[]
+    )
+    traces = [low for each in own for low in each.traces]
+    hits = sum(low in failed for low in traces)
+    covered = len(failed.intersection(traces)) if hits else len(traces)
+    if covered < max(MIN_AFFECTED, CERTAIN_SHARE * max(len(failed), len(set(traces)))):
+        return None
+    claim = fact("exception", error=exception_text(own[0].exception))
+    proof = fact(
+        "records",
+        count=len(traces),
+        hits=hits,
+        usual=sum(each.usual for each in own),
+        is_minimum=own[0].is_partial[0],
+        is_recent=own[0].is_partial[1],
+    )
+    words = [word for word in own[0].words if all(word in each.words for each in own)]
+    return Reason(
+        "exception", claim, proof, case.log_query(own[0]._replace(words=words))
+    )
+
+
+def _exceptions(span: SpanDetail) -> Iterator[list[str]]:
+    for _, attributes in span.events:
+        fields = [
+            conventions.first_text(attributes, key) for key in conventions.EXCEPTION
+        ]
+        if any(fields):
+            yield fields
+
+
+def _templates(spans: Sequence[SpanDetail]) -> Iterator[str]:
+    return (normalise_message(exception_text(e)) for s in spans for e in _exceptions(s))
+
+
+def _nearest(spans: Sequence[SpanDetail], key: int) -> list[str] | None:
+    """Return the last exception of a span, or of its nearest failed relative in its process."""
+    by_key = {each.key: each for each in spans}
+    if (origin := by_key.get(key)) is None:
+        return None
+    relatives, span = [origin], origin
+    own = [each for each in spans if each.origin == origin.origin]
+    for _ in range(_MAX_DEPTH):
+        children = [each for each in own if each.parent == span.key and each.failed]
+        if not children:
+            break
+        relatives.insert(0, span := children[-1])
+    span = origin
+    for _ in range(_MAX_DEPTH):
+        if (
+            parent := by_key.get(span.parent)
+        ) is None or parent.origin != origin.origin:
+            break
+        relatives.append(span := parent)
+    return next((found[-1] for e in relatives if (found := list(_exceptions(e)))), None)

@@ -1,0 +1,173 @@
+"""The log messages that came with a fault, and an operator's action just before it."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    message_key,
+    normalise_message,
+)
+from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.detector.records import Change, Query, Reason
+from zerostate.trace_analysis.incidents.reasons.case import Case, LogChange
+from zerostate.trace_analysis.incidents.reasons.exceptions import (
+    MAX_MESSAGE_CHARS,
+    exception_text,
+)
+from zerostate.trace_analysis.incidents.selectors import attribute_filter
+from zerostate.trace_analysis.incidents.symptoms import label_of
+from zerostate.trace_analysis.incidents.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    MIN_PERIOD_EVIDENCE,
+    ONSET_S,
+)
+from zerostate.trace_analysis.incidents.wording.facts import fact, shorten_error
+
+_MIN_RATE_RATIO: Final = 10
+_MIN_TRACED_SHARE: Final = 0.8
+_MAX_WORDS: Final = 6
+_WORD: Final = re.compile(r"[^\W\d]{3,}")
+
+
+_CLOCK_SKEW_S: Final = 2
+
+
+def search_words(template: str, body: str = "") -> list[str]:
+    """Return the words of a template, except for those that the `body` of a record escapes."""
+    words = _WORD.findall(template)
+    return [each for each in words if not body or each in body][:_MAX_WORDS]
+
+
+def is_new_action(change: LogChange) -> bool:
+    """Return whether records report a reload or the like, and none that was read is earlier."""
+    return not (change.usual or any(change.traces)) and bool(
+        re.search(conventions.OPERATOR_ACTIONS, change.example)
+    )
+
+
+def operator_action(case: Case) -> Iterator[Reason]:
+    """Yield a reload or the like that was not logged before, and with which the fault began."""
+    start_s = case.periods.during_s[0]
+    # A new process also loads its configuration.
+    if case.blame.mechanism is Mechanism.DEPLOYMENT:
+        return
+    for each in case.logs:
+        lead_s = start_s - min(each.times_s, default=0)
+        is_first = is_new_action(each) and not each.is_partial[1]
+        if is_first and -_CLOCK_SKEW_S <= lead_s <= ONSET_S:
+            yield Reason(
+                "action",
+                fact(
+                    "log",
+                    service=each.service,
+                    message=shorten_error(each.example, MAX_MESSAGE_CHARS),
+                ),
+                fact("at_onset", lead_s=round(lead_s) if lead_s >= 1 else 0),
+                case.log_query(each),
+            )
+            return
+
+
+def logged_exception(
+    change: Change, exceptions: Sequence[Sequence[str]], name: str
+) -> Iterator[Reason]:
+    """Yield the root exception of the first records of a change of `Signal.LOG`.
+
+    `name` is that of its service without the namespace, by which logs are searched.
+    """
+    series, period_s = change.track.series, (change.start_s, change.progress.last_s + 1)
+    namespace = series.service.removesuffix(name).removesuffix("/")
+    attributes = attribute_filter({"service.namespace": namespace} if namespace else {})
+    parameters = (
+        ("environment", series.environment),
+        ("severity", "error"),
+        ("attributes", attributes),
+    )
+    texts = [exception_text(each) for each in exceptions if any(each)]
+    for template, count in Counter(map(normalise_message, texts)).most_common(1):
+        if template and count >= CERTAIN_SHARE * len(exceptions):
+            text = next(each for each in texts if normalise_message(each) == template)
+            yield Reason(
+                "exception",
+                fact("exception", error=text),
+                fact("of_records", hits=count, size=len(exceptions)),
+                Query(
+                    "logs",
+                    " ".join(search_words(series.operation)),
+                    name,
+                    period_s,
+                    parameters,
+                ),
+            )
+
+
+def new_message(case: Case) -> Iterator[Reason]:
+    """Yield the new record that the affected requests write, or else a new warning."""
+    affected = np.concatenate([each.rows["trace_low"] for each in case.symptoms])
+    error = message_key(label_of(case.timeline.labels, case.main.rows).error)
+    is_unanswered = case.main.is_unanswered
+    found = []
+    for each in case.logs:
+        traces = np.array([trace for trace in each.traces if trace], np.uint64)
+        hits = int(np.isin(traces, affected).sum())
+        is_new = each.rates[0] >= _MIN_RATE_RATIO * each.rates[1]
+        if each.is_event:
+            is_related = each.is_warning and not each.usual
+        elif len(traces):
+            # Other requests do not write it, and it is no rarity among the affected ones.
+            covered = np.count_nonzero(case.main.rows["start_s"] <= max(each.times_s))
+            is_related = hits >= max(
+                _MIN_TRACED_SHARE * len(traces), CERTAIN_SHARE * covered
+            )
+        else:
+            is_related = each.is_warning
+        is_callers = each.service != case.blame.server and not each.is_event
+        # A service that does not respond logs the exception that ends it outside of requests.
+        is_fatal = any(each.exception) and is_unanswered and not is_callers
+        is_fatal = is_fatal and not (len(traces) or each.usual)
+        is_proven = each.is_event or (
+            len(each.traces) >= MIN_AFFECTED
+            and (is_fatal or each.evidence >= MIN_PERIOD_EVIDENCE)
+        )
+        # A record of the failure itself adds nothing to its exception, nor does a caller's.
+        is_echo = case.is_failure and (
+            (any(each.exception) and not is_fatal)
+            or (bool(error) and (is_callers or error in each.template))
+        )
+        if each.traces and is_new and is_related and is_proven and not is_echo:
+            found.append((each, hits))
+    if found:
+        best, hits = max(
+            found,
+            key=lambda e: (
+                e[0].is_event,
+                e[0].service == case.blame.server,
+                e[0].is_warning,
+                e[0].evidence,
+            ),
+        )
+        has_thrown = is_unanswered and any(best.exception)
+        yield Reason(
+            "log",
+            fact(
+                "log",
+                service="" if best.is_event else best.service,
+                message=shorten_error(best.example, MAX_MESSAGE_CHARS),
+                error=exception_text(best.exception) if has_thrown else "",
+            ),
+            fact(
+                "records",
+                count=len(best.traces),
+                hits=hits,
+                usual=best.usual,
+                is_minimum=best.is_partial[0],
+                is_recent=best.is_partial[1],
+            ),
+            case.log_query(best),
+        )

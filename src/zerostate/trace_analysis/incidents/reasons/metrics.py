@@ -1,0 +1,104 @@
+"""The resources that were saturated where the affected requests were served."""
+
+import math
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.blame import Mechanism, saturations
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.saturation import STALLING, Saturation, host_of
+from zerostate.trace_analysis.incidents.selectors import attribute_filter
+from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, NOTICEABLE_S
+from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
+from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+from zerostate.trace_analysis.metric_conventions import Unit
+
+_MAX_STEPS: Final = 1_000
+"""The steps of a chart, with a margin to the limit of its route."""
+
+
+def saturated_resources(case: Case) -> Iterator[Reason]:
+    server, timeline = case.blame.server, case.timeline
+    instance = ""
+    if server in timeline.services:
+        is_own = np.array([*(e.service == server for e in timeline.origins), False])
+        origins = case.served_by[is_own[case.served_by]]
+        found = saturations(timeline, case.meters, origins, case.periods)
+        instance = _only_instance(case, origins)
+    elif case.blame.mechanism is Mechanism.ZONE:
+        return
+    else:
+        # The callers of a slow dependency saturate too, so only its own host counts.
+        host = Origin.of("", {})._replace(host=host_of(server))
+        found = case.meters.saturations({host: 1}, (), case.periods)
+    # A lack of CPU time makes requests slow, and fails them only through timeouts.
+    has_delay = any(
+        each.effect is Effect.HANGING
+        or (
+            each.effect in FAILURES
+            and median(each.rows["request_time_s"]) >= 10 * NOTICEABLE_S
+        )
+        or each.effect in (Effect.SLOW, Effect.MORE_CALLS)
+        for each in case.symptoms
+    )
+    resources = {each.meter.resource for each in found}
+    for each in found:
+        resource = each.meter.resource
+        # Collections and a blocked event loop also use up the CPU, and the host's with it.
+        is_implied = resource in STALLING and not resources.isdisjoint(
+            STALLING[: STALLING.index(resource)]
+        )
+        if (has_delay or resource not in STALLING) and not is_implied:
+            owner = fact("owner", name=server, instance=instance)
+            if each.meter.is_of_host:
+                owner = fact("place", kind="host", names=(each.curve.owner.host,))
+            claim = fact(f"saturated_{resource}", owner=owner)
+            yield Reason(resource, claim, _proof(each), _query(case, each))
+
+
+def _only_instance(case: Case, origins: Array) -> str:
+    """Name the instance of the origins if it is one of several, and not yet named."""
+    served = case.timeline.served({case.blame.server}, *case.periods.during_s)
+    own, serving = (
+        {case.timeline.origins[code].instance for code in np.unique(each).tolist()}
+        for each in (origins, served["origin"])
+    )
+    if case.blame.value or len(own) != 1 or "" in own or serving <= own:
+        return ""
+    return str(min(own))
+
+
+def _proof(saturation: Saturation) -> Fact:
+    meter, curve, before, during = saturation
+    if meter.unit is Unit.INCREASE:
+        return fact("increase", metric=curve.name, count=during)
+    unit = f"in_{meter.unit.name.lower()}"
+    usual = None if before is None else fact(unit, value=before)
+    return fact("level", label=meter.label, value=fact(unit, value=during), usual=usual)
+
+
+def _query(case: Case, saturation: Saturation) -> Query:
+    meter, curve, _, _ = saturation
+    service, kind, attributes, group_by = curve.source
+    statistic = "sum"
+    if kind == "counter":
+        statistic = "increase" if meter.unit is Unit.INCREASE else "rate"
+    elif meter.is_part and not group_by:
+        statistic = "avg"
+    # With two steps per export, one of them has the value of that export alone.
+    interval_s = median(np.diff(curve.times_s)) if len(curve.times_s) > 1 else 0
+    start_s, end_s = case.periods.during_s
+    shortest_s = math.ceil((end_s - start_s + BASELINE_S) / _MAX_STEPS)
+    parameters = (
+        ("attributes", attribute_filter(attributes)),
+        ("groupBy", group_by),
+        ("step", f"{max(shortest_s, round(interval_s) // 2)}s"),
+    )
+    return Query(
+        "metrics", curve.name, service, parameters=parameters, statistic=statistic
+    )

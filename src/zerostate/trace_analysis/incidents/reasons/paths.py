@@ -1,0 +1,71 @@
+"""The path of the requests that only a proxy recorded, because their server never finished."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.contrast import MIN_CONFINEMENT_EVIDENCE
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import MAX_TEXT_CHARS, Array
+from zerostate.trace_analysis.incidents.measure.statistics import evidence
+from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, pattern_of
+from zerostate.trace_analysis.incidents.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    MIN_RISK_RATIO,
+)
+from zerostate.trace_analysis.incidents.wording.facts import fact
+
+_WORDS: Final = re.compile(
+    r"[a-z_.-]{0,30}(?:[A-Z][a-z]{2,12}){0,3}(?:(?<=[a-z])[0-9]{1,2})?"
+)
+"""Any other segment of a path may be an id or a token."""
+
+
+def unfinished_path(case: Case) -> Iterator[Reason]:
+    rows, series = case.sample.affected, case.main.series
+    if series.signal not in (Signal.TRANSIT, Signal.OWN):
+        return
+    # The requests that merely queued behind them were served in the end.
+    now, healthy = _paths(case, rows, is_lost=True), _paths(case, case.sample.healthy)
+    for path, hits in now.most_common(1):
+        counts = hits, now.total(), healthy[path], healthy.total()
+        if (
+            path
+            and hits >= max(MIN_AFFECTED, CERTAIN_SHARE * now.total())
+            and hits * healthy.total() >= MIN_RISK_RATIO * healthy[path] * now.total()
+            and evidence(*counts) >= MIN_CONFINEMENT_EVIDENCE
+        ):
+            pattern = pattern_of(path, suffix=r"(\?.*)?")
+            yield Reason(
+                "path",
+                fact("path", path=path),
+                fact(
+                    "of_unanswered",
+                    hits=hits,
+                    size=now.total(),
+                    service=series.service,
+                    is_sampled=case.is_sampled(case.sample.requests.is_affected),
+                ),
+                case.query(
+                    any_of(f"span.{key} =~ {pattern}" for key in conventions.URL_PATH)
+                ),
+            )
+
+
+def _paths(case: Case, rows: Array, *, is_lost: bool = False) -> Counter[str]:
+    """Count the paths without their ids. It is empty where the span's name has a route."""
+    paths = Counter[str]()
+    for key, spans in zip(rows["request"].tolist(), case.spans_of(rows), strict=True):
+        requests = [each for each in spans if each.is_request]
+        for span in requests[-1:] if is_lost else requests:
+            if span.key == key:
+                target = conventions.first_text(span.attributes, *conventions.URL_PATH)
+                parts = target[:MAX_TEXT_CHARS].partition("?")[0].split("/")
+                path = "/".join(e if _WORDS.fullmatch(e) else "?" for e in parts)
+                has_route = "/" in span.name.rstrip("/*")
+                paths["" if has_route else path] += 1
+    return paths

@@ -1,0 +1,62 @@
+"""A message that fails on every delivery, and so blocks those behind it."""
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
+from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
+from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.incidents.wording.facts import fact
+
+_MIN_DELIVERIES: Final = 5
+"""A few redeliveries are normal."""
+
+_KEYS: Final = (*conventions.PARTITION, *conventions.OFFSET, *conventions.MESSAGE_ID)
+
+
+def poison_message(case: Case) -> Iterator[Reason]:
+    if not case.is_failure:
+        return
+    # Deliveries of one message may share its trace.
+    failed = {key for each in case.symptoms for key in each.rows["request"].tolist()}
+    spans = [
+        s for own in case.spans_of(case.sample.affected) for s in own if s.key in failed
+    ]
+    messages = Counter(map(_identity, spans))
+    # Some producers give all messages the same id.
+    healthy = case.sample.healthy
+    processed = {
+        _identity(span)
+        for own, row in zip(case.spans_of(healthy), healthy, strict=True)
+        for span in own
+        if span.key == row["request"]
+    }
+    for identity, count in messages.most_common(1):
+        fields = dict(identity)
+        partition, offset, name = (
+            conventions.first_of(fields, keys)
+            for keys in (
+                conventions.PARTITION,
+                conventions.OFFSET,
+                conventions.MESSAGE_ID,
+            )
+        )
+        is_repeated = count >= max(_MIN_DELIVERIES, CERTAIN_SHARE * len(spans))
+        if (offset or name) and is_repeated and identity not in processed:
+            kind = "blocked_partition" if partition and offset else "poison_message"
+            yield Reason(
+                "message",
+                fact(kind, name=name, partition=partition, offset=offset),
+                case.of_failed(count, len(spans), "deliveries"),
+                case.query(
+                    *(f"span.{key} = {literal(value)}" for key, value in identity)
+                ),
+            )
+
+
+def _identity(span: SpanDetail) -> tuple[tuple[str, object], ...]:
+    values = ((key, plain_value(span.attributes.get(key))) for key in _KEYS)
+    return tuple((key, value) for key, value in values if value is not None)

@@ -1,0 +1,53 @@
+"""A retry storm: callers that repeat their failed calls multiply the load on a resource."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.mechanisms import rows_of
+from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, of_service
+from zerostate.trace_analysis.incidents.thresholds import MIN_BASELINE
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.facts import fact
+
+_MIN_RATIO: Final = 2
+
+
+def retry_storm(case: Case) -> Iterator[Reason]:
+    # Retries of calls that are refused at once put no load on their callee.
+    if not any(each.effect is Effect.SLOW for each in case.symptoms):
+        return
+    timeline = case.timeline
+    now, before = (
+        rows_of(
+            timeline,
+            case.main.series,
+            *each,
+            server=case.blame.server,
+            signal=Signal.TRANSIT,
+        )
+        for each in case.periods
+    )
+    retried = now[now["has_failed_span"] & (now["calls"] > 1)]
+    if min(len(retried), len(before)) < MIN_BASELINE:
+        return
+    calls, usual = (np.average(e["calls"], weights=e["weight"]) for e in (now, before))
+    # The added calls must be those of the requests that had failed ones.
+    added = ((retried["calls"] - usual) * retried["weight"]).sum() / now["weight"].sum()
+    if min(calls, usual + added) >= _MIN_RATIO * usual:
+        origins = [
+            timeline.origins[code] for code in np.unique(retried["origin"]).tolist()
+        ]
+        callers = tuple(sorted({each.service for each in origins}))
+        yield Reason(
+            "retries",
+            fact("retries", callers=callers, server=case.blame.server),
+            fact("calls_per_request", calls=calls, usual=usual),
+            Query(
+                "traces",
+                f"{{ {any_of(map(of_service, origins))} && kind = client && status = error }}",
+            ),
+        )

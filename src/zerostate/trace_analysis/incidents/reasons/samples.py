@@ -1,0 +1,154 @@
+"""The choice of the requests whose spans are read as evidence."""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.contrast import EARLIEST, Requests
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
+from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.saturation import Periods
+from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    BASELINE_S,
+    CERTAIN_SHARE,
+    MIN_BASELINE,
+    MIN_EVIDENCE,
+)
+
+_MAX_REQUESTS: Final = 80
+"""Of the affected requests, and of the concurrent others. Half as many are earlier ones."""
+
+_MIN_LOAD_RATIO: Final = 1.5
+
+
+class Sample(NamedTuple):
+    """Rows of `CHARGE` by start, one for each trace."""
+
+    rows: Array
+    requests: Requests
+
+    @property
+    def affected(self) -> Array:
+        return np.asarray(self.rows[self.requests.is_affected])
+
+    @property
+    def healthy(self) -> Array:
+        return np.asarray(self.rows[~self.requests.is_affected])
+
+
+def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
+    """Sample the affected requests, and healthy ones of the same operations."""
+    none = timeline.rows[:0]
+    abnormal = np.concatenate([none, *(each.rows for each in symptoms)])["trace_low"]
+    # Requests with minor delays suffer from the others, so they have nothing in common.
+    symptoms = Loss(symptoms).core.symptoms if symptoms else ()
+    affected = by_start(np.concatenate([none, *(each.rows for each in symptoms)]))
+    concurrent, earlier = [none], [none]
+    for each in symptoms:
+        pool = [e for e in symptoms if e.series[3:] == each.series[3:]]
+        first_s, last_s = min(e.start_s for e in pool), max(e.last_s for e in pool)
+        # The baseline of a comparison may cover the same time as its selection.
+        starts_s = each.baseline["start_s"]
+        is_during = (starts_s >= first_s) & (starts_s <= last_s)
+        rows = np.concatenate(
+            [timeline.during(each.code, first_s, last_s), each.baseline[is_during]]
+        )
+        concurrent.append(rows[~(rows["request_failed"] | rows["request_rejected"])])
+        earlier.append(each.baseline[~is_during])
+    healthy = [np.concatenate(each) for each in (concurrent, earlier)]
+    healthy = [e[~np.isin(e["trace_low"], abnormal)] for e in healthy]
+    sample = _sample(affected, *healthy)
+    if len(affected):
+        ratio = len(np.unique(abnormal)) / len(np.unique(affected["trace_low"]))
+        sample.requests.weights[sample.requests.is_affected] *= ratio
+    return sample
+
+
+def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
+    """Sample all requests to a symptom's resource, weighted in requests per second.
+
+    The sample is empty unless their rate has risen.
+    """
+    series = main.series
+    is_served = series.signal in (Signal.OWN, Signal.REQUEST, Signal.TRANSIT)
+    signal = Signal.OWN if is_served else series.signal
+    start_s, end_s = periods.during_s[0], main.last_s
+    parts = [
+        timeline.during(code, start_s - BASELINE_S, end_s)
+        for code, each in enumerate(timeline.series)
+        if (each.server, each.signal) == (series.server, signal)
+    ]
+    rows = by_start(np.concatenate([timeline.rows[:0], *parts]))
+    now, before = rows[rows["start_s"] >= start_s], rows[rows["start_s"] < start_s]
+    if min(len(now), len(before)) >= MIN_BASELINE:
+        lengths_s = end_s - start_s + 1, start_s - before["start_s"][0] + 1
+        rate, usual = np.divide(
+            [now["weight"].sum(), before["weight"].sum()], lengths_s
+        )
+        is_certain = rate_evidence((len(now), len(before)), lengths_s) >= MIN_EVIDENCE
+        if is_certain and rate >= _MIN_LOAD_RATIO * usual:
+            rows, requests = _sample(now, rows[:0], before)
+            weights = requests.weights * rows["weight"]
+            weights /= np.where(requests.is_affected, *lengths_s)
+            return Sample(rows, requests._replace(weights=weights))
+    return _sample(rows[:0], rows[:0], rows[:0])
+
+
+def longest_sample(timeline: Timeline, service: str, periods: Periods) -> Sample:
+    """Return the longest requests, weighted by their share of the time, and earlier ones.
+
+    The sample is empty unless so few requests could have kept the service busy.
+    """
+    now, before = (timeline.served({service}, *each) for each in periods)
+    now = now[~(now["is_open_ended"] | now["is_orphan"]) & (now["weight"] == 1)]
+    longest = now[np.argsort(-now["request_time_s"], kind="stable")[:_MAX_REQUESTS]]
+    total_s, (start_s, end_s) = now["request_time_s"].sum(), periods.during_s
+    if longest["request_time_s"].sum() <= max(end_s - start_s, CERTAIN_SHARE * total_s):
+        return _sample(now[:0], now[:0], now[:0])
+    # The requests that cause a slowdown begin before the first one that suffers.
+    rows, requests = _sample(
+        longest, now[:0], before[before["start_s"] < start_s - AFTERMATH_S]
+    )
+    return Sample(rows, requests._replace(weights=rows["request_time_s"] / total_s))
+
+
+def _sample(affected: Array, concurrent: Array, earlier: Array) -> Sample:
+    affected, concurrent, earlier = map(_one_per_trace, (affected, concurrent, earlier))
+    # The requests nearest to the start show whether a value arrived with it.
+    parts = [
+        (affected[:EARLIEST], EARLIEST),
+        (affected[EARLIEST:], _MAX_REQUESTS - EARLIEST),
+        (concurrent, _MAX_REQUESTS),
+        (earlier[-EARLIEST:], EARLIEST),
+        (earlier[:-EARLIEST], _MAX_REQUESTS // 2 - EARLIEST),
+    ]
+    # Ranking by trace id is random, and independent of the order in which spans arrived.
+    chosen = [
+        rows[np.argsort(rows["trace_low"], kind="stable")[:count]]
+        for rows, count in parts
+    ]
+    sizes = list(map(len, chosen))
+    weights = [
+        len(rows) / max(size, 1) for (rows, _), size in zip(parts, sizes, strict=True)
+    ]
+    rows = np.concatenate(chosen)
+    order = np.argsort(rows["start_s"], kind="stable")
+    requests = Requests(
+        np.repeat([True, True, False, False, False], sizes)[order],
+        np.repeat([False, False, False, True, True], sizes)[order],
+        np.repeat(weights, sizes)[order],
+        rows["series"][order],
+    )
+    return Sample(rows[order], requests)
+
+
+def _one_per_trace(rows: Array) -> Array:
+    """Keep the first row of each trace, because its others are no further evidence."""
+    rows = by_start(rows)
+    return np.asarray(rows[np.sort(np.unique(rows["trace_low"], return_index=True)[1])])

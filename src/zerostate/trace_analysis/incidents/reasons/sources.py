@@ -1,0 +1,78 @@
+"""The sources of evidence, in the order in which their reasons are reported."""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.network.faults import is_of_network
+from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
+from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value
+from zerostate.trace_analysis.incidents.reasons.blockers import blocking_call
+from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.dependencies import named_dependency
+from zerostate.trace_analysis.incidents.reasons.exceptions import root_exception
+from zerostate.trace_analysis.incidents.reasons.lines import slower_line
+from zerostate.trace_analysis.incidents.reasons.logs import new_message, operator_action
+from zerostate.trace_analysis.incidents.reasons.metrics import saturated_resources
+from zerostate.trace_analysis.incidents.reasons.paths import unfinished_path
+from zerostate.trace_analysis.incidents.reasons.peers import recorded_fault
+from zerostate.trace_analysis.incidents.reasons.redeliveries import poison_message
+from zerostate.trace_analysis.incidents.reasons.restarts import crash_loop
+from zerostate.trace_analysis.incidents.reasons.retries import retry_storm
+from zerostate.trace_analysis.incidents.reasons.surges import (
+    expensive_client,
+    expensive_route,
+    surge,
+)
+from zerostate.trace_analysis.incidents.reasons.tables import slow_table
+from zerostate.trace_analysis.incidents.saturation import EXPORT_INTERVAL_S
+from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, ONSET_S
+
+MAX_REASONS: Final = 6
+
+SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
+    poison_message,
+    blamed_value,
+    shared_value,
+    surge,
+    expensive_route,
+    expensive_client,
+    unfinished_path,
+    blocking_call,
+    slow_table,
+    operator_action,
+    retry_storm,
+    saturated_resources,
+    crash_loop,
+    slower_line,
+    root_exception,
+    new_message,
+)
+"""A trigger comes before the state that it leads to, and that before its messages."""
+
+
+def reasons_of(case: Case) -> list[Reason]:
+    found: dict[str, Reason] = {}
+    # The attributes of the network's spans describe tasks, which are not at fault.
+    is_network = is_of_network(case.timeline, case.main)
+    for source in (recorded_fault,) if is_network else SOURCES:
+        for reason in source(case):
+            found.setdefault(reason.kind, _with_period(case, reason))
+    if error := found.get("exception") or found.get("log"):
+        found |= {each.kind: each for each in named_dependency(case, error)}
+    # What the deliveries of a message or the requests of a surge share only identifies them.
+    if "message" in found or "surge" in found:
+        found.pop("attribute", None)
+    # That a crashing service refuses its callers says nothing about why it crashes.
+    if "restarts" in found and case.main.series.service != case.blame.server:
+        found.pop("exception", None)
+    return list(found.values())[:MAX_REASONS]
+
+
+def _with_period(case: Case, reason: Reason) -> Reason:
+    """Give a query the time of the fault. A chart also needs that around it."""
+    start_s, end_s = case.periods.during_s
+    period_s = start_s - ONSET_S, end_s + 1
+    if reason.query.signal == "metrics":
+        period_s = start_s - BASELINE_S, end_s + EXPORT_INTERVAL_S
+    return reason._replace(query=reason.query._replace(period_s=period_s))

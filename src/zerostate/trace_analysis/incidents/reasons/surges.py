@@ -1,0 +1,126 @@
+"""The route or the value, such as a tenant, whose requests account for a rise in load."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.impact import MAX_SPARED, new_demand
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import evidence
+from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
+from zerostate.trace_analysis.incidents.reasons.case import Case, of_service, pattern_of
+from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.incidents.wording.facts import fact
+
+_MIN_EVIDENCE: Final = 12.0
+_MIN_EXPLAINED_SHARE: Final = 0.7
+"""The share of the added requests that must have the value."""
+
+_MAX_USUAL_SHARE: Final = 0.3
+
+
+def surge(case: Case) -> Iterator[Reason]:
+    requests, is_read = case.load.requests, case.is_read(case.load)
+    is_now, is_before = requests.is_affected & is_read, requests.is_earlier & is_read
+    if not (is_now.any() and is_before.any()):
+        return
+
+    def rates(mask: Array) -> list[float]:
+        weights = requests.weights
+        return [
+            weights[each].sum() * np.average(mask, weights=weights * (each & is_read))
+            for each in (requests.is_affected, requests.is_earlier)
+        ]
+
+    total, usual_total = rates(is_now | is_before)
+    found = []
+    for each in candidates(case, case.load):
+        now, before = each.has_value[is_now], each.has_value[is_before & each.has_key]
+        if (
+            (each.key.scope, each.operator) != ("span", "=")
+            or is_result(case, each.key)
+            or not len(before)
+            or before.mean() > _MAX_USUAL_SHARE
+        ):
+            continue
+        rate, usual = rates(each.has_value)
+        score = float(evidence(now.sum(), len(now), before.sum(), len(before)))
+        is_cause = rate - usual >= _MIN_EXPLAINED_SHARE * (total - usual_total)
+        if (
+            is_cause
+            and now.mean() > before.mean()
+            and score >= _MIN_EVIDENCE + each.chance
+        ):
+            found.append((score, each, rate, usual))
+    if found:
+        _, best, rate, usual = max(
+            found, key=lambda each: (-len(each[1].values), each[0])
+        )
+        yield Reason(
+            "surge",
+            fact("surge", condition=best.fact),
+            fact("rates", rate=rate, usual=usual, total=total),
+            Query("traces", f"{{ {' && '.join(best.conditions())} }}"),
+        )
+
+
+def expensive_route(case: Case) -> Iterator[Reason]:
+    timeline, service = case.timeline, case.service
+    if not (demand := new_demand(timeline, service, *case.periods.during_s)):
+        return
+    rows = demand.rows
+    operation = timeline.series[rows["series"][0]].operation
+    served = of_service(timeline.origins[rows["origin"][0]])
+    yield Reason(
+        "route",
+        fact("route", operation=operation, service=service),
+        fact(
+            "route_time",
+            count=len(rows),
+            share=demand.share,
+            usual=demand.usual_share,
+            is_sampled=rows["weight"].max() > 1,
+        ),
+        Query("traces", f"{{ {served} && name =~ {pattern_of(operation)} }}"),
+    )
+
+
+def expensive_client(case: Case) -> Iterator[Reason]:
+    """Yield a new value whose requests took most of the time, although they may be few."""
+    requests, found = case.longest.requests, []
+    total = len(case.timeline.served({case.service}, *case.periods.during_s))
+    for each in candidates(case, case.longest):
+        is_new = not each.has_value[requests.is_earlier].any()
+        is_of_client = (each.key.scope, each.operator, len(each.values)) == (
+            "span",
+            "=",
+            1,
+        )
+        if (
+            is_new
+            and is_of_client
+            and not (each.is_of_process or is_result(case, each.key))
+        ):
+            count, others = (
+                each.has_value.sum(),
+                each.has_step[requests.is_earlier].sum(),
+            )
+            share = requests.weights[each.has_value].sum()
+            # A rare value of a victim is also missing from a small sample.
+            if (
+                count / total <= CERTAIN_SHARE <= share
+                and others * count >= MAX_SPARED * total
+            ):
+                proof = fact("client_time", count=count, share=share, others=others)
+                found.append((share, each, proof))
+    if found:
+        _, best, proof = max(found, key=lambda each: each[0])
+        query = Query("traces", f"{{ {' && '.join(best.conditions())} }}")
+        yield Reason(
+            "surge",
+            fact("client", condition=best.fact, service=case.service),
+            proof,
+            query,
+        )

@@ -1,0 +1,79 @@
+"""The table whose queries took most of the time of a slow database."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.contrast import MAX_VALUES
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.mechanisms import rows_of
+from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, literal
+from zerostate.trace_analysis.incidents.symptoms import label_of
+from zerostate.trace_analysis.incidents.wording.facts import fact, shorten
+
+_MIN_SHARE: Final = 0.7
+_TIE: Final = 0.01
+"""Tables that are always joined cannot be told apart."""
+
+_MIN_RISE_RATIO: Final = 2
+"""If all queries slow down alike, the busiest table merely keeps its share."""
+
+
+def slow_table(case: Case) -> Iterator[Reason]:
+    timeline, series = case.timeline, case.main.series
+    if series.signal is not Signal.CALL or case.is_failure:
+        return
+    rows = Loss([e for e in case.alike if e.series[3:] == series[3:]]).rows
+    calls = partial(rows_of, timeline, series, server=series.server, signal=Signal.CALL)
+    shares = _shares(timeline, rows)
+    usual = _shares(timeline, calls(*case.periods.before_s))
+    # Of tables that are joined, the one at fault has no healthy queries meanwhile.
+    meanwhile = calls(rows["start_s"][0], rows["start_s"][-1])
+    healthy = _shares(timeline, meanwhile[~np.isin(meanwhile["span"], rows["span"])])
+    scores = {
+        name: share - healthy[name]
+        for name, share in shares.items()
+        if share >= _MIN_SHARE and 1 - share < (1 - usual[name]) / _MIN_RISE_RATIO
+    }
+    tables = [name for name in scores if scores[name] >= max(scores.values()) - _TIE]
+    statement = label_of(timeline.labels, case.main.rows, case.main.delays_s).text
+    labels = (timeline.labels[code] for code in np.unique(rows["label"]).tolist())
+    statements = {each.text for each in labels if set(tables) & set(each.tables)}
+    if statements <= {statement} and all(each in shorten(statement) for each in tables):
+        return  # The summary names that statement, which says more.
+    tables = tables[:MAX_VALUES]
+    pattern = literal(f"(?s).*({'|'.join(map(re.escape, tables))}).*")
+    yield Reason(
+        "table",
+        fact("table", tables=tuple(tables), count=len(tables)),
+        fact(
+            "database_time",
+            share=max(map(shares.__getitem__, tables)),
+            time_s=rows["time_s"].sum(),
+            count=len(rows),
+            is_sampled=rows["weight"].max() > 1,
+        ),
+        case.query(any_of(f"span.{key} =~ {pattern}" for key in conventions.STATEMENT)),
+    )
+
+
+def _shares(timeline: Timeline, rows: Array) -> defaultdict[str, float]:
+    """Return each table's share of the time, counting only each request's longest statement."""
+    shares = defaultdict[str, float](float)
+    times_s = np.bincount(rows["label"], rows["step_s"])
+    total_s = float(np.nansum(rows["time_s"], dtype=float))
+    for code in sorted(
+        np.flatnonzero(times_s).tolist(), key=timeline.labels.__getitem__
+    ):
+        for table in timeline.labels[code].tables:
+            shares[table] += float(times_s[code]) / total_s
+    return shares

@@ -1,0 +1,104 @@
+"""The revision of episodes by their reasons."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import filterfalse
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.error_groups.fingerprint import message_key
+from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.episodes import (
+    MAX_CAUSES,
+    Cause,
+    Episode,
+    Impact,
+)
+from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
+from zerostate.trace_analysis.incidents.thresholds import ONSET_S
+from zerostate.trace_analysis.incidents.wording.facts import Fact, without_secrets
+
+_COMPARED_CHARS: Final = 80
+"""A shortened error keeps at least this much of its end."""
+
+
+def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
+    """Add the reasons, and rank a resource first that one of them shows to be at fault."""
+    named = [
+        Cause(e.cause, "dependency" if e.kind == "dependency" else "service", e.fact)
+        for e in reasons
+        if e.cause
+    ]
+    others = [e for e in episode.causes if all(e.name != new.name for new in named)]
+    episode = replace(episode, causes=[*named, *others][:MAX_CAUSES])
+    marked = list(reasons)
+    has_failure = isinstance(episode.circumstance, Fact) and episode.circumstance.has(
+        "failure"
+    )
+    # The status message of a failure is often that of its exception, without the type.
+    ending = without_secrets(episode.error)[-_COMPARED_CHARS:]
+    for at, each in enumerate(reasons):
+        if each.kind == "exception" and has_failure:
+            is_same = bool(ending) and ending in each.value("error")
+            # After other reasons, a sentence of its own might not fit into the summary.
+            is_late = not all(e.is_stated for e in reasons[:at])
+            is_better = is_response(episode.error) or (
+                is_late and not message_key(episode.error)
+            )
+            marked[at] = each._replace(is_stated=is_same or is_better)
+    return replace(episode, reasons=tuple(marked))
+
+
+def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
+    """Make an episode part of the concurrent deployment that its reasons blame."""
+    result = list(filter(_is_release, episodes))
+    releases = len(result)
+    for episode in filterfalse(_is_release, episodes):
+        blamed = {each.cause for each in episode.reasons}
+        for at, release in enumerate(result[:releases]):
+            if (
+                release.resource in blamed
+                and abs(release.start_s - episode.start_s) <= ONSET_S
+            ):
+                names = {each.name for each in release.causes}
+                causes = release.causes + [
+                    e for e in episode.causes if e.name not in names
+                ]
+                failures, others = np.add(release.abnormal, episode.abnormal).tolist()
+                result[at] = replace(
+                    release,
+                    causes=causes[:MAX_CAUSES],
+                    reasons=(*release.reasons, *_other_reasons(episode, release)),
+                    changes=sorted({*release.changes, *episode.changes}),
+                    operations=(
+                        *release.operations,
+                        *_other_operations(episode, release),
+                    ),
+                    end_s=max(release.end_s, episode.end_s),
+                    abnormal=(failures, others),
+                    requests=max(release.requests, episode.requests),
+                    failed_requests=max(
+                        release.failed_requests, episode.failed_requests
+                    ),
+                )
+                break
+        else:
+            result.append(episode)
+    return result
+
+
+def _is_release(episode: Episode) -> bool:
+    return episode.mechanism is Mechanism.DEPLOYMENT and not episode.excuse
+
+
+def _other_reasons(episode: Episode, other: Episode) -> list[Reason]:
+    """Return the reasons of further kinds, none of which the other's summary states."""
+    known = {each.kind for each in other.reasons}
+    return [e._replace(is_stated=False) for e in episode.reasons if e.kind not in known]
+
+
+def _other_operations(episode: Episode, other: Episode) -> list[Impact]:
+    known = {each[:2] for each in other.operations}
+    return [each for each in episode.operations if each[:2] not in known]

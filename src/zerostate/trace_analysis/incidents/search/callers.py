@@ -1,0 +1,212 @@
+"""The evidence that a caller is at fault for what its calls lost."""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.blame import (
+    Blame,
+    Mechanism,
+    periods_of,
+    saturations,
+)
+from zerostate.trace_analysis.incidents.impact import Loss, new_demand
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.scales import TIME
+from zerostate.trace_analysis.incidents.measure.statistics import median, quantile
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.saturation import STALLING
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.symptoms import (
+    Symptom,
+    are_retries,
+    fails_with,
+    makes_more_calls,
+)
+from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, MIN_BASELINE
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+_MAX_DELAY_RATIO: Final = 3
+"""A packet delay applies once to a response, but several times to a call with a handshake."""
+
+_TOTAL_SHARE: Final = 0.9
+_MIN_CROWDED_SHARE: Final = 0.7
+
+_MIN_POOL_WAIT_S: Final = 0.1
+"""A refused connection fails faster than this, and a pool's timeout does not."""
+
+
+def _caller(loss: Loss, mechanism: Mechanism | None) -> Blame:
+    return Blame(loss.core.main, loss.series.service, mechanism)
+
+
+def _has_slow_calls(loss: Loss) -> bool:
+    is_outgoing = loss.series.signal not in (Signal.OWN, Signal.REQUEST)
+    return is_outgoing and loss.effect is Effect.SLOW
+
+
+def lack_of_descriptors(scene: Scene, loss: Loss) -> Blame | None:
+    """Calls failed before they left the caller, which could open no socket."""
+    symptom = loss.core.main
+    # A callee that responded may have sent the text of its own error.
+    is_unanswered = (
+        symptom.series.signal in (Signal.CALL, Signal.CONNECTION)
+        or symptom.is_unanswered
+    )
+    has_error = fails_with(scene.timeline, symptom, conventions.DESCRIPTOR_ERRORS)
+    return _caller(loss, None) if is_unanswered and has_error else None
+
+
+def starvation(scene: Scene, loss: Loss) -> Blame | None:
+    """A service was slow itself while one route kept it busy."""
+    service, core = loss.series.service, loss.core
+    is_slow_itself = any(e.series.server == service for e in scene.concurrent(loss))
+    if not (loss.is_delay and is_slow_itself):
+        return None
+    demand = new_demand(scene.timeline, service, core.start_s, core.end_s)
+    return _caller(loss, Mechanism.MORE_LOAD) if demand else None
+
+
+def saturation(scene: Scene, loss: Loss) -> Blame | None:
+    """The caller lacked CPU time, so it read its responses late."""
+    if not _has_slow_calls(loss):
+        return None
+    symptom = loss.core.main
+    found = saturations(
+        scene.timeline, scene.meters, symptom.rows["origin"], periods_of([symptom])
+    )
+    # A callee on the same host may be what saturates that.
+    if any(e.meter.resource in STALLING and not e.meter.is_of_host for e in found):
+        return _caller(loss, Mechanism.SATURATION)
+    return None
+
+
+def network_delay(scene: Scene, loss: Loss) -> Blame | None:
+    """The caller's packets are late in both directions."""
+    is_delayed = _has_slow_calls(loss) and _is_caller_delayed(
+        scene.timeline, loss.core.main, scene.symptoms_beside(loss)
+    )
+    return _caller(loss, Mechanism.DELAYED_CALLER) if is_delayed else None
+
+
+def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
+    """Requests wait for connections, although the queries are as usual."""
+    has_slow_queries = any(
+        each.series.server == loss.series.server and each.series.signal is Signal.CALL
+        for each in scene.concurrent(loss)
+    )
+    if loss.series.signal is not Signal.CONNECTION or has_slow_queries:
+        return None
+    is_exhausted = _waits_for_pool(scene.timeline, loss.core)
+    return _caller(loss, Mechanism.POOL) if is_exhausted else None
+
+
+def more_calls(_: Scene, loss: Loss) -> Blame | None:
+    """Each request makes more calls, which are not retries."""
+    rows, baseline = loss.core.main.rows, loss.core.main.baseline
+    if loss.series.signal is Signal.CONNECTION or not makes_more_calls(rows, baseline):
+        return None
+    return None if are_retries(rows, baseline) else _caller(loss, Mechanism.MORE_CALLS)
+
+
+def stall(scene: Scene, loss: Loss) -> Blame | None:
+    """Most callees of a service became slow concurrently."""
+    comparable = [
+        each.core.main
+        for each in scene.concurrent(loss)
+        if not each.core.is_minor(loss.core)
+    ]
+    is_stalled = _is_caller_stalled(scene.timeline, loss.core.main, comparable)
+    return _caller(loss, Mechanism.STALLED_CALLER) if is_stalled else None
+
+
+def _waits_for_pool(timeline: Timeline, loss: Loss) -> bool:
+    """Return whether other requests could have held the connections. Else opening one is slow."""
+    rows = loss.rows
+    if not loss.is_delay:
+        return median(rows["time_s"]) >= _MIN_POOL_WAIT_S
+    served = timeline.served({loss.series.service}, -np.inf, loss.end_s)
+    ends_s = np.sort(served["start_s"] + served["request_time_s"])
+    started, ended = (
+        np.searchsorted(each, rows["start_s"], "right")
+        for each in (served["start_s"], ends_s)
+    )
+    # In a sample, the requests in flight are unknown.
+    return bool(
+        rows["weight"].max() > 1 or np.mean(started - ended > 1) >= _MIN_CROWDED_SHARE
+    )
+
+
+def _is_caller_delayed(
+    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
+) -> bool:
+    """Return whether a service's responses are as late as its calls.
+
+    A service whose workers wait for a slow callee also responds late. But then its queue
+    makes that delay vary, and the callee is slow for its other callers too.
+    """
+    series = symptom.series
+    serves_others = (
+        sum(
+            len(timeline.during(code, symptom.start_s, symptom.last_s))
+            for code, each in enumerate(timeline.series)
+            if (each.signal, each.server) == (Signal.TRANSIT, series.server)
+            and each.service != series.service
+        )
+        >= MIN_BASELINE
+    )
+    added_s = symptom.added_s / max(1, median(symptom.rows["calls"]))
+    for inbound in others:
+        is_inbound = inbound.series.server == series.service != inbound.series.service
+        if not is_inbound or inbound.series.signal is not Signal.TRANSIT:
+            continue
+        rows = inbound.rows
+        delay_s = inbound.added_s / max(1, median(rows["calls"]))
+        times_s = rows["time_s"] / np.maximum(rows["calls"], 1)
+        low_s, high_s = (quantile(times_s, rows["weight"], q) for q in (0.25, 0.75))
+        calls = timeline.during(inbound.code, *rows["start_s"][[0, -1]])
+        is_constant = high_s - low_s <= delay_s / 2 and len(rows) >= _TOTAL_SHARE * len(
+            calls
+        )
+        if (
+            inbound.effect is Effect.SLOW
+            and max(added_s, delay_s) <= _MAX_DELAY_RATIO * min(added_s, delay_s)
+            and (serves_others or is_constant)
+        ):
+            return True
+    return False
+
+
+def _is_caller_stalled(
+    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
+) -> bool:
+    """Return whether most callees of a service became slow concurrently, and only for it."""
+    environment, service = symptom.series[:2]
+    shared = {each.series.server for each in others if each.series.service != service}
+    slow = {
+        each.series.server
+        for each in others
+        if each.series.service == service
+        and each.effect is Effect.SLOW
+        and each.series.signal in (Signal.CALL, Signal.TRANSIT)
+    } - shared
+    if symptom.series.server not in slow or len(slow) == 1:
+        return False
+    calls: Counter[str] = Counter()
+    delayed: Counter[str] = Counter()
+    for code, series in enumerate(timeline.series):
+        is_call = series.signal in (Signal.CALL, Signal.TRANSIT)
+        if is_call and series[:2] == (environment, service):
+            rows = timeline.during(code, symptom.start_s, symptom.end_s)
+            times_s = rows["time_s"][~np.isnan(rows["time_s"])]
+            calls[series.server] += len(times_s)
+            delayed[series.server] += int(np.count_nonzero(times_s >= TIME.margin))
+    unaffected = [
+        server
+        for server, count in calls.items()
+        if count >= MIN_AFFECTED and not delayed[server]
+    ]
+    return len(slow) > len(unaffected)

@@ -1,0 +1,81 @@
+"""The search for the fewest causes that cover the impact.
+
+Each loss has suspects, which the evidence confines to little healthy work. The largest loss
+takes the suspect that covers most of the concurrent impact on its resource, and of several
+such the most specific. The search then repeats on the remainder. A database that is slow for
+two callers therefore outweighs the release of one, but not a release of both.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.saturation import Meters
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.search.suspects import suspects_of
+from zerostate.trace_analysis.incidents.thresholds import MINOR_RATIO
+
+_Cause = tuple[str, Mechanism | None]
+_Suspects = dict[_Cause, Blame]
+
+
+def search(
+    timeline: Timeline, losses: Sequence[Loss], meters: Meters
+) -> dict[Loss, Blame]:
+    """Return the blame of each loss of an environment."""
+    scene = Scene(timeline, losses, meters)
+    suspects = {loss: _by_cause(loss, own) for loss, own in suspects_of(scene).items()}
+    blames: dict[Loss, Blame] = {}
+    for loss in scene.losses:
+        others = [
+            each
+            for each in scene.concurrent(loss)
+            if each.series.server == loss.series.server
+            and not _is_side_effect(each.core, loss.core)
+        ]
+        covered = partial(_covered_impact, {each: suspects[each] for each in others})
+        cause = max(suspects[loss], key=covered)
+        # In the remainder, this loss supports no other cause.
+        suspects[loss] = {cause: suspects[loss][cause]}
+        leader = next(each for each in others if cause in suspects[each])
+        blames[loss] = suspects[loss][cause]
+        if leader in blames and blames[leader].server != blames[loss].server:
+            blames[loss] = blames[leader]
+    return blames
+
+
+def _is_side_effect(loss: Loss, other: Loss) -> bool:
+    """Return whether both the requests and each of their calls lost far less than in another."""
+    delay_s, other_s = (
+        each.delay_s / max(1, median(each.rows["calls"])) for each in (loss, other)
+    )
+    return loss.is_minor(other) and delay_s * MINOR_RATIO <= other_s
+
+
+def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
+    """Key the suspects of a loss such that those of several losses can be compared."""
+    suspects: _Suspects = {}
+    charged = loss.series.server
+    for blame in blames:
+        cause = blame.server, blame.mechanism
+        if blame.server == charged:
+            # The mechanism only adds detail about the same resource.
+            cause = charged, None
+        elif blame.mechanism is Mechanism.DEPLOYMENT:
+            # The callers of a resource may have been released together.
+            cause = charged, blame.mechanism
+        suspects.setdefault(cause, blame)
+    return suspects
+
+
+def _covered_impact(suspects: Mapping[Loss, _Suspects], cause: _Cause) -> float:
+    """Return the impact of the users of a resource for which a cause is suspected.
+
+    The delays and the failures of one user count together, although only one of them may
+    have enough requests for the evidence.
+    """
+    users = {loss.series.service for loss, own in suspects.items() if cause in own}
+    return sum(loss.impact for loss in suspects if loss.series.service in users)

@@ -1,0 +1,139 @@
+"""The causes that lie between services and their callees: relays, name resolution and caches."""
+
+from collections.abc import Iterator, Sequence
+from itertools import product
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.scales import CALLS
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import (
+    evidence,
+    is_increase,
+    median,
+)
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.saturation import host_of
+from zerostate.trace_analysis.incidents.search.releases import release
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.symptoms import Symptom, fails_with
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    BASELINE_S,
+    MIN_EVIDENCE,
+)
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+NAME_RESOLUTION: Final = "name resolution"
+
+_MIN_LOOKUP_SHARE: Final = 0.9
+"""An operation reads through a cache if this share of its requests calls it."""
+
+_MIN_MISS_RISE: Final = 0.3
+
+
+def slow_relay(scene: Scene, loss: Loss) -> Blame | None:
+    symptom = loss.core.main
+    is_slow = _is_relay_slow(symptom, scene.symptoms_beside(loss))
+    return Blame(symptom, symptom.series.relay) if is_slow else None
+
+
+def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
+    """The names of several hosts cannot be resolved. A single name may just be wrong."""
+
+    def is_unresolved(symptom: Symptom) -> bool:
+        return fails_with(scene.timeline, symptom, conventions.NAME_RESOLUTION_ERRORS)
+
+    if not is_unresolved(symptom := loss.core.main):
+        return None
+    failed = (e for e in scene.losses if e.coincides(loss) and is_unresolved(e.main))
+    if len({host_of(each.series.server) for each in failed}) <= 1:
+        return None
+    return Blame(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
+
+
+def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+    """Requests that read a cache now query a database as well, which they seldom did."""
+    calls = [
+        each
+        for each in scene.losses
+        if each.series.signal in (Signal.CALL, Signal.CONNECTION)
+    ]
+    proven: dict[Loss, Blame] = {}
+    for loss in calls:
+        for symptom in sorted(loss.symptoms, key=lambda each: -each.impact):
+            if missed := _missed_cache(scene.timeline, symptom):
+                cache, proof = missed
+                proven[loss] = Blame(symptom, cache, Mechanism.CACHE_MISSES, (), proof)
+                break
+    # A release that bypasses a cache is no fault of the cache.
+    proven = {loss: each for loss, each in proven.items() if not release(scene, loss)}
+    yield from proven.items()
+    # The other users of the database suffer too.
+    for (loss, blame), other in product(proven.items(), calls):
+        if other.series.server == loss.series.server and other.coincides(loss):
+            yield other, Blame(other.main, blame.server, Mechanism.CACHE_MISSES)
+
+
+def _is_relay_slow(symptom: Symptom, others: Sequence[Symptom]) -> bool:
+    """Return whether relayed calls are slow in transit, while nothing else at either end is."""
+    series = symptom.series
+    ends = {series.service, series.server}
+    if not series.relay or symptom.effect is not Effect.SLOW:
+        return False
+    return series.signal is Signal.TRANSIT and not any(
+        each.series.signal is Signal.TRANSIT
+        and each.series.relay != series.relay
+        and each.series.server in ends
+        for each in others
+    )
+
+
+def _missed_cache(
+    timeline: Timeline, symptom: Symptom
+) -> tuple[str, Confinement] | None:
+    def is_cache(server: str) -> bool:
+        return server.partition(":")[0] in conventions.KEY_VALUE_SYSTEMS
+
+    series, start_s = symptom.series, float(symptom.rows["request_start_s"][0])
+    # The database may take a while to slow down.
+    before_s = start_s - AFTERMATH_S - BASELINE_S, start_s - AFTERMATH_S
+    periods_s = (start_s, symptom.last_s), before_s
+
+    def users(code: int) -> Array:
+        return np.array([len(timeline.during(code, *each)) for each in periods_s])
+
+    # A miss costs the same queries as before. Many more are the work of new code.
+    calls, usual_calls = (
+        median(timeline.during(symptom.code, *each)["calls"]) for each in periods_s
+    )
+    if usual_calls and is_increase(calls, usual_calls, CALLS):
+        return None
+    for code, cache in enumerate(timeline.series):
+        if (
+            cache[:3] != series[:3]
+            or not is_cache(cache.server)
+            or is_cache(series.server)
+        ):
+            continue
+        lookups, queries = users(code), users(symptom.code)
+        requests = users(timeline.own(code))
+        if not lookups.all() or (lookups < _MIN_LOOKUP_SHARE * requests).any():
+            continue
+        queries = np.minimum(queries, lookups)
+        share, usual = queries / lookups
+        counts = [
+            int(each) for each in (queries[0], lookups[0], queries[1], lookups[1])
+        ]
+        score = float(evidence(*counts))
+        if share >= max(2 * usual, usual + _MIN_MISS_RISE) and score >= MIN_EVIDENCE:
+            hits, size, other_hits, others = counts
+            proof = Confinement(hits, size, other_hits, others, score, is_new=False)
+            return cache.server, proof
+    return None

@@ -1,0 +1,56 @@
+"""The versions, instances, hosts or zones to which a loss is confined."""
+
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.contrast import (
+    MIN_CONFINEMENT_EVIDENCE,
+    Confinement,
+    Requests,
+    chance_of,
+    confinement,
+    typical_values,
+)
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.spans import by_start
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+
+_MIN_VERSION_EVIDENCE: Final = 5.0
+"""A version is one candidate, and a likely one."""
+
+
+def confined(
+    timeline: Timeline, loss: Loss, side: str, field: str
+) -> Confinement | None:
+    """Search the values of a field of the ``origin`` or ``callee`` of a loss's rows."""
+    known = field_of(timeline, field, np.append(np.arange(len(timeline.origins)), -1))
+    names, codes = np.unique(known, return_inverse=True)
+    if not codes[loss.rows[side]].any():
+        return None
+    # A call that a release has added has no earlier rows, but its requests do.
+    series = {
+        timeline.own(e.code) if side == "origin" else e.code for e in loss.symptoms
+    }
+    last_s = loss.rows["start_s"][-1]
+    parts = [timeline.during(code, -np.inf, last_s) for code in sorted(series)]
+    rows = by_start(np.concatenate(parts))
+    is_affected = np.isin(rows["request"], loss.rows["request"])
+    is_earlier = rows["request_start_s"] < loss.rows["request_start_s"].min()
+    requests = Requests(is_affected, is_earlier, np.ones(len(rows)), rows["series"])
+    # The empty name has the code 0.
+    codes = codes[rows[side]]
+    is_version = field == "version"
+    at = np.flatnonzero((codes > 0) & (is_version | ~is_earlier))
+    if not is_affected[at].any():
+        return None
+    chosen = typical_values(requests, at, codes[at])
+    min_evidence = _MIN_VERSION_EVIDENCE if is_version else MIN_CONFINEMENT_EVIDENCE
+    min_evidence += chance_of(len(chosen), len(np.unique(codes[at])))
+    has_value = np.isin(codes, chosen)
+    # The successor of an instance may be healthy only because the fault has ended.
+    is_compared = (rows[side] >= 0) & (
+        rows["start_s"] <= rows["start_s"][has_value][-1]
+    )
+    proof = confinement(requests, has_value, is_compared, min_evidence)
+    return proof and proof._replace(values=tuple(sorted(names[chosen].tolist())))

@@ -1,0 +1,172 @@
+"""The instances, hosts or zones in which requests suffer, while they are healthy elsewhere."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.blame import (
+    PLACES,
+    Blame,
+    Mechanism,
+    periods_of,
+    saturations,
+)
+from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.scales import TIME
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.incidents.search.origins import confined
+from zerostate.trace_analysis.incidents.search.releases import release
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE, MIN_BASELINE
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.facts import listed
+
+_MIN_SHARE: Final = 0.7
+"""This share of a loss must lie in a place. The rest are the usual stalls and failures."""
+
+
+class _Side(NamedTuple):
+    """The ``origin`` or ``callee`` of a loss, and the proof that only some places have it."""
+
+    loss: Loss
+    name: str
+    service: str
+    proof: Confinement | None
+
+
+class _Place(NamedTuple):
+    mechanism: Mechanism
+    values: tuple[str, ...]
+    losses: list[Loss]
+
+
+def place_of_callee(scene: Scene, loss: Loss) -> Blame | None:
+    is_traced = loss.series.signal is Signal.TRANSIT
+    return _place_of(scene.timeline, loss.core, "callee") if is_traced else None
+
+
+def place_of_caller(scene: Scene, loss: Loss) -> Blame | None:
+    return _place_of(scene.timeline, loss.core, "origin")
+
+
+def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:
+    """Find the fewest instances, hosts or zones of one side to which a loss is confined."""
+    service = loss.series.service if side == "origin" else loss.series.server
+    found = [
+        Blame(loss.main, service, mechanism, proof.values, proof)
+        for mechanism in PLACES
+        if (proof := confined(timeline, loss, side, mechanism.value))
+        # Every restart replaces the only instance of a service.
+        and not proof.is_against_past
+    ]
+    return min(found, key=lambda each: len(each.values), default=None)
+
+
+def shared_places(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+    """Several services suffer on the same hosts, or in one zone."""
+    timeline = scene.timeline
+    remainder = [
+        each
+        for each in scene.losses
+        if each.effect is not Effect.SILENT and each.series.signal is not Signal.QUEUE
+    ]
+    sides = {
+        mechanism: {loss: list(_sides(timeline, loss, mechanism)) for loss in remainder}
+        for mechanism in (Mechanism.HOST, Mechanism.ZONE)
+        # If everything runs in one place, naming it hides which service is at fault.
+        if len({getattr(each, mechanism) for each in timeline.origins} - {""}) > 1
+        and timeline.is_continuous
+    }
+    for leader in list(remainder):
+        if leader not in remainder:
+            continue
+        others = [each for each in remainder if each.coincides(leader)]
+        found = (
+            _place(scene, mechanism, side, [s for e in others for s in own[e]])
+            for mechanism, own in sides.items()
+            for side in own[leader]
+        )
+        places = list(filter(None, found))
+        if not places or release(scene, leader):
+            continue
+        best = max(places, key=lambda each: (len(each.losses), -len(each.values)))
+        name = listed(best.values)
+        for loss in best.losses:
+            # A release is at fault if its predecessor was healthy there meanwhile.
+            was_spared = _was_spared(timeline, loss, best, leader.start_s)
+            if not (was_spared and release(scene, loss)):
+                remainder.remove(loss)
+                yield loss, Blame(loss.main, name, best.mechanism, best.values)
+
+
+def _was_spared(timeline: Timeline, loss: Loss, place: _Place, since_s: float) -> bool:
+    requests, _ = loss.spared(timeline)
+    origins = requests["origin"][requests["start_s"] >= since_s]
+    is_there = np.isin(field_of(timeline, place.mechanism, origins), place.values)
+    return bool(is_there.sum() > MIN_BASELINE)
+
+
+def _sides(timeline: Timeline, loss: Loss, field: str) -> Iterator[_Side]:
+    for name in ("callee", "origin"):
+        # The callee of a call without a response is -1.
+        if (code := int(loss.rows[name].max())) >= 0:
+            proof = confined(timeline, loss.core, name, field)
+            proof = None if proof and proof.is_against_past else proof
+            yield _Side(loss, name, timeline.origins[code].service, proof)
+
+
+def _place(
+    scene: Scene, field: Mechanism, leader: _Side, sides: Sequence[_Side]
+) -> _Place | None:
+    """Return the place of a loss, if two services are healthy elsewhere or its metrics prove it."""
+    timeline, meters = scene.timeline, scene.meters
+
+    def values_of(side: _Side) -> Array:
+        return field_of(timeline, field, side.loss.core.rows[side.name])
+
+    names, counts = np.unique(values_of(leader), return_counts=True)
+    values = {str(names[counts.argmax()])} - {""}
+    for proof in filter(None, (each.proof for each in (leader, *sides))):
+        if not values.isdisjoint(proof.values):
+            values.update(proof.values)
+    residents: dict[Loss, _Side] = {}
+    for side in sides:
+        if np.isin(values_of(side), list(values)).mean() >= _MIN_SHARE:
+            residents.setdefault(side.loss, side)
+    if leader.loss not in residents:
+        return None
+    own = list(residents.values())
+    if leader.loss.is_delay and len({each.service for each in own}) == 1:
+        own += _neighbours(timeline, field, sorted(values), leader)
+    is_proven = len({each.service for each in own if each.proof}) > 1
+    if not is_proven and field is Mechanism.HOST and len({e.service for e in own}) > 1:
+        origins = np.concatenate([each.loss.rows[each.name] for each in own])
+        found = saturations(timeline, meters, origins, periods_of(leader.loss.symptoms))
+        is_proven = any(each.meter.is_of_host for each in found)
+    return _Place(field, tuple(sorted(values)), list(residents)) if is_proven else None
+
+
+def _neighbours(
+    timeline: Timeline, field: str, values: Sequence[str], leader: _Side
+) -> Iterator[_Side]:
+    """Yield the slowdowns of other services in a place that were too slight for an alarm."""
+    periods = periods_of(leader.loss.symptoms)
+    is_there = np.isin([getattr(each, field) for each in timeline.origins], values)
+    for code, series in enumerate(timeline.series):
+        if series.signal is not Signal.OWN or series.service == leader.service:
+            continue
+        now, usual = (timeline.during(code, *each) for each in periods)
+        # One host may always have been slower than the others.
+        usual = usual[is_there[usual["origin"]]]
+        slow = now[now["time_s"] >= TIME.limit(median(usual["time_s"]))]
+        hits, served = (is_there[each["origin"]].sum() for each in (slow, now))
+        enough = max(MIN_BASELINE, CERTAIN_SHARE * served, _MIN_SHARE * len(slow))
+        if len(usual) >= MIN_BASELINE and hits >= enough:
+            symptom = Symptom(code, series, Effect.SLOW, slow, usual)
+            yield from _sides(timeline, Loss([symptom]), field)

@@ -1,0 +1,79 @@
+"""The evidence that a release is at fault."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.impact import MAX_SPARED, Loss
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.incidents.search.origins import confined
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.symptoms import (
+    fails_with,
+    label_of,
+    makes_more_calls,
+)
+from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, ONSET_S, QUIET_S
+
+_IMMEDIATE_S: Final = 3
+"""Two events within this time are hardly a coincidence."""
+
+
+def release(scene: Scene, loss: Loss) -> Blame | None:
+    """The loss is confined to a new version, and is no side effect of a larger one."""
+    core, service = loss.core, loss.series.service
+    if any(
+        each.series.service == service and core.is_minor(each.core)
+        for each in scene.concurrent(loss)
+    ):
+        return None
+    proof = confined(scene.timeline, core, "origin", "version")
+    if not (proof and proof.is_new):
+        return None
+    if proof.is_against_past and not _starts_with_release(
+        scene.timeline, core, proof.values
+    ):
+        return None
+    return Blame(core.main, service, Mechanism.DEPLOYMENT, proof.values, proof)
+
+
+def _starts_with_release(
+    timeline: Timeline, loss: Loss, versions: Sequence[str]
+) -> bool:
+    """Return whether a loss began with a release, judging by all routes of its service."""
+    requests, chances = loss.spared(timeline)
+    is_released = np.isin(field_of(timeline, "version", requests["origin"]), versions)
+    spared = float(chances[is_released].sum())
+    released_s = requests["start_s"][is_released].min(initial=loss.start_s)
+    is_immediate = loss.start_s - released_s <= _IMMEDIATE_S
+    if (
+        is_immediate
+        or loss.series.server == loss.series.service
+        or _has_other_calls(timeline, loss, released_s)
+    ):
+        return spared <= MAX_SPARED
+    # A callee can break at any time, so nothing may speak against the release.
+    later = timeline.during(loss.main.code, loss.end_s + QUIET_S, np.inf)
+    later = later[np.isin(field_of(timeline, "version", later["origin"]), versions)]
+    has_recovered = not loss.main.is_open and len(later) >= MIN_AFFECTED
+    return bool(
+        spared < 1 and loss.start_s - released_s <= ONSET_S and not has_recovered
+    )
+
+
+def _has_other_calls(timeline: Timeline, loss: Loss, released_s: float) -> bool:
+    """Return whether the calls of a loss are new, more numerous or invalid since a release."""
+    main = loss.main
+    if not len(timeline.during(main.code, -np.inf, released_s - 1)):
+        return True
+    if not loss.is_delay:
+        return fails_with(timeline, main, conventions.INVALID_CALL_ERRORS)
+    codes = np.unique(timeline.rows["label"][timeline.rows["start_s"] < released_s])
+    usual = {timeline.labels[code].text for code in codes.tolist()}
+    return (
+        makes_more_calls(main.rows, main.baseline)
+        or label_of(timeline.labels, main.rows).text not in usual
+    )

@@ -1,0 +1,83 @@
+"""The resources that could have caused each loss, with the evidence against them."""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from zerostate.trace_analysis.incidents.blame import Blame
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.network import faults
+from zerostate.trace_analysis.incidents.search import (
+    callers,
+    infrastructure,
+    places,
+    releases,
+)
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+_Finder = Callable[[Scene], Iterable[tuple[Loss, Blame]]]
+
+
+class _Source(NamedTuple):
+    """A kind of evidence. If it `is_conclusive`, a loss that has it needs no further suspects."""
+
+    find: _Finder
+    is_conclusive: bool = False
+
+
+def _each(find: Callable[[Scene, Loss], Blame | None]) -> _Finder:
+    """Apply a test to each loss. Backlogs and missing requests have no calls to test."""
+    return lambda scene: (
+        (loss, blame)
+        for loss in scene.losses
+        if not _has_no_calls(loss) and (blame := find(scene, loss))
+    )
+
+
+def _has_no_calls(loss: Loss) -> bool:
+    return loss.series.signal is Signal.QUEUE or loss.effect is Effect.SILENT
+
+
+def _peers(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+    for loss in scene.losses:
+        if faults.is_of_network(scene.timeline, symptom := loss.core.main):
+            yield loss, Blame(symptom, faults.responsible(scene.timeline, symptom))
+
+
+def _charged(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+    return ((each, Blame(each.core.main, each.series.server)) for each in scene.losses)
+
+
+_SOURCES: Final = (
+    _Source(places.shared_places, is_conclusive=True),
+    _Source(_each(infrastructure.name_resolution), is_conclusive=True),
+    _Source(_each(infrastructure.slow_relay), is_conclusive=True),
+    _Source(_peers, is_conclusive=True),
+    _Source(_each(callers.lack_of_descriptors), is_conclusive=True),
+    _Source(_each(releases.release)),
+    _Source(infrastructure.cache_misses, is_conclusive=True),
+    _Source(_each(callers.starvation), is_conclusive=True),
+    _Source(_each(callers.saturation)),
+    _Source(_each(callers.network_delay)),
+    _Source(_each(callers.exhausted_pool)),
+    _Source(_each(callers.more_calls), is_conclusive=True),
+    _Source(_each(places.place_of_callee)),
+    _Source(_each(places.place_of_caller)),
+    _Source(_each(callers.stall)),
+    _Source(_charged),
+)
+"""Most specific first: an earlier suspect implicates less healthy work."""
+
+
+def suspects_of(scene: Scene) -> dict[Loss, list[Blame]]:
+    """Return at least one suspect for each loss, most specific first."""
+    suspects: dict[Loss, list[Blame]] = {each: [] for each in scene.losses}
+    concluded: set[Loss] = set()
+    for source in _SOURCES:
+        for loss, blame in source.find(scene):
+            if loss not in concluded:
+                suspects[loss].append(blame)
+                if source.is_conclusive:
+                    concluded.add(loss)
+    return suspects

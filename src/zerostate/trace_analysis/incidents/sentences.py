@@ -1,0 +1,91 @@
+"""The choice of the facts that describe a symptom, and of those that fit into a summary."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.measure.charges import Label, Signal
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import quantile
+from zerostate.trace_analysis.incidents.symptoms import (
+    Symptom,
+    are_retries,
+    label_of,
+    makes_more_calls,
+)
+from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.facts import Fact, fact, shorten_error
+
+MAX_SUMMARY_CHARS: Final = 400
+
+
+def typical(rows: Array, field: str) -> float:
+    """Return the median of a field by sampling weight, since tail sampling favours long requests."""
+    values, weights = rows[field].astype(float), rows["weight"]
+    upper, lower = quantile(values, weights), -quantile(-values, weights)
+    return (upper + lower) / 2
+
+
+def describe(labels: Sequence[Label], symptom: Symptom) -> Fact:
+    """Return how the rows of a symptom differ from the usual ones."""
+    series, effect, operation = symptom.series, symptom.effect, symptom.series.operation
+    rows, usual = symptom.rows, symptom.baseline
+    label = label_of(labels, rows, symptom.delays_s if effect is Effect.SLOW else None)
+    if effect is Effect.FAILING:
+        return fact("failure", step=label.text, error=label.error)
+    if effect is Effect.REJECTING:
+        return fact("rejection", operation=operation, error=label.error)
+    calls, earlier = (round(typical(each, "calls")) for each in (rows, usual))
+    of_calls = partial(fact, operation=operation, calls=calls)
+    if are_retries(rows, usual):
+        return of_calls("retried", step=label.text, usual=earlier or 1)
+    is_named = np.array([each.text == label.text for each in labels])[rows["label"]]
+    named_s, total_s = rows["step_s"][is_named].sum(), np.nansum(rows["time_s"])
+    step = label.text if named_s >= CERTAIN_SHARE * total_s else ""
+    if series.signal is Signal.OWN:
+        step = "" if label.text == operation else step
+    elif makes_more_calls(rows, usual):
+        return of_calls("more_calls", step=step, usual=earlier)
+    is_single = series.signal is Signal.CALL and calls <= 1 and step
+    return of_calls(
+        "slow_step" if is_single else f"slow_{series.signal}",
+        step=step,
+        service=series.service,
+        resource=series.resource,
+        time_s=typical(rows, "time_s"),
+        usual_s=typical(usual, "time_s"),
+        has_usual=bool(usual["calls"].any()),
+    )
+
+
+def summary_of(
+    lead: str,
+    circumstance: str,
+    consequence: str,
+    reasons: Sequence[Reason],
+    *,
+    has_error: bool = False,
+) -> str:
+    """Return the main sentence, after the first reason and before the others, if they fit.
+
+    `has_error` means that the circumstance quotes an error, which says more than a log record.
+    """
+    others, first = [each for each in reasons if not each.is_stated], ""
+    if reasons and not (
+        reasons[0].is_stated or (has_error and reasons[0].kind == "log")
+    ):
+        first = f"{others.pop(0).fact}. "
+        if len(first + lead + circumstance + consequence) > MAX_SUMMARY_CHARS:
+            first = f"{shorten_error(reasons[0].text, MAX_SUMMARY_CHARS // 2)}. "
+    room = MAX_SUMMARY_CHARS - len(first) - len(consequence)
+    text = first + shorten_error(lead + circumstance, room) + consequence
+    for reason in sorted(
+        others, key=lambda each: each.kind not in ("exception", "line")
+    ):
+        if len(text) + len(sentence := f" {reason.fact}.") <= MAX_SUMMARY_CHARS:
+            text += sentence
+    return text

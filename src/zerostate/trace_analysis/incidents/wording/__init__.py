@@ -1,0 +1,1 @@
+"""Facts, and the templates that turn them into sentences."""

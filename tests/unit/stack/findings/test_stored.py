@@ -1,0 +1,159 @@
+"""The findings of a large range come from stored tallies, which follow the spans."""
+
+import asyncio
+
+import httpx
+import pytest
+from starlette.applications import Starlette
+
+from kit.stack.incidents import erase, expire, stored, watched
+from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from zerostate.stack.api.routes import query_routes
+from zerostate.stack.derived import follower
+from zerostate.stack.derived.span_reader import SpanReader
+from zerostate.stack.findings import ranking, sampling
+from zerostate.stack.findings import stored as findings
+from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.incidents.scheduler import Scheduler
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store.queries.analysis import SqlAnalysis
+
+_END_S = 6 * 3_600
+
+
+@pytest.fixture(autouse=True)
+def _small_limits(monkeypatch):
+    monkeypatch.setattr(findings, "MAX_DIRECT_SPANS", 50)
+    monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", 50)
+    monkeypatch.setattr(sampling, "SPANS_PER_TRACE", 1)
+    monkeypatch.setattr(ranking, "RECENT_TRACES", 1)
+
+
+def _requests(times_s, table="", service="web", **attributes):
+    """Return a request for each time, which is also its id. With a table, its query is slow."""
+    query = ("db.system", "mysql"), ("db.statement", f"SELECT a FROM {table or 'fast'}")
+    spans = []
+    for at in times_s:
+        times = {"start_ms": at * 1_000, "duration_ms": 900 if table else 5}
+        own = tuple(attributes.items())
+        spans += [
+            span(at, 1, "GET /", kind=SpanKind.SERVER, attributes=own, **times),
+            span(
+                at,
+                2,
+                "SELECT",
+                parent=1,
+                kind=SpanKind.CLIENT,
+                attributes=query,
+                **times,
+            ),
+        ]
+    return batch(of_service(service, *spans))
+
+
+async def _evaluate(stack):
+    evaluator = stack.listing.evaluator
+    scheduler = Scheduler(evaluator, ErrorTriage(stack.store.reader, evaluator).history)
+    await scheduler.advance()
+    while scheduler._has_backlog:
+        await scheduler.advance()
+
+
+async def _body(stack, first_s=0, end_s=_END_S, **params):
+    routes = query_routes(stack.store.reader, stack.clock, finder=stack.listing)
+    params |= {"start": T0_NS + first_s * 10**9, "end": T0_NS + end_s * 10**9}
+    transport = httpx.ASGITransport(Starlette(routes=routes))
+    async with httpx.AsyncClient(transport=transport, base_url="http://s") as client:
+        return (await client.get("/api/zs/findings", params=params)).json()
+
+
+async def _counts(stack, *times_s, **params):
+    return {
+        each["subject"].split()[-1]: each["count"]
+        for each in (await _body(stack, *times_s, **params))["findings"]
+        if each["kind"] == "slow_query"
+    }
+
+
+def _run(scenario, *batches):
+    async def run():
+        async with watched(_requests(range(100, _END_S, 200)), *batches) as stack:
+            stack.clock.now_s = _END_S + 600
+            await _evaluate(stack)
+            await scenario(stack)
+
+    asyncio.run(run())
+
+
+def test_any_range_and_service_needs_no_scan_after_a_restart(monkeypatch):
+    async def scenario(stack):
+        stack.restart()
+        monkeypatch.delattr(SpanReader, "_read")
+        monkeypatch.delattr(SqlAnalysis, "sampled_traces")
+        await _evaluate(stack)
+        assert await _counts(stack) == {"carts": 3, "mails": 1}
+        assert await _counts(stack, 1_020, 14_940) == {"carts": 1, "mails": 1}
+        assert await _counts(stack, service="mail") == {"mails": 1}
+        assert not stack.listing.evaluator.results.problems
+
+    _run(
+        scenario,
+        _requests([1_001, 9_001, 14_951], "carts"),
+        _requests([9_002], "mails", "mail"),
+    )
+
+
+def test_sample_is_weighted_by_the_traffic_of_its_minute(monkeypatch):
+    monkeypatch.setattr(sampling, "_MAX_TRACES", 10)
+
+    async def scenario(stack):
+        # Without weights, about half of all requests would seem to be slow.
+        assert (await _counts(stack))["carts"] == pytest.approx(594, rel=0.1)
+
+    _run(scenario, _requests([at for at in range(600, 1_200) if at % 100], "carts"))
+
+
+def test_late_trace_reaches_a_merged_tally_across_a_restart():
+    async def scenario(stack):
+        await stack.store.write(_requests([9_001], "carts"))
+        await stack.body()
+        stack.restart()
+        await _evaluate(stack)
+        assert await _counts(stack) == {"carts": 1}
+
+    _run(scenario)
+
+
+def test_backlog_is_sampled_on_request():
+    async def scenario(stack):
+        await stack.store.write(_requests(range(1, 31), "carts"))
+        assert await _counts(stack) == {"carts": 30}
+
+    _run(scenario)
+
+
+@pytest.mark.parametrize("remove", [erase, expire])
+def test_removed_trace_leaves_no_text_after_a_deletion(remove):
+    async def scenario(stack):
+        assert b"alice" in stored(stack)
+        await remove(stack, [trace_id(9_001)])
+        await stack.listing.evaluator.erase_deleted()
+        assert b"alice" not in stored(stack)
+        await _evaluate(stack)
+        assert await _counts(stack) == {"carts": 1}
+
+    _run(scenario, _requests([9_001], "alice"), _requests([9_002], "carts"))
+
+
+def test_preview_omits_only_the_operations_that_need_an_investigation():
+    async def scenario(stack):
+        bodies = [
+            await _body(stack, wait="false", preview=e) for e in ("true", "false")
+        ]
+        kinds = [(e["preview"], {f["kind"] for f in e["findings"]}) for e in bodies]
+        assert kinds == [
+            (True, {"slow_query"}),
+            (False, {"slow_query", "slow_attribute"}),
+        ]
+
+    _run(scenario, _requests(range(1, _END_S, 600), "carts", tenant="b"))
