@@ -5,11 +5,11 @@ import sqlite3
 from contextlib import closing, contextmanager
 
 import pytest
-from unit.stack.incidents.test_error_triage import exception, with_stack
 
 from kit.stack.incidents import expire
 from kit.stack.notifier import notifier
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
+from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.cli.stack.error_groups import error_lines
 from zerostate.stack.error_groups import signature as error_signature
 from zerostate.stack.incidents import error_history

@@ -5,11 +5,11 @@ from contextlib import closing
 from unittest.mock import Mock
 
 import pytest
-from unit.stack.incidents.test_error_triage import exception, with_stack
 
 from kit.stack.incidents import expire
 from kit.stack.logs import exception_record, log_request
 from kit.stack.spans import T0_NS, batch, of_service, span
+from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.derived.limits import Retention
 from zerostate.stack.derived.records import DamagedError

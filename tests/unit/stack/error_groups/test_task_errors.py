@@ -1,9 +1,9 @@
 """The error groups of tasks: by the program's error, and without cancelled tasks."""
 
 import pytest
-from unit.stack.incidents.test_error_triage import exception, with_stack
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.semconv import attributes as attr
 from zerostate.stack.api.native.task_network.jobs import spanset
 from zerostate.stack.error_groups.origin import ErrorDiagnoser

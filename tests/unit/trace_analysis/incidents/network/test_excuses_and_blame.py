@@ -1,14 +1,14 @@
 """Tests of what excuses a peer's symptoms, and of what shifts the blame for them."""
 
 import pytest
-from unit.trace_analysis.changes.network.test_peer_incidents import (
+
+from kit.stack.incidents import causes
+from kit.stack.task_network import Network
+from unit.trace_analysis.incidents.network.test_peer_incidents import (
     _CRASH,
     _END_S,
     _only_bob,
 )
-
-from kit.stack.incidents import causes
-from kit.stack.task_network import Network
 
 
 def _blamed(network):

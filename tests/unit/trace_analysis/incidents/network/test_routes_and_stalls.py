@@ -3,17 +3,17 @@
 import asyncio
 
 import pytest
-from unit.trace_analysis.changes.network.test_excuses_and_blame import _blamed
-from unit.trace_analysis.changes.network.test_peer_incidents import (
+
+from kit.stack.incidents import watched
+from kit.stack.task_network import Network
+from unit.trace_analysis.incidents.network.test_excuses_and_blame import _blamed
+from unit.trace_analysis.incidents.network.test_peer_incidents import (
     _CRASH,
     _END_S,
     _FAULT_S,
     _steady,
     _summaries,
 )
-
-from kit.stack.incidents import watched
-from kit.stack.task_network import Network
 from zerostate.stack.otlp import SpanKind
 
 _LOSS = "packet_loss", "it resent packets"
