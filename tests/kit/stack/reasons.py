@@ -20,7 +20,7 @@ from kit.stack.spans import T0_NS
 from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.native.metrics import MetricsApi
 from zerostate.stack.api.native.spans import SpansApi
-from zerostate.stack.incidents import investigator
+from zerostate.stack.incidents import episode_builder as investigator
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.otlp.json_codec.metric_json import metrics_from_json
 from zerostate.stack.otlp.protobuf_encode import encode_attributes

@@ -30,9 +30,9 @@ from zerostate.stack.access.tokens import (
     TRIAGE_KEY,
     Permission,
     Token,
-    digest_of,
     new_secret,
     read_tokens,
+    track_hash,
 )
 
 MAX_TOKENS: Final = 5_000
@@ -72,7 +72,7 @@ def add_token(
         added = Token(
             name=name,
             permissions=frozenset(permissions),
-            digest=digest_of(secret),
+            digest=track_hash(secret),
             created=f"{datetime.now(UTC):%Y-%m-%d}",
             expires=expires,
         )

@@ -90,7 +90,7 @@ def session_of_candidate(secret: str) -> str:
     return session_of(secret) if len(secret) <= MAX_SECRET_CHARS else ""
 
 
-def digest_of(secret: str) -> str:
+def track_hash(secret: str) -> str:
     return _digest_of_session(session_of(secret))
 
 
@@ -103,7 +103,7 @@ def full_access_token(secret: str) -> Token:
     return Token(
         name="(not stored)",
         permissions=READ_WRITE | {"triage"},
-        digest=digest_of(secret),
+        digest=track_hash(secret),
     )
 
 

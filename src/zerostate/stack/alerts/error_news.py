@@ -16,7 +16,7 @@ from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
-from zerostate.trace_analysis.incidents.incident import digest
+from zerostate.trace_analysis.incidents.incident import short_hash
 from zerostate.units import NS_PER_S
 
 HOLD_NS: Final = 45 * NS_PER_S
@@ -108,7 +108,7 @@ class ErrorNews:
         """Return the environment of an appearance and its latest time, if it is still stored."""
         group_id, hashed, _ = key.split("/")
         for each in await self._errors.environments(group_id):
-            if digest(each["environment"], "") == hashed:
+            if short_hash(each["environment"], "") == hashed:
                 return each["environment"], int(each["lastSeenUnixNano"])
         return None
 
@@ -162,4 +162,4 @@ class ErrorNews:
 
 
 def _key(group_id: str, environment: str, regressed_ns: int) -> str:
-    return f"{group_id}/{digest(environment, '')}/{regressed_ns}"
+    return f"{group_id}/{short_hash(environment, '')}/{regressed_ns}"

@@ -21,7 +21,7 @@ from zerostate.stack.alerts.notifications import (
 )
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.trace_analysis.incidents.incident import digest
+from zerostate.trace_analysis.incidents.incident import short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import UNCONFIRMED_S
 from zerostate.units import NS_PER_S
 
@@ -53,7 +53,7 @@ async def no_data_alerts(
             else:
                 after[key] = tracked
     for environment, last_s in (await finder.unusual_stops()).items():
-        key = f"{NO_DATA}-{digest(environment, '')}" if environment else NO_DATA
+        key = f"{NO_DATA}-{short_hash(environment, '')}" if environment else NO_DATA
         labels = {NAME_LABEL: INCIDENT, "id": key, "environment": environment}
         last_ns = int(last_s * NS_PER_S)
         path = page_path("/", last_ns - 3 * RECENT_NS, now_ns, environment=environment)

@@ -38,8 +38,8 @@ class Silences:
         pairs += [(_SCOPE.sub("", name), text) for name, text in labels.items()]
         if service := labels.get("resource.service.name"):
             pairs.append(("service", service))
-        digests = set(map(_digest, pairs))
-        return any(digests.issuperset(entry.digests) for entry in active.values())
+        hashes = set(map(_label_hash, pairs))
+        return any(hashes.issuperset(entry.hashes) for entry in active.values())
 
     def active(self) -> Section:
         now_ns = self._clock.wall_ns()
@@ -71,7 +71,7 @@ class Silences:
             InvalidQueryError: It has ended already, or starts after `MAX_DELAY_NS`.
         """
         key, now_ns = secrets.token_hex(4), self._clock.wall_ns()
-        digests = tuple(map(_digest, labels.items()))
+        hashes = tuple(map(_label_hash, labels.items()))
         start_ns = now_ns if start_ns is None else start_ns
         if (until_ns := start_ns + duration_ns) <= now_ns:
             raise InvalidQueryError(
@@ -84,7 +84,7 @@ class Silences:
                 "choose an earlier start"
             )
         state = "pending" if start_ns > now_ns else "active"
-        entry = Entry(state, max(start_ns, now_ns), until_ns, digests, text)
+        entry = Entry(state, max(start_ns, now_ns), until_ns, hashes, text)
 
         def change(entries: Section) -> None:
             audit(key, entry)
@@ -108,5 +108,5 @@ class Silences:
         await self._store.update(_SECTION, change)
 
 
-def _digest(label: tuple[str, str]) -> str:
+def _label_hash(label: tuple[str, str]) -> str:
     return hashlib.sha256(json.dumps(label).encode()).hexdigest()[:32]

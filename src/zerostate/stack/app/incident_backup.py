@@ -38,12 +38,12 @@ def copy_incidents(source: Path, to: Path) -> dict[Path, str]:
     if not is_intact:
         remove(copy)
         problems[path] = f"damaged; skipped it, with the history of incidents. {remedy}"
-    elif not _has_readable_facts(copy):
+    elif not _has_readable_records(copy):
         problems[path] = f"copied, but some incidents are unreadable. {remedy}"
     return problems
 
 
-def _has_readable_facts(path: Path) -> bool:
+def _has_readable_records(path: Path) -> bool:
     with translate_errors("incidents", path), closing(sqlite3.connect(path)) as copy:
         # A stack that is just starting has not created its tables yet.
         has_table = copy.execute("pragma table_info(facts)").fetchall()

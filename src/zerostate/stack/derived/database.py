@@ -17,8 +17,8 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.derived.records import (
     FORMAT_VERSION,
     DamagedError,
-    decode_fact,
-    encode_fact,
+    decode_record,
+    encode_record,
 )
 from zerostate.stack.derived.salvage import salvage
 
@@ -155,17 +155,17 @@ class Database:
                 with transaction(connection):
                     yield
 
-    def facts(self, name: str, kind: type[_Value]) -> dict[str, _Value]:
+    def records(self, name: str, kind: type[_Value]) -> dict[str, _Value]:
         rows = self.rows("select key, content from facts where kind = ?", name)
-        return {key: decode_fact(name, content, kind) for key, content in rows}
+        return {key: decode_record(name, content, kind) for key, content in rows}
 
-    def update_facts(
+    def update_records(
         self, name: str, old: dict[str, _Value], new: dict[str, _Value]
     ) -> None:
-        """Store the difference between two versions of the facts of one kind."""
+        """Store the difference between two versions of the records of one kind."""
         removed = [(name, key) for key in old.keys() - new.keys()]
         changed = [
-            (name, key, encode_fact(name, value))
+            (name, key, encode_record(name, value))
             for key, value in new.items()
             if value is not old.get(key) and value != old.get(key)
         ]

@@ -163,7 +163,7 @@ class ChangeFeed:
     def _load(self) -> None:
         rows = self._database.rows("select * from feed")
         entries = {minute: Entry._make(fields) for minute, *fields in rows}
-        sequence = self._database.facts("cursors", int).get("feed", FIRST_SEQUENCE)
+        sequence = self._database.records("cursors", int).get("feed", FIRST_SEQUENCE)
         counts = {n: each.spans for n, each in entries.items() if each.spans}
         self.state = FeedState(entries, counts, sequence, self.state.epoch)
         self._quiet_s = max((each.changed_s for each in entries.values()), default=0)
@@ -295,7 +295,7 @@ class ChangeFeed:
                 "replace into feed values (?, ?, ?, ?, ?, ?, ?, ?, ?)",
                 [(minute, *each) for minute, each in draft.changed.items()],
             )
-            self._database.update_facts("cursors", {}, {"feed": draft.sequence})
+            self._database.update_records("cursors", {}, {"feed": draft.sequence})
 
 
 @final

@@ -3,7 +3,7 @@
 Values are copied to and from their records by field name. These changes keep the format:
 
 - To add a field, append it to its record with a default, which earlier rows get.
-- To rename a field of a `_Map`, keep its stored name with ``msgspec.field(name=...)``.
+- To rename a field of a record, keep its stored name with ``msgspec.field(name=...)``.
 - To retire a field, leave it in its record with a default.
 
 Any other change, also to a value of an enumeration or to the array types `CELL` and
@@ -57,7 +57,7 @@ class _Series(_Array):
     service: str
     operation: str
     signal: Signal
-    resource: str
+    subsystem: str = msgspec.field(name="resource")
     server: str
     relay: str
     address: str
@@ -177,7 +177,7 @@ class _Origin(_Array):
 
 class _Episode(_Map):
     environment: str
-    resource: str
+    subsystem: str = msgspec.field(name="resource")
     start_s: float
     end_s: float
     alarm_s: float
@@ -252,7 +252,7 @@ class _Signs(_Array):
     of_service: bool
 
 
-class _Judgement(_Array):
+class _HoldRecord(_Array):
     period_s: tuple[float, float]
     version: tuple[float, int]
     signs: _Signs
@@ -306,12 +306,12 @@ class _Summary(_Array):
     is_transposed: bool = False
 
 
-FACTS: Final[dict[str, type]] = {
+RECORDS: Final[dict[str, type]] = {
     "changes": _Change,
     "cursors": int,
     "episodes": _Explained,
     "charts": _Charted,
-    "holds": _Judgement,
+    "holds": _HoldRecord,
     "incidents": _Record,
     "position": _Position,
     "surveys": _Survey,
@@ -337,7 +337,7 @@ PARTS: Final[dict[type, type]] = {
     Severity: _Severity,
     rounds.Transition: _Transition,
 }
-"""The record of each class that occurs inside a fact."""
+"""The record of each class that occurs inside such a row."""
 
 _COUNTERPARTS: Final = PARTS | {record: kind for kind, record in PARTS.items()}
 
@@ -345,13 +345,13 @@ _SERIES_FIELDS: Final = attrgetter(*_Series.__struct_fields__)
 """Summaries have many thousands of series, for which `_copy` is too slow."""
 
 
-def encode_fact(name: str, value: object) -> bytes:
-    record = FACTS[name]
+def encode_record(name: str, value: object) -> bytes:
+    record = RECORDS[name]
     return pack(value if record in (int, float) else _copy(value, record))
 
 
-def decode_fact(name: str, content: bytes, kind: type[_Value]) -> _Value:
-    record: Any = unpack(content, FACTS[name])
+def decode_record(name: str, content: bytes, kind: type[_Value]) -> _Value:
+    record: Any = unpack(content, RECORDS[name])
     return record if isinstance(record, kind) else _copy(record, kind)
 
 

@@ -59,8 +59,8 @@ def is_readable(table: str, row: Sequence[Any]) -> bool:
     try:
         if table == "summaries":
             records.decode_summary(row[-1])
-        elif table == "facts" and row[0] in records.FACTS:
-            records.unpack(row[-1], records.FACTS[row[0]])
+        elif table == "facts" and row[0] in records.RECORDS:
+            records.unpack(row[-1], records.RECORDS[row[0]])
     except records.DamagedError:
         return False
     return True

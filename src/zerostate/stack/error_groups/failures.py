@@ -214,7 +214,13 @@ def _id(value: np.void) -> bytes:
 
 def _identity_without_message(cause: Failure) -> Hashable:
     return (
-        *(cause.group_id, cause.digest, cause.signature, cause.title, cause.impact),
+        *(
+            cause.group_id,
+            cause.content_hash,
+            cause.signature,
+            cause.title,
+            cause.impact,
+        ),
         *(cause.environment, cause.environments, cause.version, cause.has_orphans),
         *(cause.origin["operation"], cause.is_provisional, cause.is_from_log),
         *(cause.former_id, *cause.frames),

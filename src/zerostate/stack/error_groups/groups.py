@@ -30,7 +30,7 @@ MAX_SAMPLES: Final = 5
 _MAX_QUERY_SIGNATURES: Final = 3
 _MAX_OPERATIONS: Final = 2
 _MAX_ENDPOINTS: Final = 10
-_MAX_DIGESTS: Final = 5
+_MAX_HASHES: Final = 5
 _IMPACTS: Final = ("request", "job", "logged", "handled", "background")
 
 
@@ -38,12 +38,12 @@ class Grouping(NamedTuple):
     """The groups of a window, with details by group id that responses omit.
 
     Attributes:
-        digests: The `Failure.digest` of some members.
+        hashes: The `Failure.content_hash` of some members.
         examples: The member whose message and frames the group shows.
     """
 
     body: ErrorGroups
-    digests: dict[str, tuple[str, ...]]
+    hashes: dict[str, tuple[str, ...]]
     examples: dict[str, Failure]
 
 
@@ -58,13 +58,13 @@ def error_groups(failures: Failures, window: Window) -> Grouping:
     # Log records may precede all spans.
     start_ns = min(window.start_ns, max(first_ns, window.requested_start_ns))
     window = replace(window, start_ns=start_ns)
-    groups, digests, examples = [], {}, {}
+    groups, hashes, examples = [], {}, {}
     with CPU_LIMITER:
         for own in _by_group(rows, failures.causes):
             groups.append(group := _group_json(own, failures, window))
             causes = dict.fromkeys(own["cause"].tolist())
-            distinct = dict.fromkeys(failures.causes[at].digest for at in causes)
-            digests[group["id"]] = tuple(distinct)[:_MAX_DIGESTS]
+            distinct = dict.fromkeys(failures.causes[at].content_hash for at in causes)
+            hashes[group["id"]] = tuple(distinct)[:_MAX_HASHES]
             examples[group["id"]] = failures.failure(own[0])
     is_analysed = has_mark(rows, Mark.DIAGNOSED) & ~has_mark(rows, Mark.LOGGED)
     groups.sort(key=lambda g: (_IMPACTS.index(g["impact"]), -g["count"], g["id"]))
@@ -76,7 +76,7 @@ def error_groups(failures: Failures, window: Window) -> Grouping:
         "complete": failures.is_complete,
         "preview": False,
     }
-    return Grouping(body, digests, examples)
+    return Grouping(body, hashes, examples)
 
 
 def _by_group(rows: Array, causes: Sequence[Failure]) -> list[Array]:

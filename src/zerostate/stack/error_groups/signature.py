@@ -56,7 +56,7 @@ _UNTYPED: Final = (
 
 _NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
 _ERROR_CLASS: Final = re.compile(ERROR_CLASS)
-_MAX_DIGEST_CHARS: Final = 100_000
+_MAX_HASHED_CHARS: Final = 100_000
 
 
 class Signature(NamedTuple):
@@ -140,7 +140,7 @@ class Failure(NamedTuple):
 
     Attributes:
         group_id: A hash of the fingerprint, which the members of a group share.
-        digest: Identifies similar occurrences independently of the rules for `group_id`.
+        content_hash: Identifies similar occurrences independently of the rules for `group_id`.
         ignores_message: Whether `group_id` is independent of the error message.
         is_own: Whether the service at fault recorded the origin span.
         version: The version of the service that recorded the origin span.
@@ -152,7 +152,7 @@ class Failure(NamedTuple):
     """
 
     group_id: str
-    digest: str
+    content_hash: str
     ignores_message: bool
     signature: Signature
     origin: ErrorOrigin
@@ -190,8 +190,8 @@ class Failure(NamedTuple):
         name = own[0] if own else failure.exception_type.rpartition(".")[2]
         return failure._replace(
             group_id=_hash(fingerprint),
-            # The spans of a program's different errors would have equal digests.
-            digest=_hash(fingerprint),
+            # The spans of a program's different errors would have equal hashes.
+            content_hash=_hash(fingerprint),
             ignores_message=False,
             title=shortened(f"{name or 'Error'} in {error.program or 'a program'}"),
             frames=[],
@@ -211,13 +211,13 @@ class Failure(NamedTuple):
             _database_details(cause, root),
         )
         group_id = _hash((*service, *(database or _details(cause, root))))
-        was_unparsed = BROWSER_FRAME.search(stacktrace[:_MAX_DIGEST_CHARS])
+        was_unparsed = BROWSER_FRAME.search(stacktrace[:_MAX_HASHED_CHARS])
         former_root = root_cause(kind, message, "") if was_unparsed else root
         former_id = _hash((*service, *_details(cause, former_root)))
         return cls(
             group_id=group_id,
             former_id="" if former_id == group_id else former_id,
-            digest=_digest(cause),
+            content_hash=_content_hash(cause),
             ignores_message=bool(cause.caller or root.is_located) and not database,
             signature=Signature.of(cause),
             origin=cause.origin,
@@ -291,10 +291,10 @@ def _details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
     return _class_name(root), http_status(dict(span.attributes)), operation, message
 
 
-def _digest(cause: TraceError) -> str:
+def _content_hash(cause: TraceError) -> str:
     """Hash what the service sent about an occurrence, without its numbers and ids.
 
-    Triage decisions are stored with these digests. Changing this function detaches them
+    Triage decisions are stored with these hashes. Changing this function detaches them
     from their groups at the next change of the fingerprint.
     """
     span, attributes = cause.row.span, dict(cause.row.span.attributes)
@@ -305,7 +305,7 @@ def _digest(cause: TraceError) -> str:
         first_text(dict(cause.row.origin.resource.attributes), NAMESPACE_KEY),
         first_text(attributes, *STATUS_KEYS),
         first_text(attributes, *URL).partition("?")[0] if not cause.exception else "",
-        *(_NUMBER.sub("", text[:_MAX_DIGEST_CHARS]) for text in texts),
+        *(_NUMBER.sub("", text[:_MAX_HASHED_CHARS]) for text in texts),
     )
     return _hash(parts)
 

@@ -263,7 +263,7 @@ def _explain(suspect: Suspect, comparison: Comparison, modes: _Modes) -> _Explan
     assert cause is not None  # noqa: S101  # suspects come from it
     where = {
         Signal.OWN: f"as self time of {cause.step}",
-        Signal.TRANSIT: f"in transit to {cause.series.resource}",
+        Signal.TRANSIT: f"in transit to {cause.series.subsystem}",
     }.get(cause.series.signal, f"waiting for {cause.step}")
     evidence = (
         f"About {format_duration(round(cause.added_s * NS_PER_S))} more is spent in"

@@ -3,9 +3,9 @@
 from collections import defaultdict
 from typing import Final
 
-from zerostate.stack.incidents.assessment import Results
+from zerostate.stack.incidents.tracker import Results
 from zerostate.stack.triage.store import Entry, Section, TriageStore
-from zerostate.trace_analysis.incidents.detector.records import digest_of
+from zerostate.trace_analysis.incidents.detector.records import track_hash
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.thresholds import ONSET_S
 from zerostate.units import NS_PER_S
@@ -17,7 +17,7 @@ async def accept(
     store: TriageStore, incident: Incident, results: Results, now_ns: int
 ) -> None:
     """Accept an open incident. Raises like `TriageStore.update`."""
-    names = {each.service for each in incident.operations} | {incident.main.resource}
+    names = {each.service for each in incident.operations} | {incident.main.subsystem}
     services = {each.rpartition("/")[2] for each in names}
     # Its callers' requests would otherwise become an incident of their own.
     secondary = [
@@ -28,21 +28,21 @@ async def accept(
         and each.track.series.environment == incident.main.environment
         and each.track.series.server.rpartition("/")[2] in services
     ]
-    digests = {digest_of(each.track) for each in (*incident.changes, *secondary)}
+    hashes = {track_hash(each.track) for each in (*incident.changes, *secondary)}
 
     def add(entries: Section) -> None:
         known = {key for e in results.records.values() for key in (e.id, *e.aliases)}
         for key in entries.keys() - known:
             del entries[key]
-        entries[incident.id] = Entry("accepted", now_ns, digests=tuple(sorted(digests)))
+        entries[incident.id] = Entry("accepted", now_ns, hashes=tuple(sorted(hashes)))
 
     await store.update(_SECTION, add)
 
 
 def accepted_times_s(store: TriageStore) -> dict[str, list[float]]:
-    """Return the times of the decisions, by the digests of their tracks."""
+    """Return the times of the decisions, by the hashes of their tracks."""
     accepted = defaultdict(list)
     for entry in store.entries(_SECTION).values():
-        for name in entry.digests:
+        for name in entry.hashes:
             accepted[name].append(entry.at_ns / NS_PER_S)
     return accepted

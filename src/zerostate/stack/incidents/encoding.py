@@ -77,7 +77,7 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         "healthyExample": _example(healthy) if healthy else None,
         "series": {
             "signal": chart.series.signal.value,
-            "resource": chart.series.resource,
+            "resource": chart.series.subsystem,
             "service": chart.series.service,
             "operation": chart.series.operation,
             "unit": _UNITS[chart.effect],

@@ -1,7 +1,7 @@
 """Error groups with their history and their states: open, resolved, ignored or regressed.
 
 The triage store holds only hashes and times. A decision is stored under the id of its
-group, with the digests of some occurrences. These do not depend on the grouping rules,
+group, with the hashes of some occurrences. These do not depend on the grouping rules,
 so the decision follows its occurrences to another id.
 """
 
@@ -76,12 +76,10 @@ class ErrorTriage:
         is_complete = await self.history.is_ready(waits=waits)
         failures = await self.history.failures(window, is_ready=is_complete)
         grouping = await asyncio.to_thread(error_groups, failures, window)
-        if not grouping.digests:
+        if not grouping.hashes:
             return grouping
         try:
-            totals = await asyncio.to_thread(
-                self.history.table.totals, grouping.digests
-            )
+            totals = await asyncio.to_thread(self.history.table.totals, grouping.hashes)
             doubtful = await asyncio.to_thread(self.history.table.after_gaps, totals)
             former = await asyncio.to_thread(self.history.table.former_ids)
         except StoreError:  # The history's own task reports the failure.
@@ -255,9 +253,9 @@ class ErrorTriage:
         def change(entries: Section) -> None:
             audit(key)
             earlier = entries.pop(key, None)
-            digests = grouping.digests.get(key, earlier.digests if earlier else ())
+            hashes = grouping.hashes.get(key, earlier.hashes if earlier else ())
             if state != "open":
-                entries[key] = Entry(state, at_ns, digests=digests)
+                entries[key] = Entry(state, at_ns, hashes=hashes)
 
         await self._store.update(_DECISIONS, change)
         return key
@@ -306,7 +304,7 @@ def _inherit(entries: Section, key: str, ids: set[str], *, is_first: bool) -> No
 def _retire(entries: Section, ids: set[str]) -> None:
     """Retain entries for other successors, but keep `_adopt` from undoing a reopening."""
     for key in ids & entries.keys():
-        entries[key] = replace(entries[key], digests=())
+        entries[key] = replace(entries[key], hashes=())
 
 
 def _adopt(
@@ -314,14 +312,14 @@ def _adopt(
 ) -> None:
     """Move the entries of former groups to the groups that now have their occurrences."""
     former = {
-        digest: key
+        content_hash: key
         for key, entry in entries.items()
-        if key not in grouping.digests
-        for digest in entry.digests
+        if key not in grouping.hashes
+        for content_hash in entry.hashes
     }
     adopted, renamed = set(), set()
-    for key, digests in grouping.digests.items():
-        source = next((former[each] for each in digests if each in former), None)
+    for key, hashes in grouping.hashes.items():
+        source = next((former[each] for each in hashes if each in former), None)
         if source is None or key in entries:
             continue
         if source in predecessors[key]:

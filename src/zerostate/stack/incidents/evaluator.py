@@ -20,12 +20,12 @@ from zerostate.stack.derived.presence import Presence
 from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.acceptances import accepted_times_s
-from zerostate.stack.incidents.assessment import Assessment, Results
 from zerostate.stack.incidents.coarsening import coarsen, oldest_affordable_s
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.stored_digests import StoredDigests
 from zerostate.stack.incidents.summariser import Offer, Summariser
 from zerostate.stack.incidents.surveys import Surveys
+from zerostate.stack.incidents.tracker import IncidentTracker, Results
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.trace_analysis.incidents.detector.progress import with_acceptance
@@ -72,16 +72,16 @@ class _State:
         self, database: Database, sources: Sources, problems: Problems, offer: Offer
     ) -> None:
         self.summariser = Summariser(database, sources, problems, offer)
-        self.assessment = Assessment(database, sources, self.summariser, problems)
-        self.explainer = self.assessment.explainer
-        self.changes = database.facts("changes", Change)
+        self.tracker = IncidentTracker(database, sources, self.summariser, problems)
+        self.explanations = self.tracker.explanations
+        self.changes = database.records("changes", Change)
         self.accepted: dict[str, list[float]] = {}
         self.upkeep_s = -math.inf
         self.needs_scrub = False
 
     def eraser(self) -> TextEraser:
         changes = self.changes.values()
-        return TextEraser(changes, self.summariser, self.assessment.judge.witnessed_s)
+        return TextEraser(changes, self.summariser, self.tracker.holds.witnessed_s)
 
 
 @final
@@ -133,7 +133,7 @@ class Evaluator:
     @property
     def health(self) -> Health:
         state = self._state
-        backlog = state.summariser.backlog + state.explainer.backlog if state else 0
+        backlog = state.summariser.backlog + state.explanations.backlog if state else 0
         return replace(self._health, backlog_spans=backlog)
 
     @property
@@ -231,14 +231,14 @@ class Evaluator:
         if self._state is None:
             return False
         changes, eraser = self._state.changes.values(), self._state.eraser()
-        episodes = self._state.explainer.episodes()
+        episodes = self._state.explanations.episodes()
         has_text = any(eraser.episode(each) != each for each in episodes)
         return has_text or any(eraser.change(each) != each for each in changes)
 
     def _erase_text(self, state: _State) -> None:
         eraser = state.eraser()
         with self.database.transaction():
-            state.assessment.erase_text(eraser)
+            state.tracker.erase_text(eraser)
             self._save(state, list(map(eraser.change, state.changes.values())))
         self._must_erase_text = False
 
@@ -289,8 +289,8 @@ class Evaluator:
         """Start a new file, with the incidents that were loaded before the damage showed."""
         self.database.recover()
         if state := self._state:
-            self.database.update_facts("changes", {}, state.changes)
-            state.assessment.save_all()
+            self.database.update_records("changes", {}, state.changes)
+            state.tracker.save_all()
         self._state = None
 
     async def _evaluate(self, now_s: float) -> None:
@@ -311,7 +311,7 @@ class Evaluator:
         await asyncio.to_thread(self._follow, state, feed)
         if is_erasing:
             await asyncio.to_thread(self._erase_unsearchable, state)
-            await state.explainer.forget_logs()
+            await state.explanations.forget_logs()
             await self.digests.drop_removed()
             self._done_erasures = erasures
         with repeatable_reads():
@@ -325,7 +325,7 @@ class Evaluator:
             # Digests lose their expired text after a round, so every upkeep scrubs.
             state.upkeep_s, state.needs_scrub = now_s, True
             has_changed |= await asyncio.to_thread(self._expire, state, now_s)
-        await self._assess(state, now_s, has_changed=has_changed)
+        await self._track(state, now_s, has_changed=has_changed)
         if is_upkeep_due and not self.health.backlog_spans:
             await asyncio.to_thread(self._coarsen, state, now_s)
         if state.needs_scrub:
@@ -334,14 +334,14 @@ class Evaluator:
                 await asyncio.to_thread(self.database.scrub)
                 state.needs_scrub = False
 
-    async def _assess(self, state: _State, now_s: float, *, has_changed: bool) -> None:
+    async def _track(self, state: _State, now_s: float, *, has_changed: bool) -> None:
         accepted = accepted_times_s(self.sources.triage)
         has_changed |= accepted != state.accepted
         state.accepted = accepted
         changes = [with_acceptance(each, accepted) for each in state.changes.values()]
         with repeatable_reads():
-            await state.assessment.update(changes, now_s, has_changed=has_changed)
-        results, counts = state.assessment.results, state.summariser.counts
+            await state.tracker.update(changes, now_s, has_changed=has_changed)
+        results, counts = state.tracker.results, state.summariser.counts
         if results.records.keys() != self.results.records.keys() or has_changed:
             ids = [each.id for each, _ in results.incidents]
             await asyncio.to_thread(self.surveys.keep, ids)
@@ -367,9 +367,9 @@ class Evaluator:
         summariser.forget(mixed)
 
     def _forget(self, state: _State, minutes: Sequence[int]) -> None:
-        state.explainer.forget(minutes)
+        state.explanations.forget(minutes)
         self.surveys.keep(())
-        state.assessment.forget_withdrawn()
+        state.tracker.forget_withdrawn()
         state.needs_scrub = True
 
     def _coarsen(self, state: _State, now_s: float) -> None:
@@ -397,7 +397,7 @@ class Evaluator:
         has_changed = new != state.changes
         if has_changed or is_forced:
             with self.database.transaction():
-                self.database.update_facts("changes", state.changes, new)
+                self.database.update_records("changes", state.changes, new)
                 state.summariser.save_position()
         state.changes = new
         return has_changed
@@ -414,7 +414,7 @@ class Evaluator:
         )
         affordable_s = oldest_affordable_s(archive, disk_bytes, now_s)
         has_changed = state.summariser.expire(now_s - keep_s, affordable_s)
-        witnessed_s = state.assessment.judge.witnessed_s
+        witnessed_s = state.tracker.holds.witnessed_s
 
         def is_kept(change: Change) -> bool:
             progress = change.progress
@@ -441,5 +441,5 @@ class Evaluator:
         ]
         expired = state.changes.keys() - {each.key for each in kept}
         has_changed |= self._save(state, kept)
-        has_changed |= state.assessment.expire(oldest_s, expired)
+        has_changed |= state.tracker.expire(oldest_s, expired)
         return has_changed

@@ -9,17 +9,17 @@ from zerostate.stack.incidents.summariser import Summariser
 from zerostate.trace_analysis.incidents.detector.records import (
     Change,
     Status,
-    digest_of,
+    track_hash,
 )
 from zerostate.trace_analysis.incidents.episodes import Cause, Chart, Episode, Example
-from zerostate.trace_analysis.incidents.incident import digest
+from zerostate.trace_analysis.incidents.incident import short_hash
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.mechanisms import STATES
 from zerostate.trace_analysis.incidents.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
 _KEPT_FIELDS: Final = (
-    *("environment", "resource", "start_s", "end_s", "alarm_s", "known_s", "effect"),
+    *("environment", "subsystem", "start_s", "end_s", "alarm_s", "known_s", "effect"),
     *("mechanism", "time_s", "requests", "failed_requests", "abnormal", "is_estimate"),
     *("failing_s", "failed_share", "delay_s", "excuse"),
 )
@@ -55,15 +55,15 @@ class TextEraser:
             or self._is_stored(each.track.effect, each.progress.seen_s)
             for series in (each.track.series, *dict(each.limits))
         }
-        self._digests = {
-            digest_of(each.track): digest_of(self._track(each.track))
+        self._hashes = {
+            track_hash(each.track): track_hash(self._track(each.track))
             for each in changes
         }
 
     def key(self, key: str) -> str:
         """Return the new key of a change, which depends on the name of its operation."""
         track, _, rest = key.partition("-")
-        return f"{self._digests.get(track, track)}-{rest}"
+        return f"{self._hashes.get(track, track)}-{rest}"
 
     def change(self, change: Change) -> Change:
         track = self._track(change.track)
@@ -121,4 +121,4 @@ def _placeholder(text: str) -> str:
     """Replace text with a short hash, so that different faults do not merge."""
     if not text or _PLACEHOLDER.fullmatch(text):
         return text
-    return f"[deleted {digest('', text)}]"
+    return f"[deleted {short_hash('', text)}]"

@@ -14,7 +14,6 @@ from zerostate.stack.derived.schemas import ConcurrentChanges
 from zerostate.stack.incidents import schemas
 from zerostate.stack.incidents.acceptances import accept
 from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
-from zerostate.stack.incidents.assessment import Results
 from zerostate.stack.incidents.concurrent_changes import period_ns, periods_of
 from zerostate.stack.incidents.encoding import (
     held_change_json,
@@ -23,12 +22,13 @@ from zerostate.stack.incidents.encoding import (
     transitions_json,
 )
 from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.tracker import Results
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.episodes import Chart
 from zerostate.trace_analysis.incidents.holds import batch, spans_missing
-from zerostate.trace_analysis.incidents.incident import Incident, digest
+from zerostate.trace_analysis.incidents.incident import Incident, short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
 from zerostate.trace_analysis.incidents.wording.facts import format_length, listed
@@ -363,7 +363,7 @@ def _verdict(
 
 
 def _closest_id(incident_id: str, results: Results) -> str:
-    """Find an incident by the time and the resource in an id that was not assigned here.
+    """Find an incident by the time and the subsystem in an id that was not assigned here.
 
     Earlier releases changed an id whenever later spans revised its start or its cause, and
     stacks that share a database assign their ids independently.
@@ -375,9 +375,9 @@ def _closest_id(incident_id: str, results: Results) -> str:
         alarm_s = incident.episodes[0].alarm_s
         last_s = max(incident.end_s, alarm_s) + AFTERMATH_S
         if incident.start_s - AFTERMATH_S <= at_s <= last_s:
-            digests = [digest(incident.main.environment, n) for n in incident.names]
-            if match[2] in digests:
-                rank = match[2] not in digests[:2], abs(alarm_s - at_s)
+            hashes = [short_hash(incident.main.environment, n) for n in incident.names]
+            if match[2] in hashes:
+                rank = match[2] not in hashes[:2], abs(alarm_s - at_s)
                 candidates.append((rank, incident.id))
     return min(candidates)[1] if candidates else ""
 

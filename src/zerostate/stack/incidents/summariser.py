@@ -55,9 +55,9 @@ class Summariser:
         self.presence: Final = Presence(database)
         self.presence.upgrade()
         self.reader: Final = SpanReader(sources.samples, problems, extends=True)
-        self.position = database.facts("position", Position).get("", Position())
+        self.position = database.records("position", Position).get("", Position())
         self.counts: Mapping[int, int] = {}
-        self.cursor = database.facts("cursors", int).get("summaries", FIRST_SEQUENCE)
+        self.cursor = database.records("cursors", int).get("summaries", FIRST_SEQUENCE)
         self.hanging = HangingRequests(sources.running)
         self._feed = FeedState({}, {}, 0, 0)
         self._pending: set[int] = set()
@@ -75,7 +75,7 @@ class Summariser:
         return any(each in minutes for each in self._pending)
 
     def save_position(self) -> None:
-        self._database.update_facts("position", {}, {"": self.position})
+        self._database.update_records("position", {}, {"": self.position})
 
     def follow(self, feed: FeedState) -> None:
         """Mark the minutes that have changed, and those whose requests have new spans. Blocks."""
@@ -100,7 +100,9 @@ class Summariser:
                 affected = self._with_dependants(grown)
                 self.invalidate(affected, affected)
                 self.forget([n for n, each in changes.items() if each.deleted > cursor])
-                self._database.update_facts("cursors", {}, {"summaries": feed.sequence})
+                self._database.update_records(
+                    "cursors", {}, {"summaries": feed.sequence}
+                )
         self.cursor = feed.sequence
         self._pending.update(grown)
         self._pending_logs.update(

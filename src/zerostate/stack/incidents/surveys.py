@@ -9,7 +9,7 @@ from zerostate.errors import ZeroStateError
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.comparison.log_changes import Periods
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.records import decode_fact
+from zerostate.stack.derived.records import decode_record
 from zerostate.stack.derived.schemas import ConcurrentChanges
 from zerostate.stack.incidents.concurrent_changes import concurrent_changes
 from zerostate.stack.incidents.schemas import Incident
@@ -70,16 +70,16 @@ class Surveys:
             self._generation += 0 if ids else 1
             rows = self._database.rows("select key from facts where kind = ?", _KIND)
             removed = {key for (key,) in rows}.difference(ids)
-            self._database.update_facts(_KIND, dict.fromkeys(removed), {})
+            self._database.update_records(_KIND, dict.fromkeys(removed), {})
 
     def _load(self, key: str) -> _Survey | None:
         with suppress(ZeroStateError):
             statement = "select content from facts where kind = ? and key = ?"
             for (content,) in self._database.rows(statement, _KIND, key):
-                return decode_fact(_KIND, content, _Survey)
+                return decode_record(_KIND, content, _Survey)
         return None
 
     def _save(self, key: str, survey: _Survey, generation: int) -> None:
         with suppress(ZeroStateError), self._database.transaction():
             if generation == self._generation:
-                self._database.update_facts(_KIND, {}, {key: survey})
+                self._database.update_records(_KIND, {}, {key: survey})

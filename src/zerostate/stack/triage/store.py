@@ -30,14 +30,14 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
         state: A word that the owner of the section defines.
         at_ns: The time from which the decision applies.
         until_ns: The time at which it expires, or 0.
-        digests: Hashes that identify its subject.
+        hashes: They identify its subject.
         text: Strings for display. A deletion erases them, so nothing may depend on them.
     """
 
     state: str
     at_ns: int
     until_ns: int = 0
-    digests: tuple[str, ...] = ()
+    hashes: tuple[str, ...] = msgspec.field(default=(), name="digests")
     text: dict[str, str] = {}  # msgspec copies an empty default
 
 

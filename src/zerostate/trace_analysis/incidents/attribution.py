@@ -1,4 +1,4 @@
-"""The resources that explain why one set of traces is worse than another."""
+"""The subsystems that explain why one set of traces is worse than another."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -45,7 +45,7 @@ _MIN_TIME_SHARE: Final = 0.1
 
 
 class Attribution(NamedTuple):
-    """A resource that is responsible for a part of the difference.
+    """A subsystem that is responsible for a part of the difference.
 
     Attributes:
         score: The requests that it explains, times their share of the operation's. A slow
@@ -180,7 +180,7 @@ def _tests(now: Timeline, before: Timeline) -> Iterator[_Test]:
 def _symptoms(
     now: Timeline, before: Timeline
 ) -> Iterator[tuple[Symptom, float, float]]:
-    """Yield symptoms with their scores and evidence, which the users of a resource pool."""
+    """Yield symptoms with their scores and evidence, which the users of a subsystem pool."""
     pools = defaultdict(list)
     for test in _tests(now, before):
         pools[test.symptom.series[3:], test.symptom.effect].append(test)
@@ -215,7 +215,7 @@ def _of_symptom(  # noqa: PLR0917  # private
 ) -> Attribution:
     blamed = blamed._replace(symptom=symptom)
     series, server = symptom.series, blamed.server
-    name = series.resource if server == series.server else server
+    name = series.subsystem if server == series.server else server
     clause = describe(now.labels, symptom)
     usual, requests = (each.of(now.own(symptom.code)) for each in (before, now))
     if symptom.effect is Effect.FAILING:

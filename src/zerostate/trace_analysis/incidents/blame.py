@@ -1,4 +1,4 @@
-"""Blames: the resource that is responsible for a symptom, and its mechanism."""
+"""Blames: the subsystem that is responsible for a symptom, and its mechanism."""
 
 from collections.abc import Sequence
 from enum import StrEnum

@@ -111,14 +111,14 @@ class Episode:
     """Changes with one cause, as far as the spans up to `known_s` show them.
 
     Attributes:
-        resource: The resource on which the symptoms were observed.
+        subsystem: The subsystem on which the symptoms were observed.
         alarm_s: The step in which the evidence first sufficed.
         changes: The keys of the changes that decide when it ends.
         track: The track of the change that stands for it.
         error: The message of its failures, if it has one.
         time_s: The median time of its abnormal steps.
         failing_s: The time of its first failure, if it has any.
-        path: The resource, then the services and operations up to an entry point.
+        path: The subsystem, then the services and operations up to an entry point.
         requests: The affected requests at their entry points, or the delayed messages.
         abnormal: The weight of its abnormal observations: failures, then the others.
         origins: The processes that served the affected requests.
@@ -128,7 +128,7 @@ class Episode:
     """
 
     environment: str
-    resource: str
+    subsystem: str
     start_s: float
     end_s: float
     alarm_s: float
@@ -237,7 +237,7 @@ def _episode(
         failed_share=per_request(timeline, main, timed, is_failure=True),
         delay_s=per_request(timeline, main, timed, is_failure=False),
         environment=main.series.environment,
-        resource=group.server,
+        subsystem=group.server,
         start_s=start_s,
         end_s=max(start_s, end_s),
         alarm_s=alarm_s,
@@ -313,7 +313,7 @@ def _abnormal_weights(own: Sequence[Symptom]) -> tuple[float, float]:
 
 
 def kind_of(timeline: Timeline, name: str, series: Series) -> str:
-    if series.signal is Signal.QUEUE and name == series.resource:
+    if series.signal is Signal.QUEUE and name == series.subsystem:
         return "queue"
     is_called = series.signal in (Signal.CALL, Signal.CONNECTION)
     is_dependency = is_called and name != series.service
@@ -327,12 +327,12 @@ def _shared_kind(group: Group) -> str:
 
 
 def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[Cause]:
-    """Rank the blamed resource, the other side of its symptom, and what it explains."""
+    """Rank the blamed subsystem, the other side of its symptom, and what it explains."""
     causes: dict[str, Cause] = {}
     for member in group.with_explained():
         main = member.main.symptom
         series, names = main.series, [member.name]
-        names += [] if member.server == series.server else [series.resource]
+        names += [] if member.server == series.server else [series.subsystem]
         if series.signal is Signal.QUEUE:
             is_stopped = member is group and explanation.mechanism is Mechanism.STOPPED
             at = 0 if is_stopped else 1
@@ -406,7 +406,9 @@ def _impact(
 def _path(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
     series, keys = main.series, main.rows["request"]
     path = (
-        [] if series.signal in (Signal.OWN, Signal.REQUEST) else [(series.resource, "")]
+        []
+        if series.signal in (Signal.OWN, Signal.REQUEST)
+        else [(series.subsystem, "")]
     )
     while len(path) < _MAX_DEPTH and len(rows := timeline.find_requests(keys)):
         [(code, _)] = Counter(np.sort(rows["series"]).tolist()).most_common(1)

@@ -185,10 +185,10 @@ class Loss:
 
 
 def losses_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> list[Loss]:
-    """Add up the symptoms of one service, resource and fault. Return the sums by start."""
+    """Add up the symptoms of one service, subsystem and fault. Return the sums by start."""
     pools = defaultdict(list)
     for each in symptoms:
-        series = each.series._replace(operation="", resource="")
+        series = each.series._replace(operation="", subsystem="")
         pools[series, each.effect].append(Loss([each]))
     found = [loss for pool in pools.values() for loss in _faults(timeline, pool)]
     return sorted(

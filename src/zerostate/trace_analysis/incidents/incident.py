@@ -50,8 +50,8 @@ OF_THE_REQUESTS: Final = ("attribute", "line")
 """These reasons describe the requests of one episode, and may be false for the others."""
 
 
-def digest(environment: str, resource: str) -> str:
-    text = f"{environment}\0{resource}".encode(errors="replace")
+def short_hash(environment: str, subsystem: str) -> str:
+    text = f"{environment}\0{subsystem}".encode(errors="replace")
     return hashlib.blake2b(text, digest_size=4).hexdigest()
 
 
@@ -135,7 +135,9 @@ class Incident:
     def derived_id(self) -> str:
         """The id that it gets if it is new."""
         first = self.episodes[0]
-        return f"{int(first.alarm_s):08x}{digest(first.environment, first.resource)}"
+        return (
+            f"{int(first.alarm_s):08x}{short_hash(first.environment, first.subsystem)}"
+        )
 
     def named(self, incident_id: str) -> Self:
         return self if incident_id == self.id else replace(self, id=incident_id)
@@ -212,9 +214,9 @@ class Incident:
 
     @cached_property
     def topic(self) -> str:
-        """A digest that changes with its cause, its first reason, or its development."""
+        """A hash that changes with its cause, its first reason, or its development."""
         development = self.development and subject_of(self.development)
-        return digest(self.causes[0].name, repr((bool(self.reasons), development)))
+        return short_hash(self.causes[0].name, repr((bool(self.reasons), development)))
 
     @property
     def start_s(self) -> float:
@@ -238,9 +240,9 @@ class Incident:
 
     @cached_property
     def failures_around_s(self) -> tuple[float, float]:
-        """For a slowdown, how long its resource failed before the first delay and after the last."""
+        """For a slowdown, how long its subsystem failed before the first delay and after the last."""
         delays = [e for e in self.changes if e.track.effect in DELAYS]
-        servers = self.main.resource, self.main.track.series.server
+        servers = self.main.subsystem, self.main.track.series.server
         own = (e for e in self.changes if e.track.series.server in servers)
         failures = [e for e in own if e.track.effect in FAILURES]
         # An exhausted pool or a backlog persists while it makes requests fail.
@@ -396,9 +398,9 @@ class Incident:
 
     @cached_property
     def names(self) -> list[str]:
-        """Its resource and its causes, and then all that suffer from it."""
+        """Its subsystem and its causes, and then all that suffer from it."""
         return [
-            self.main.resource,
+            self.main.subsystem,
             *(each.name for each in self.causes),
             *(name for each in self.episodes for name, _ in each.path),
             *(each.service for each in self.operations),

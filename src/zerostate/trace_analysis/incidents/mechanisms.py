@@ -125,7 +125,7 @@ def _of_mechanism(
     subject = {
         Mechanism.DEPLOYMENT: fact("release", name=group.name, versions=values),
         Mechanism.DELAYED_CALLER: fact("network", name=server),
-        Mechanism.CACHE_MISSES: fact("resource", name=main.series.resource),
+        Mechanism.CACHE_MISSES: fact("resource", name=main.series.subsystem),
         Mechanism.NAME_RESOLUTION: fact("name_resolution"),
     }.get(mechanism, fact("resource", name=group.name, part=place))
     if group.main.value == server:
@@ -373,9 +373,9 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     if idle_s >= (end_s - start_s) / 2:
         return Explanation(
             main,
-            fact("resource", name=listed(names or [series.resource])),
+            fact("resource", name=listed(names or [series.subsystem])),
             "stopped",
-            fact("detail", symptom=fact("nothing_consumed", name=series.resource)),
+            fact("detail", symptom=fact("nothing_consumed", name=series.subsystem)),
             mechanism=Mechanism.STOPPED,
             evidence=fact("by_no_consumer"),
         )
@@ -399,7 +399,7 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     ]
     return Explanation(
         main,
-        fact("queue", name=series.resource),
+        fact("queue", name=series.subsystem),
         "backed up",
         fact(
             "detail",
@@ -448,5 +448,5 @@ def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
         "exhausted",
         circumstance,
         Mechanism.POOL,
-        fact("by_pool", resource=series.resource),
+        fact("by_pool", resource=series.subsystem),
     )

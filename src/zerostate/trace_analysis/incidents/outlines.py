@@ -48,7 +48,7 @@ def outline(
     failed = weight if effect in FAILURES else 0
     return Episode(
         environment=series.environment,
-        resource=series.server,
+        subsystem=series.server,
         start_s=change.start_s,
         end_s=change.start_s,
         alarm_s=change.alarm_s,

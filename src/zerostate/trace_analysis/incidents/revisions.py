@@ -25,7 +25,7 @@ _COMPARED_CHARS: Final = 80
 
 
 def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
-    """Add the reasons, and rank a resource first that one of them shows to be at fault."""
+    """Add the reasons, and rank a subsystem first that one of them shows to be at fault."""
     named = [
         Cause(e.cause, "dependency" if e.kind == "dependency" else "service", e.fact)
         for e in reasons
@@ -59,7 +59,7 @@ def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
         blamed = {each.cause for each in episode.reasons}
         for at, release in enumerate(result[:releases]):
             if (
-                release.resource in blamed
+                release.subsystem in blamed
                 and abs(release.start_s - episode.start_s) <= ONSET_S
             ):
                 names = {each.name for each in release.causes}

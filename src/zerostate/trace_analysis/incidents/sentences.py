@@ -55,7 +55,7 @@ def describe(labels: Sequence[Label], symptom: Symptom) -> Fact:
         "slow_step" if is_single else f"slow_{series.signal}",
         step=step,
         service=series.service,
-        resource=series.resource,
+        resource=series.subsystem,
         time_s=typical(rows, "time_s"),
         usual_s=typical(usual, "time_s"),
         has_usual=bool(usual["calls"].any()),

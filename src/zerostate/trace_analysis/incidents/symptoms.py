@@ -156,7 +156,7 @@ def symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
         elif change.track.series.signal is Signal.REQUEST:
             found += _of_requests(timeline, change)
         else:
-            found += _of_resource(timeline, change)
+            found += _of_subsystem(timeline, change)
     slow = [
         s for s in found if (s.series.signal, s.effect) == (Signal.OWN, Effect.SLOW)
     ]
@@ -227,7 +227,7 @@ def _members(timeline: Timeline, change: Change) -> list[_Member]:
     ]
 
 
-def _of_resource(timeline: Timeline, change: Change) -> Iterator[Symptom]:
+def _of_subsystem(timeline: Timeline, change: Change) -> Iterator[Symptom]:
     effect = change.track.effect
     for code, abnormal, baseline in _members(timeline, change):
         # A call that fails just as often in successful requests is not why they fail.

@@ -38,7 +38,7 @@ DELAYS: Final = (Effect.SLOW, Effect.MORE_CALLS)
 
 
 class Track(NamedTuple):
-    """An effect on one series, or on all users of a resource if it `is_pooled`.
+    """An effect on one series, or on all users of a subsystem if it `is_pooled`.
 
     Attributes:
         symptom: The name of a symptom whose changes describe themselves, without spans.
@@ -54,11 +54,11 @@ class Track(NamedTuple):
         return self in tracks_of(series, self.effect)
 
 
-_RESOURCES: Final = (Signal.OWN, Signal.TRANSIT, Signal.CALL, Signal.CONNECTION)
+_SUBSYSTEMS: Final = (Signal.OWN, Signal.TRANSIT, Signal.CALL, Signal.CONNECTION)
 
 SIGNALS: Final = {
-    Effect.SLOW: (*_RESOURCES, Signal.QUEUE, Signal.REQUEST),
-    Effect.FAILING: (*_RESOURCES, Signal.REQUEST),
+    Effect.SLOW: (*_SUBSYSTEMS, Signal.QUEUE, Signal.REQUEST),
+    Effect.FAILING: (*_SUBSYSTEMS, Signal.REQUEST),
     Effect.MORE_CALLS: (Signal.TRANSIT, Signal.CALL),
     Effect.REJECTING: (Signal.OWN,),
     Effect.HANGING: (Signal.UNFINISHED,),
@@ -82,7 +82,7 @@ def effects_at(step_s: int) -> list[Effect]:
 
 
 def tracks_of(series: Series, effect: Effect) -> tuple[Track, ...]:
-    """Return the track of a series, and that of its resource if rare users are pooled."""
+    """Return the track of a series, and that of its subsystem if rare users are pooled."""
     if series.signal not in SIGNALS.get(effect, ()):
         return ()
     if effect is Effect.FAILING and series.signal is Signal.TRANSIT:

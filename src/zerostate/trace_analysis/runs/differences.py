@@ -42,7 +42,7 @@ class Change:
     """A difference in one test or endpoint.
 
     Attributes:
-        subject: The statement, request, failed span or resource.
+        subject: The statement, request, failed span or subsystem.
         before: The most calls in one execution, or the median nanoseconds; like `after`.
         title: The title of a finding, or the type of an error.
         location: The line that makes the call or, if it is repeated, that has the loop.

@@ -1,4 +1,4 @@
-"""The resources on which a test or endpoint spends more or less time. Needs NumPy."""
+"""The subsystems on which a test or endpoint spends more or less time. Needs NumPy."""
 
 import math
 from collections import defaultdict
@@ -41,7 +41,7 @@ _SINGLE_TIME: Final = TIME._replace(margin=0.2)
 _OWN_WORK: Final = "own work"
 
 _Times = defaultdict[int, defaultdict[str, float]]
-"""Seconds by the `id` of an execution and by resource."""
+"""Seconds by the `id` of an execution and by subsystem."""
 
 
 def time_changes(
@@ -67,9 +67,9 @@ def time_changes(
         totals_s = [
             median(np.array([sum(t.values()) for t in s])) for s in (before, after)
         ]
-        for resource in sorted({name for each in (*before, *after) for name in each}):
+        for subsystem in sorted({name for each in (*before, *after) for name in each}):
             old_s, new_s = (
-                median(np.array([each.get(resource, 0) for each in side]))
+                median(np.array([each.get(subsystem, 0) for each in side]))
                 for side in (before, after)
             )
             low_s, high_s = sorted((old_s, new_s))
@@ -77,8 +77,8 @@ def time_changes(
             if is_material and is_increase(high_s, low_s, scale):
                 kind = ChangeKind.SLOWER if new_s > old_s else ChangeKind.FASTER
                 old_ns, new_ns = round(old_s * NS_PER_S), round(new_s * NS_PER_S)
-                change = Change(kind, resource, before=old_ns, after=new_ns)
-                if kind is ChangeKind.SLOWER and resource == _OWN_WORK:
+                change = Change(kind, subsystem, before=old_ns, after=new_ns)
+                if kind is ChangeKind.SLOWER and subsystem == _OWN_WORK:
                     change = with_grown_line(change, runs, executions)
                 yield operation, change
 
@@ -103,7 +103,7 @@ def _times(run: Run) -> _Times:
         if owner is not None and not math.isnan(time_s):
             # The name of the service may differ between the runs.
             is_own = series.signal is Signal.OWN
-            name = f"{series.signal} {stable_text(series.resource)}"
+            name = f"{series.signal} {stable_text(series.subsystem)}"
             times[id(owner)][_OWN_WORK if is_own else name] += time_s
     return times
 

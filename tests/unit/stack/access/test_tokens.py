@@ -13,9 +13,9 @@ from zerostate.stack.access.tokens import (
     TOKENS_FILE,
     Token,
     Tokens,
-    digest_of,
     read_tokens,
     session_of,
+    track_hash,
 )
 from zerostate.testing import FakeClock
 
@@ -155,7 +155,7 @@ def test_gate_requires_bearer_token_with_write_permission(
     tmp_path, authorization, codes
 ):
     known = [
-        Token(name=name, permissions=frozenset([permission]), digest=digest_of(name))
+        Token(name=name, permissions=frozenset([permission]), digest=track_hash(name))
         for name, permission in (("writer", "write"), ("reader", "read"))
     ]
     gate = TokenAuthenticator(Tokens(tmp_path / "none", known))

@@ -15,8 +15,8 @@ import pytest
 
 from architecture.repository import ROOT
 from zerostate.stack.derived import records
-from zerostate.stack.incidents.explainer import _Charted, _Explained
-from zerostate.stack.incidents.judge import Judgement
+from zerostate.stack.incidents.explanations import _Charted, _Explained
+from zerostate.stack.incidents.stored_holds import HoldRecord
 from zerostate.stack.incidents.surveys import _Survey
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Position
@@ -30,7 +30,7 @@ CLASSES = {
     "cursors": int,
     "episodes": _Explained,
     "charts": _Charted,
-    "holds": Judgement,
+    "holds": HoldRecord,
     "incidents": Record,
     "position": Position,
     "surveys": _Survey,
@@ -63,14 +63,14 @@ def example(kind, numbers):  # noqa: PLR0911  # one for each kind of type
     return kind(next(numbers))
 
 
-@pytest.mark.parametrize("name", records.FACTS)
+@pytest.mark.parametrize("name", records.RECORDS)
 def test_every_field_of_a_fact_is_stored(name):
     value = example(CLASSES[name], count(2))
 
-    content = records.encode_fact(name, value)
+    content = records.encode_record(name, value)
 
     # Unlike equality, this distinguishes a named tuple from a plain one.
-    assert repr(records.decode_fact(name, content, CLASSES[name])) == repr(value)
+    assert repr(records.decode_record(name, content, CLASSES[name])) == repr(value)
 
 
 def test_field_without_a_record_is_an_error():
@@ -79,7 +79,7 @@ def test_field_without_a_record_is_an_error():
         extra: int = 0
 
     with pytest.raises(TypeError, match="extra"):
-        records.encode_fact("position", Extended())
+        records.encode_record("position", Extended())
 
 
 def layouts():
@@ -102,7 +102,7 @@ def layouts():
             ]
         return kind.__name__
 
-    for each in records.FACTS.values():
+    for each in records.RECORDS.values():
         describe(each)
     found["facts"] = sorted(TEMPLATES)
     return found
@@ -136,7 +136,12 @@ def test_released_rows_are_read_and_written_without_loss(directory, tmp_path):
         summaries = db.execute("select content from summaries").fetchall()
 
     pairs = [
-        (old, records.encode_fact(name, records.decode_fact(name, old, CLASSES[name])))
+        (
+            old,
+            records.encode_record(
+                name, records.decode_record(name, old, CLASSES[name])
+            ),
+        )
         for name, old in facts
     ]
     for (old,) in summaries:

@@ -15,7 +15,7 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived import span_reader
-from zerostate.stack.incidents import explainer, scheduler, summariser
+from zerostate.stack.incidents import explanations, scheduler, summariser
 from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.incidents.scheduler import INTERVAL_S, POLL_INTERVAL_S, Scheduler
 from zerostate.stack.server import periodic
@@ -279,7 +279,7 @@ def test_past_is_explained_in_slices_and_the_present_at_once(monkeypatch):
                 return await window(reader, first_s, *arguments)
 
             monkeypatch.setattr(span_reader.SpanReader, "window", slow)
-            monkeypatch.setattr(explainer, "monotonic", lambda: 3_600 * len(rounds))
+            monkeypatch.setattr(explanations, "monotonic", lambda: 3_600 * len(rounds))
             return await stack.incidents(7_200)
 
     assert len(asyncio.run(run())) == 4
@@ -350,7 +350,7 @@ def test_evidence_that_keeps_timing_out_does_not_hold_up_older_incidents(monkeyp
             return len(running.results.incidents), running.health.backlog_spans
 
     monkeypatch.setattr(EvidenceReader, "reasons", time_out)
-    monkeypatch.setattr(explainer, "monotonic", lambda: 3_600 * len(reads))
+    monkeypatch.setattr(explanations, "monotonic", lambda: 3_600 * len(reads))
 
     assert asyncio.run(run()) == (2, 0)
 
@@ -366,7 +366,7 @@ def test_incident_stays_listed_while_its_new_explanation_waits(monkeypatch):
         async with watched(on_time) as stack:
             await stack.body(3_600)
             await stack.store.write(spans.batch())
-            monkeypatch.setattr(explainer, "monotonic", count(step=3_600).__next__)
+            monkeypatch.setattr(explanations, "monotonic", count(step=3_600).__next__)
             running = stack.listing.evaluator
             await running._current_round()
             return len(running.results.incidents), running.health.backlog_spans > 0

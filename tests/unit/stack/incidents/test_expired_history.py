@@ -111,7 +111,7 @@ def witnesses(tmp_path):
     """Store facts that fill many pages."""
     facts = {f"{number:04}": float(number) for number in range(2_000)}
     with closing(Database(tmp_path)) as database:
-        database.update_facts("witnesses", {}, facts)
+        database.update_records("witnesses", {}, facts)
     return facts
 
 
@@ -125,9 +125,9 @@ def test_rows_around_a_damaged_page_are_recovered(tmp_path, witnesses, is_read_o
 
     with closing(Database(tmp_path, is_read_only=is_read_only)) as database:
         with pytest.raises(DamagedError):
-            database.facts("witnesses", float)
+            database.records("witnesses", float)
         database.recover()
-        found = database.facts("witnesses", float)
+        found = database.records("witnesses", float)
 
     assert found.items() < witnesses.items()
     assert len(found) > 1_850
@@ -153,7 +153,7 @@ def test_interrupted_recovery_loses_nothing(
             database.recover()
 
     with closing(Database(tmp_path)) as database:
-        assert database.facts("witnesses", float) == witnesses
+        assert database.records("witnesses", float) == witnesses
     assert not list(tmp_path.glob("*.new*"))
 
 
@@ -164,7 +164,7 @@ def test_recurring_damage_overwrites_no_kept_file(tmp_path, witnesses):
         with pytest.raises(StoreUnavailableError, match="damaged again"):
             database.recover()
         assert len(database.damaged_files()) == 8
-        assert database.facts("witnesses", float) == witnesses
+        assert database.records("witnesses", float) == witnesses
 
 
 def test_recovery_during_a_deletion_restores_no_deleted_text():

@@ -8,7 +8,7 @@ from kit.stack.incidents import by_start, causes, watched
 from kit.stack.recording import Recording
 from zerostate.stack.app.incident_health import health_warnings
 from zerostate.stack.derived import span_reader
-from zerostate.stack.incidents import investigator
+from zerostate.stack.incidents import episode_builder
 from zerostate.trace_analysis.incidents.detector import detection
 from zerostate.trace_analysis.incidents.holds import rules
 from zerostate.trace_analysis.incidents.tracks import Effect
@@ -59,7 +59,7 @@ def _has_cursed_change(_timeline, changes):
         ((span_reader, "charges_with_tasks", _has_cursed_span), "measurement", ["web"]),
         ((detection, "is_material", _is_cursed_alarm), "detection", ["web"]),
         (
-            (investigator, "symptoms", _has_cursed_change),
+            (episode_builder, "symptoms", _has_cursed_change),
             "explanation",
             ["cursed", "web"],
         ),
@@ -79,7 +79,7 @@ def test_bug_spares_the_other_incidents_and_is_reported(monkeypatch, bug, part, 
 
 
 def test_incident_whose_explanation_fails_says_so(monkeypatch):
-    _fail_if(monkeypatch, investigator, "symptoms", _has_cursed_change)
+    _fail_if(monkeypatch, episode_builder, "symptoms", _has_cursed_change)
 
     incident, _ = by_start(_evaluate()[0])
 

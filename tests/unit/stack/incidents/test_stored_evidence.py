@@ -9,7 +9,7 @@ from kit.stack.reasons import FAULT, logged, metric, requests, slow, slowdown
 from kit.stack.recording import Recording
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.comparison.evidence import EvidenceReader
-from zerostate.stack.incidents import explainer, investigator, surveys
+from zerostate.stack.incidents import episode_builder, explanations, surveys
 from zerostate.stack.store import LogQuery
 
 _WARNINGS = logged("no account for alice", FAULT)
@@ -140,7 +140,7 @@ def test_open_incident_with_unchanged_inputs_is_not_explained_after_a_restart(re
 def test_only_a_limited_number_of_equally_large_episodes_is_examined(
     monkeypatch, reads
 ):
-    monkeypatch.setattr(investigator, "_MAX_CASES", 2)
+    monkeypatch.setattr(episode_builder, "_MAX_CASES", 2)
     spans = Recording()
     for service in "abc":
         for at in range(200):
@@ -214,7 +214,7 @@ def test_survey_that_overlaps_a_deletion_is_not_stored(monkeypatch):
 
 
 def test_late_metrics_reach_incidents_that_wait_for_a_later_slice(monkeypatch):
-    monkeypatch.setattr(explainer, "SLICE_S", 0)
+    monkeypatch.setattr(explanations, "SLICE_S", 0)
     spans = Recording()
     for name in "abc":
         for at in range(200):

@@ -13,7 +13,7 @@ _RELEASE_S = 1_000
 
 def _episode(service, start_s, **fields):
     return Episode(
-        resource=service,
+        subsystem=service,
         causes=[Cause(service, "service", "")],
         changes=[service],
         path=[],

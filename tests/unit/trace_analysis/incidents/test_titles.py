@@ -2,8 +2,8 @@
 
 import pytest
 
-from zerostate.stack.derived.records import decode_fact, encode_fact
-from zerostate.stack.incidents.explainer import _Explained
+from zerostate.stack.derived.records import decode_record, encode_record
+from zerostate.stack.incidents.explanations import _Explained
 from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.detector.records import Status
 from zerostate.trace_analysis.incidents.episodes import Cause, Chart, Episode, Example
@@ -18,7 +18,7 @@ def _title(name, kind, subject="{}", status=Status.ONGOING, caller="shop", **fie
     episode = Episode(
         **dict.fromkeys(("start_s", "end_s", "alarm_s", "known_s"), 0),
         environment="",
-        resource=name,
+        subsystem=name,
         changes=[],
         track=Track(series, Effect.SLOW),
         effect=Effect.SLOW,
@@ -32,8 +32,8 @@ def _title(name, kind, subject="{}", status=Status.ONGOING, caller="shop", **fie
         **fields,
     )
     # The subject is text, as in format version 3, and reading it converts it to a fact.
-    content = encode_fact("episodes", _Explained((0, 0), 0, [], True, [episode]))
-    [episode] = decode_fact("episodes", content, _Explained).episodes
+    content = encode_record("episodes", _Explained((0, 0), 0, [], True, [episode]))
+    [episode] = decode_record("episodes", content, _Explained).episodes
     assert str(episode.subject) == subject.format(name)
     return title_of(Incident([episode], []), status)
 

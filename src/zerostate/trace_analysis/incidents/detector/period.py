@@ -17,7 +17,7 @@ class Period:
 
     Attributes:
         finer: The changes that finer resolutions found. Their steps are skipped.
-        accepted: The times at which operators accepted changes, by `digest_of` their track.
+        accepted: The times at which operators accepted changes, by `track_hash` their track.
     """
 
     step_s: int

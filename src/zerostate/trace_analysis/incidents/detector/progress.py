@@ -14,7 +14,7 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Change,
     Progress,
     Status,
-    digest_of,
+    track_hash,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, Scale
@@ -43,7 +43,7 @@ def abnormal_of(
 
 def acceptance_s(change: Change, accepted: Mapping[str, Sequence[float]]) -> float:
     """Return the time at which an operator accepted a change as normal, or infinity."""
-    times_s = accepted.get(digest_of(change.track), ())
+    times_s = accepted.get(track_hash(change.track), ())
     return min((each for each in times_s if each >= change.start_s), default=math.inf)
 
 

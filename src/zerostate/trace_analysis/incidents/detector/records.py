@@ -18,8 +18,8 @@ IGNORED: Final = 255
 CHECKPOINT_STEPS: Final = 60
 """The distance of checkpoints. It is below `LOOKBACK_STEPS`, so a replay has their cells."""
 
-_DIGEST_BYTES: Final = 4 * 10**6
-"""Enough for the digests of 4,000 tracks, which every round needs several times."""
+_HASH_CACHE_BYTES: Final = 4 * 10**6
+"""Enough for the hashes of 4,000 tracks, which every round needs several times."""
 
 
 class Status(StrEnum):
@@ -169,7 +169,7 @@ class Change:
 
     @property
     def key(self) -> str:
-        return f"{digest_of(self.track)}-{self.step_s}-{self.alarm_s:.0f}"
+        return f"{track_hash(self.track)}-{self.step_s}-{self.alarm_s:.0f}"
 
     @property
     def progress(self) -> Progress:
@@ -207,8 +207,8 @@ class Change:
         return replace(self, checkpoints=kept) if kept else None
 
 
-@memoise(_DIGEST_BYTES)
-def digest_of(track: Track) -> str:
+@memoise(_HASH_CACHE_BYTES)
+def track_hash(track: Track) -> str:
     """Return a name for a track that reveals nothing of its text."""
     text = "\0".join((*track.series, track.effect, f"{track.is_pooled}{track.symptom}"))
     return hashlib.blake2b(text.encode(errors="replace"), digest_size=8).hexdigest()

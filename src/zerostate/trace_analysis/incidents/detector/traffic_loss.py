@@ -164,7 +164,7 @@ def _is_called(track: Track, before_s: float, period: Period) -> bool:
         for code, each in enumerate(traffic.series)
         if each.signal in (Signal.TRANSIT, Signal.RECEIPT)
         and each.environment == environment
-        and (each.resource if each.signal is Signal.TRANSIT else each.service)
+        and (each.subsystem if each.signal is Signal.TRANSIT else each.service)
         == service
     )
     edges_s = before_s - np.array([_BASELINE_BLOCKS[0], 1]) * _BLOCK_S

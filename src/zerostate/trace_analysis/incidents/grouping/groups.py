@@ -43,7 +43,7 @@ _MIN_STALL_S: Final = 0.5
 
 @dataclass
 class Group:
-    """The symptoms of one resource that are close in time, and the groups that they explain."""
+    """The symptoms of one subsystem that are close in time, and the groups that they explain."""
 
     blames: list[Blame]
     explained: list["Group"] = field(default_factory=list)
@@ -57,9 +57,13 @@ class Group:
     def name(self) -> str:
         """The server, with the name of its database if only one of them suffers."""
         series = self.main.symptom.series
-        is_only = all(each.series.resource == series.resource for each in self.symptoms)
+        is_only = all(
+            each.series.subsystem == series.subsystem for each in self.symptoms
+        )
         return (
-            series.resource if is_only and self.server == series.server else self.server
+            series.subsystem
+            if is_only and self.server == series.server
+            else self.server
         )
 
     @property
@@ -228,7 +232,7 @@ def _nest(timeline: Timeline, environment: str, groups: list[Group]) -> list[Gro
     callers = defaultdict(set)
     for series in timeline.series:
         if series.environment == environment and series.signal is Signal.TRANSIT:
-            callers[series.resource].add(series.service)
+            callers[series.subsystem].add(series.service)
 
     def waiting_for(group: Group) -> set[str]:
         services = [each.series.service for each in group.symptoms] + [group.server]
@@ -321,7 +325,7 @@ def _explains_silence(
 
 
 def _connected(timeline: Timeline, names: set[str]) -> set[str]:
-    """Return the resources that calls or messages link to the given ones, in any direction."""
+    """Return the subsystems that calls or messages link to the given ones, in any direction."""
     found, edges = set(names), {(each.service, each.server) for each in timeline.series}
     while linked := {edge for edge in edges if not found.isdisjoint(edge)}:
         found.update(*linked)

@@ -34,12 +34,12 @@ def _still_calls(around: Surroundings, service: str) -> bool:
     """Return whether the callees of a service go on serving calls that no caller records."""
     calls = {each for each in around.before if each.signal is Signal.TRANSIT}
     own = {each for each in calls if each.service == service}
-    callees = {each.resource for each in own}
+    callees = {each.subsystem for each in own}
     served = {
         e
         for e in around.before
         if e.signal is Signal.REQUEST and e.service in callees and not is_probe(e)
     }
-    recorded = {each for each in calls if each.resource in callees}
+    recorded = {each for each in calls if each.subsystem in callees}
     unrecorded = around.rates(served) - around.rates(recorded)
     return bool(2 * (unrecorded[1:].min() - unrecorded[0]) >= around.rates(own)[0] > 0)

@@ -54,12 +54,12 @@ class Surroundings:
             and is_probe(each)
         }
         edges = {e for e in self.before if e.signal in _EDGES}
-        self.calls: Final = {e for e in edges if e.resource == service != e.service}
+        self.calls: Final = {e for e in edges if e.subsystem == service != e.service}
         own = self.traffic.requests(change.track)
         if operation and has_flag(own, Flag.IS_JOB).any():
             self.calls.clear()
         # Consumers keep working on their backlog after all traffic has stopped.
-        callees = {each.resource for each in edges if each.resource != each.service}
+        callees = {each.subsystem for each in edges if each.subsystem != each.service}
         self.others: Final[dict[str, set[Series]]] = {}
         for each in self.before:
             is_own = each.service == service and operation in ("", each.operation)
@@ -83,7 +83,7 @@ class Surroundings:
         return self.calls | {
             each
             for each in self.traffic.series
-            if each.signal is Signal.CALL and (*each[:2], each.resource) in addresses
+            if each.signal is Signal.CALL and (*each[:2], each.subsystem) in addresses
         }
 
     def rates(self, series: Container[Series], *, of_successes: bool = False) -> Array:

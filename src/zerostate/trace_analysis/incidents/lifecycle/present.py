@@ -73,7 +73,7 @@ def up_to_date(
         split = {each.key for each in silences} | {
             key
             for each in latest
-            if each.resource != episode.resource and _is_substantial(each)
+            if each.subsystem != episode.subsystem and _is_substantial(each)
             for key in each.changes
             if changes.get(key) in later
         }
@@ -93,7 +93,7 @@ def _is_substantial(episode: Episode) -> bool:
 
 def _is_separate(silence: Change, episode: Episode) -> bool:
     """Return whether a service fell silent during a minor fault of its own."""
-    is_own = silence.track.series.server == episode.resource
+    is_own = silence.track.series.server == episode.subsystem
     return is_own and not episode.may_lead_to_silence(silence.start_s)
 
 
@@ -105,7 +105,7 @@ def _outlasts(
 ) -> bool:
     """Return whether a change went on long after those of the episode's cause."""
     series, effect, *_ = change.track
-    servers = episode.resource, episode.track.series.server
+    servers = episode.subsystem, episode.track.series.server
     is_silent = effect is Effect.SILENT
     causes = [
         each
@@ -120,7 +120,7 @@ def _outlasts(
     end_s = max(end_s, change.progress.end_s)
     slack_s = AFTERMATH_S + is_silent * MIN_GAP_RATIO * change.usual_gap_s
     # The other changes of a service that has died stay open, for lack of requests.
-    has_died = is_silent and series.server == episode.resource
+    has_died = is_silent and series.server == episode.subsystem
     return all(
         (has_died or not each.is_open) and each.progress.end_s + slack_s < end_s
         for each in causes

@@ -43,10 +43,10 @@ def assemble(
         )
 
     # The episodes of each fault, and their end. An intermittent one may have thousands.
-    by_resource: defaultdict[tuple[str, str], list[tuple[list[Episode], float]]]
-    by_resource = defaultdict(list)
+    by_subsystem: defaultdict[tuple[str, str], list[tuple[list[Episode], float]]]
+    by_subsystem = defaultdict(list)
     for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
-        earlier = by_resource[episode.environment, episode.resource]
+        earlier = by_subsystem[episode.environment, episode.subsystem]
         own, end_s, alone = list[Episode](), 0.0, incident_of([episode])
         for at in range(len(earlier) - 1, max(-1, len(earlier) - MAX_CAUSES), -1):
             if _continues(earlier[at][0][-1], earlier[at][1], alone):
@@ -54,7 +54,7 @@ def assemble(
                 break
         own.append(episode)
         earlier.append((own, max(end_s, alone.end_s)))
-    found = [incident_of(own) for faults in by_resource.values() for own, _ in faults]
+    found = [incident_of(own) for faults in by_subsystem.values() for own, _ in faults]
     return sorted(found, key=lambda each: (each.start_s, each.id))
 
 
@@ -84,7 +84,7 @@ def _has_subject_of(episode: Episode, other: Episode) -> bool:
 def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
     if episode.effect is not last.effect:
-        # A lasting fault must not absorb the later incidents of its resource.
+        # A lasting fault must not absorb the later incidents of its subsystem.
         is_recent = episode.start_s - last.start_s <= _MAX_ESCALATION_S
         is_own_fault = is_deployment or Effect.LOGGING in (episode.effect, last.effect)
         if episode.effect is Effect.SILENT:

@@ -9,9 +9,9 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple, final
 
-from zerostate.trace_analysis.incidents.detector.records import Status, digest_of
+from zerostate.trace_analysis.incidents.detector.records import Status, track_hash
 from zerostate.trace_analysis.incidents.episodes import Episode
-from zerostate.trace_analysis.incidents.incident import Incident, Severity, digest
+from zerostate.trace_analysis.incidents.incident import Incident, Severity, short_hash
 from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
@@ -81,10 +81,10 @@ class Record:
 
     Attributes:
         aliases: The other ids that its episodes have suggested, or that were merged into it.
-        marks: Digests of its cause and its tracks, by which a replay's incident is recognised.
+        marks: Hashes of its cause and its tracks, by which a replay's incident is recognised.
         origin: The id of the incident from which it was split.
         reported: Its severity at the last transition.
-        topics: Digests of the causes and reasons that its transitions have announced.
+        topics: Hashes of the causes and reasons that its transitions have announced.
         due: The transition that is due, since `due_s`.
         relieved_s: Since when it has been far less severe than reported, or 0.
         last_seen: Its description, if it is no longer found.
@@ -293,7 +293,7 @@ class Round:
 
 
 def _derived_ids(incidents: Sequence[Incident]) -> list[str]:
-    """Return distinct ids. Two incidents of a resource may have their alarms in one step."""
+    """Return distinct ids. Two incidents of a subsystem may have their alarms in one step."""
     keys: dict[str, None] = {}
     for each in incidents:
         keys[_unused(each.derived_id, keys)] = None
@@ -328,8 +328,8 @@ def _settling_s(incident: Incident, status: Status) -> float:
 
 
 def _marks(incident: Incident) -> tuple[str, ...]:
-    tracks = sorted({digest_of(each.track) for each in incident.changes})
-    return digest(incident.main.environment, incident.main.resource), *tracks
+    tracks = sorted({track_hash(each.track) for each in incident.changes})
+    return short_hash(incident.main.environment, incident.main.subsystem), *tracks
 
 
 def _seen(record: Record, incident: Incident, key: str) -> Record:
@@ -370,7 +370,7 @@ def _successor(record: Record, incidents: Sequence[Incident]) -> int | None:
                 continue
             shared = len(set(record.marks).intersection(_marks(incident)))
             # Late spans may show that the supposed cause only suffers from another.
-            names = (digest(incident.main.environment, e) for e in incident.names)
+            names = (short_hash(incident.main.environment, e) for e in incident.names)
             if shared or record.marks[0] in names:
                 yield -shared, abs(incident.start_s - record.start_s), at
 

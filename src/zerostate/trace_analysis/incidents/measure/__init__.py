@@ -1,1 +1,1 @@
-"""Measurement: from spans to what each request spent on each resource, and its summaries."""
+"""Measurement: from spans to what each request spent on each subsystem, and its summaries."""

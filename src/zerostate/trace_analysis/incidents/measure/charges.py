@@ -1,4 +1,4 @@
-"""Charges: what each request spent on each resource, and whether that failed."""
+"""Charges: what each request spent on each subsystem, and whether that failed."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -31,19 +31,19 @@ class Signal(StrEnum):
 
 
 class Series(NamedTuple):
-    """The use of one resource by one operation."""
+    """The use of one subsystem by one operation."""
 
     environment: str
     service: str
     operation: str
     signal: Signal
-    resource: str
+    subsystem: str
     server: str
-    """The resource without its database name, because databases of a server fail together."""
+    """The subsystem without its database name, because databases of a server fail together."""
     relay: str = ""
     """The intermediary that forwards the calls, if their spans name one."""
     address: str = ""
-    """The resource to which calls of `Signal.TRANSIT` would be charged without a response."""
+    """The subsystem to which calls of `Signal.TRANSIT` would be charged without a response."""
 
 
 class Label(NamedTuple):

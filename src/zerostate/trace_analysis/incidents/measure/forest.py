@@ -1,4 +1,4 @@
-"""The division of each request's time and failures among the resources that it used."""
+"""The division of each request's time and failures among the subsystems that it used."""
 
 from typing import Final
 
@@ -378,12 +378,12 @@ def _label(text: str, step: Shape) -> Label:
 def _series(
     origin: Origin, entry: Shape, step: Shape, other: Origin, signal: Signal
 ) -> Series:
-    resource = server = other.service
+    subsystem = server = other.service
     if signal not in (Signal.OWN, Signal.TRANSIT):
         is_foreign = other.service != origin.service
-        resource = step.peer or (other.service if is_foreign else step.name)
-        server = step.server or resource
+        subsystem = step.peer or (other.service if is_foreign else step.name)
+        server = step.server or subsystem
     caller = origin.environment, origin.service, entry.name
     relay = "" if signal is Signal.OWN else step.relay
     address = (step.peer or step.name) if signal is Signal.TRANSIT else ""
-    return Series(*caller, signal, resource, server, relay, address)
+    return Series(*caller, signal, subsystem, server, relay, address)

@@ -80,25 +80,25 @@ class Timeline:
         responders = defaultdict(set)
         for each in charges.series:
             if each.signal is Signal.TRANSIT:
-                responders[*each[:2], each.address].add(each.resource)
+                responders[*each[:2], each.address].add(each.subsystem)
 
         def resolved(each: Series) -> Series:
             callees = responders.get(
-                (each.environment, each.service, each.resource), ()
+                (each.environment, each.service, each.subsystem), ()
             )
             if each.signal is Signal.CALL and len(callees) == 1:
                 [callee] = callees
                 each = Series(*each[:3], Signal.TRANSIT, callee, callee, each.relay)
-            service, resource, server = (
+            service, subsystem, server = (
                 shown.get(name) or self.peers.get(name, name)
-                for name in (each.service, each.resource, each.server)
+                for name in (each.service, each.subsystem, each.server)
             )
             relay = self.peers.get(each.relay) or by_instance.get(
                 each.relay, each.relay
             )
             return each._replace(
                 service=service,
-                resource=resource,
+                subsystem=subsystem,
                 server=server,
                 relay=relay,
                 address="",

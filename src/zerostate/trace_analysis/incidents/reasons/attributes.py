@@ -66,7 +66,7 @@ _CALLEE_KEYS: Final = frozenset(
     for keys in (*conventions.PEER_KEYS.values(), conventions.HTTP_HOST)
     for key in keys
 )
-"""On a call, they restate its resource. On a request, a host name may be a tenant's."""
+"""On a call, they restate its subsystem. On a request, a host name may be a tenant's."""
 
 _SECRET: Final = re.compile(conventions.CONFIDENTIAL_WORDS, re.IGNORECASE)
 _SECRET_VALUE: Final = re.compile(

@@ -19,7 +19,7 @@ def blamed_value(case: Case) -> Iterator[Reason]:
     if mechanism is Mechanism.CACHE_MISSES and proof:
         yield Reason(
             mechanism,
-            fact("cache_misses", cache=server, resource=case.main.series.resource),
+            fact("cache_misses", cache=server, resource=case.main.series.subsystem),
             fact(
                 "misses",
                 **proof.counts,

@@ -91,7 +91,7 @@ class LogChange(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Case:
-    """The symptoms of one resource. `spans` and `logs` are read for its `traces` and `origins`.
+    """The symptoms of one subsystem. `spans` and `logs` are read for its `traces` and `origins`.
 
     Attributes:
         blame: The symptom that stands for the others, with its cause.
@@ -142,7 +142,7 @@ class Case:
 
     @cached_property
     def load(self) -> Sample:
-        """The requests to the resource during the fault and before, if their rate has risen."""
+        """The requests to the subsystem during the fault and before, if their rate has risen."""
         return load_sample(self.timeline, self.main, self.periods)
 
     @cached_property

@@ -28,9 +28,9 @@ def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
         if series.service == own.service and series.signal is Signal.CALL:
             port = series.server.rpartition(":")[2]
             if port.isdigit() and {host_of(series.server), port} <= words:
-                named[series.server].add(series.resource)
+                named[series.server].add(series.subsystem)
     if len(named) == 1:
-        [(server, resources)] = named.items()
-        name = min(resources) if len(resources) == 1 else server
+        [(server, subsystems)] = named.items()
+        name = min(subsystems) if len(subsystems) == 1 else server
         claim = fact("dependency", name=name)
         yield error._replace(kind="dependency", claim=claim, is_stated=True, cause=name)

@@ -1,4 +1,4 @@
-"""A retry storm: callers that repeat their failed calls multiply the load on a resource."""
+"""A retry storm: callers that repeat their failed calls multiply the load on a subsystem."""
 
 from collections.abc import Iterator
 from typing import Final

@@ -71,7 +71,7 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
 
 
 def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
-    """Sample all requests to a symptom's resource, weighted in requests per second.
+    """Sample all requests to a symptom's subsystem, weighted in requests per second.
 
     The sample is empty unless their rate has risen.
     """

@@ -1,7 +1,7 @@
 """The search for the fewest causes that cover the impact.
 
 Each loss has suspects, which the evidence confines to little healthy work. The largest loss
-takes the suspect that covers most of the concurrent impact on its resource, and of several
+takes the suspect that covers most of the concurrent impact on its subsystem, and of several
 such the most specific. The search then repeats on the remainder. A database that is slow for
 two callers therefore outweighs the release of one, but not a release of both.
 """
@@ -62,17 +62,17 @@ def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
     for blame in blames:
         cause = blame.server, blame.mechanism
         if blame.server == charged:
-            # The mechanism only adds detail about the same resource.
+            # The mechanism only adds detail about the same subsystem.
             cause = charged, None
         elif blame.mechanism is Mechanism.DEPLOYMENT:
-            # The callers of a resource may have been released together.
+            # The callers of a subsystem may have been released together.
             cause = charged, blame.mechanism
         suspects.setdefault(cause, blame)
     return suspects
 
 
 def _covered_impact(suspects: Mapping[Loss, _Suspects], cause: _Cause) -> float:
-    """Return the impact of the users of a resource for which a cause is suspected.
+    """Return the impact of the users of a subsystem for which a cause is suspected.
 
     The delays and the failures of one user count together, although only one of them may
     have enough requests for the evidence.

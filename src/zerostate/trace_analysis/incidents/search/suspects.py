@@ -1,4 +1,4 @@
-"""The resources that could have caused each loss, with the evidence against them."""
+"""The subsystems that could have caused each loss, with the evidence against them."""
 
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple

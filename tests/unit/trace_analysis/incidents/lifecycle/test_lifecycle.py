@@ -119,7 +119,7 @@ def test_unrelated_incident_does_not_inherit_an_id():
     assert lifecycle.kinds(key) == ["opened"]
     lifecycle.play(10, lambda at: [_incident(at, "blog")])
     assert lifecycle.kinds(key) == ["opened", "withdrawn"]
-    assert lifecycle.records[key].last_seen.resource == "web"
+    assert lifecycle.records[key].last_seen.subsystem == "web"
 
 
 def test_incidents_with_the_same_alarm_and_resource_get_different_ids():

@@ -19,7 +19,7 @@ def _charged(spans, field):
     charges = charges_of(columns_of(stored_spans(spans.batch())))
     keys = [charges.series[code] for code in charges.rows["series"]]
     found = {
-        f"{key.signal} {key.resource}": value
+        f"{key.signal} {key.subsystem}": value
         for key, value in zip(keys, charges.rows[field].tolist(), strict=True)
     }
     assert len(found) == len(keys)

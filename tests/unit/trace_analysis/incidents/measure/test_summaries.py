@@ -12,7 +12,7 @@ from zerostate.trace_analysis.incidents.detector.progress import acceptance_s, f
 from zerostate.trace_analysis.incidents.detector.records import (
     Change,
     Progress,
-    digest_of,
+    track_hash,
 )
 from zerostate.trace_analysis.incidents.detector.replay import Position
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -93,7 +93,7 @@ def _change(signal=Signal.OWN, effect=Effect.SLOW):
 
 def test_only_a_later_acceptance_of_its_track_applies_to_a_change():
     change = _change()
-    name = digest_of(change.track)
+    name = track_hash(change.track)
 
     assert acceptance_s(change, {name: [99], "other": [500]}) == np.inf
     assert acceptance_s(change, {name: [99, 700, 500]}) == 500

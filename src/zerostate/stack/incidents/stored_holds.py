@@ -35,7 +35,7 @@ _MAX_JUDGED_S: Final = 3 * DAY_S
 _CACHED_SUMMARIES: Final = 12
 
 
-class Judgement(NamedTuple):
+class HoldRecord(NamedTuple):
     """The holds of a change, with what they were decided from.
 
     Attributes:
@@ -50,11 +50,11 @@ class Judgement(NamedTuple):
 
 
 @final
-class Judge:
+class StoredHolds:
     """Holds are decided from summaries, and stay as they are once those have expired.
 
     Attributes:
-        holds: The hold that applies to each change, by key.
+        current: The hold that applies to each change, by key.
         witnessed_s: For open silences, the time of the latest other telemetry.
     """
 
@@ -69,27 +69,27 @@ class Judge:
         self._database, self._summariser = database, summariser
         self._problems = problems
         self._witnesses = Witnesses(sources, summariser)
-        self._judgements = database.facts("holds", Judgement)
+        self._records = database.records("holds", HoldRecord)
         self._is_stale = True
-        self.witnessed_s = database.facts("witnesses", float)
-        self.holds: dict[str, Hold] = {}
+        self.witnessed_s = database.records("witnesses", float)
+        self.current: dict[str, Hold] = {}
 
     def save_all(self) -> None:
         """Write the state to a new database. Blocks."""
-        self._database.update_facts("holds", {}, self._judgements)
-        self._database.update_facts("witnesses", {}, self.witnessed_s)
+        self._database.update_records("holds", {}, self._records)
+        self._database.update_records("witnesses", {}, self.witnessed_s)
 
     def erase_text(self, eraser: TextEraser) -> None:
         """Follow the changes to their new keys. Holds have no text from telemetry. Blocks."""
         self._save(
-            {eraser.key(key): each for key, each in self._judgements.items()},
+            {eraser.key(key): each for key, each in self._records.items()},
             {eraser.key(key): at_s for key, at_s in self.witnessed_s.items()},
         )
 
     def lapsed_s(self, change: Change) -> float:
         """Return when a change that is an incident ceased to be held, or else its alarm."""
-        judgement = self._judgements.get(change.key)
-        holds = judgement.holds if judgement else ()
+        record = self._records.get(change.key)
+        holds = record.holds if record else ()
         return max([change.alarm_s, *(each.until_s for each in holds)])
 
     async def update(
@@ -99,54 +99,54 @@ class Judge:
 
         `has_changed` means that summaries have changed since the last call.
         """
-        old = self.holds, self.witnessed_s
+        old = self.current, self.witnessed_s
         silences = [each for each in changes if each.track.effect is Effect.SILENT]
         signs = {}
         for change in silences:
-            known = self._judgements.get(change.key)
+            known = self._records.get(change.key)
             # Up to format 4, only the silences with a witness had an entry.
             earlier = known.signs if known else Signs(change.key in self.witnessed_s)
             signs[change.key] = await self._witnesses.signs(change, earlier, now_s)
         self._is_stale |= has_changed
-        judgements = await asyncio.to_thread(self._judge_all, changes, signs, now_s)
+        records = await asyncio.to_thread(self._decide_all, changes, signs, now_s)
         watched = [
-            (each, judgements[each.key].holds)
+            (each, records[each.key].holds)
             for each in silences
-            if each.is_open and not any(e.is_final for e in judgements[each.key].holds)
+            if each.is_open and not any(e.is_final for e in records[each.key].holds)
         ]
         witnessed_s = await self._witnesses.update(watched, self.witnessed_s, now_s)
-        if (judgements, witnessed_s) != (self._judgements, self.witnessed_s):
-            await asyncio.to_thread(self._save, judgements, witnessed_s)
+        if (records, witnessed_s) != (self._records, self.witnessed_s):
+            await asyncio.to_thread(self._save, records, witnessed_s)
         delayed = self._witnesses.delayed(silences, now_s)
-        self.holds = {}
+        self.current = {}
         for change in changes:
             lasted_s = max(_end_s(change), witnessed_s.get(change.key, 0))
-            hold = applicable(judgements[change.key].holds, lasted_s)
+            hold = applicable(records[change.key].holds, lasted_s)
             if not hold or hold.is_listed:
                 hold = delayed.get(change.key, hold)
             if hold:
-                self.holds[change.key] = hold
-        return old != (self.holds, self.witnessed_s)
+                self.current[change.key] = hold
+        return old != (self.current, self.witnessed_s)
 
     def _save(
-        self, judgements: dict[str, Judgement], witnessed_s: dict[str, float]
+        self, records: dict[str, HoldRecord], witnessed_s: dict[str, float]
     ) -> None:
-        self._database.update_facts("holds", self._judgements, judgements)
-        self._database.update_facts("witnesses", self.witnessed_s, witnessed_s)
-        self._judgements, self.witnessed_s = judgements, witnessed_s
+        self._database.update_records("holds", self._records, records)
+        self._database.update_records("witnesses", self.witnessed_s, witnessed_s)
+        self._records, self.witnessed_s = records, witnessed_s
 
-    def _judge_all(
+    def _decide_all(
         self, changes: Collection[Change], signs: Mapping[str, Signs], now_s: float
-    ) -> dict[str, Judgement]:
+    ) -> dict[str, HoldRecord]:
         # A backlog changes the past in every round, so the past waits until it is complete.
         is_stale = self._is_stale and not self._summariser.backlog
         self._is_stale &= not is_stale
-        past, found = _Past(self._summariser), dict[str, Judgement]()
+        past, found = _Past(self._summariser), dict[str, HoldRecord]()
         earlier = defaultdict[Track, list[Change]](list)
         outages = defaultdict[Track, list[Change]](list)
         for change in sorted(changes, key=lambda each: (each.start_s, each.key)):
-            track, old = change.track, self._judgements.get(change.key)
-            new = Judgement(
+            track, old = change.track, self._records.get(change.key)
+            new = HoldRecord(
                 (change.start_s, _known_s(change, now_s)),
                 (0, 0),
                 signs.get(change.key, Signs()),
@@ -205,19 +205,19 @@ class _Past:
     def situation(
         self,
         change: Change,
-        judgement: Judgement,
+        record: HoldRecord,
         earlier: Sequence[Change],
         outages: Sequence[Change],
     ) -> Situation:
         return Situation(
             change=change,
-            now_s=judgement.period_s[1],
+            now_s=record.period_s[1],
             observer=self._observer,
             traffic=self._traffic,
             versions=self._summariser.presence.versions,
             earlier=earlier,
             outages=outages,
-            signs=judgement.signs,
+            signs=record.signs,
         )
 
 

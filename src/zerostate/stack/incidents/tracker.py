@@ -9,8 +9,8 @@ from typing import final
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.expired_text import TextEraser
-from zerostate.stack.incidents.explainer import Explainer
-from zerostate.stack.incidents.judge import Judge
+from zerostate.stack.incidents.explanations import StoredExplanations
+from zerostate.stack.incidents.stored_holds import StoredHolds
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes import Chart
@@ -43,7 +43,7 @@ class Results:
 
 
 @final
-class Assessment:
+class IncidentTracker:
     """The stored state of everything after detection."""
 
     def __init__(
@@ -56,22 +56,22 @@ class Assessment:
         """Load the stored state. Blocks."""
         self._database, self._summariser = database, summariser
         self._problems = problems
-        self.judge = Judge(database, sources, summariser, problems)
-        self.explainer = Explainer(database, sources, summariser, problems)
-        self.results = Results(records=database.facts("incidents", Record))
+        self.holds = StoredHolds(database, sources, summariser, problems)
+        self.explanations = StoredExplanations(database, sources, summariser, problems)
+        self.results = Results(records=database.records("incidents", Record))
         self.is_explained = False
         """Whether the explanations can change only with the changes or their holds."""
 
     def save_all(self) -> None:
         """Write the state to a new database. Blocks."""
-        self.judge.save_all()
-        self.explainer.save_all()
-        self._database.update_facts("incidents", {}, dict(self.results.records))
+        self.holds.save_all()
+        self.explanations.save_all()
+        self._database.update_records("incidents", {}, dict(self.results.records))
 
     def erase_text(self, eraser: TextEraser) -> None:
         """Remove the text of expired telemetry from the stored state. Blocks."""
-        self.judge.erase_text(eraser)
-        self.explainer.erase_text(eraser)
+        self.holds.erase_text(eraser)
+        self.explanations.erase_text(eraser)
         self.forget_withdrawn()
 
     def forget_withdrawn(self) -> None:
@@ -105,18 +105,18 @@ class Assessment:
     ) -> None:
         """Bring `results` up to date. `has_changed` refers to the changes and the summaries."""
         previous = [incident for incident, _ in self.results.incidents]
-        has_changed |= await self.judge.update(changes, now_s, has_changed=has_changed)
+        has_changed |= await self.holds.update(changes, now_s, has_changed=has_changed)
         results = self.results
         if has_changed or not self.is_explained:
             results = await self._explain(changes, now_s)
-            self.is_explained = self.explainer.is_settled
+            self.is_explained = self.explanations.is_settled
         await asyncio.to_thread(self._advance, results, previous, now_s)
 
     async def _explain(self, changes: Sequence[Change], now_s: float) -> Results:
-        holds = self.judge.holds
+        holds = self.holds.current
         held = {key: each for key, each in holds.items() if not each.is_listed}
         free = [each for each in changes if each.key not in held]
-        outcome = await self.explainer.incidents(free, self.judge.witnessed_s, now_s)
+        outcome = await self.explanations.incidents(free, self.holds.witnessed_s, now_s)
         incidents = await asyncio.to_thread(
             self._with_holds, [each for each, _ in outcome.incidents]
         )
@@ -136,12 +136,12 @@ class Assessment:
         """Add the holds on notifications. An incident has one only if all its changes do."""
         result, earlier = [], defaultdict[str, list[Incident]](list)
         for incident in incidents:
-            holds = [self.judge.holds.get(each.key) for each in incident.changes]
+            holds = [self.holds.current.get(each.key) for each in incident.changes]
             hold = holds[-1] if holds and all(holds) else None
             own = earlier[incident.main.environment]
             with self._problems.isolate("a rule against false alarms"):
                 hold = hold or stalls.judge(incident, own)
-            due_s = max(map(self.judge.lapsed_s, incident.changes), default=0)
+            due_s = max(map(self.holds.lapsed_s, incident.changes), default=0)
             result.append(replace(incident, hold=hold, due_s=due_s))
             own.append(incident)
         return result
@@ -149,7 +149,7 @@ class Assessment:
     def _advance(
         self, results: Results, previous: Sequence[Incident], now_s: float
     ) -> None:
-        is_current = not (self._summariser.backlog or self.explainer.backlog)
+        is_current = not (self._summariser.backlog or self.explanations.backlog)
         lifecycle = Round(self.results.records, now_s, is_current=is_current)
         named = lifecycle.advance([each for each, _ in results.incidents], previous)
         self._save(lifecycle.records)
@@ -158,5 +158,5 @@ class Assessment:
         self.results = replace(results, incidents=incidents, records=lifecycle.records)
 
     def _save(self, records: dict[str, Record]) -> None:
-        self._database.update_facts("incidents", dict(self.results.records), records)
+        self._database.update_records("incidents", dict(self.results.records), records)
         self.results = replace(self.results, records=records)

@@ -39,7 +39,7 @@ _Result = TypeVar("_Result")
 _log: Final = logging.getLogger(__name__)
 
 
-class Inquiry(NamedTuple):
+class EpisodeQuery(NamedTuple):
     """Changes, and the time that explains them.
 
     Attributes:
@@ -55,7 +55,7 @@ class Inquiry(NamedTuple):
 
 
 @final
-class Investigator:
+class EpisodeBuilder:
     """Evidence that cannot be read never hides an episode, which then has no reasons."""
 
     def __init__(self, reader: EvidenceReader, problems: Problems) -> None:
@@ -67,12 +67,12 @@ class Investigator:
         self._remembered = {}
 
     async def episodes(
-        self, parts: Sequence[Charges], inquiry: Inquiry, now_s: float
+        self, parts: Sequence[Charges], query: EpisodeQuery, now_s: float
     ) -> tuple[list[Episode], bool]:
         """Return the episodes, and whether all their evidence could be read."""
-        self._is_complete, first = True, inquiry.changes[0]
-        timeline = await asyncio.to_thread(_timeline, parts, inquiry, now_s)
-        found = await asyncio.to_thread(_symptoms, timeline, inquiry.changes)
+        self._is_complete, first = True, query.changes[0]
+        timeline = await asyncio.to_thread(_timeline, parts, query, now_s)
+        found = await asyncio.to_thread(_symptoms, timeline, query.changes)
         codes = {
             code
             for e in found
@@ -85,12 +85,12 @@ class Investigator:
             for code, e in enumerate(timeline.origins)
             if code in codes or e.service in servers
         )
-        read = partial(self._reader.meters, services, inquiry.window_s)
+        read = partial(self._reader.meters, services, query.window_s)
         meters = Meters()
-        if not inquiry.healthy_s:
+        if not query.healthy_s:
             key: Hashable = first.key, services
-            meters = await self._evidence(key, inquiry, found, read) or meters
-        pairs = await asyncio.to_thread(_explain, timeline, inquiry, found, meters)
+            meters = await self._evidence(key, query, found, read) or meters
+        pairs = await asyncio.to_thread(_explain, timeline, query, found, meters)
         largest = np.argsort([-e.requests for e, _ in pairs], kind="stable")[
             :_MAX_CASES
         ]
@@ -101,16 +101,14 @@ class Investigator:
             if case and at in largest:
                 key = (
                     episode.environment,
-                    episode.resource,
+                    episode.subsystem,
                     episode.effect,
                     episode.mechanism,
                     episode.start_s,
                 )
                 read_reasons = partial(self._reader.reasons, case)
-                reasons = await self._evidence(
-                    key, inquiry, case.symptoms, read_reasons
-                )
-            if inquiry.healthy_s:
+                reasons = await self._evidence(key, query, case.symptoms, read_reasons)
+            if query.healthy_s:
                 reasons = list(filter(is_timeless, reasons or ()))
                 episode = replace(episode, healthy_example=None)  # noqa: PLW2901  # the same episode
             episodes.append(
@@ -121,17 +119,17 @@ class Investigator:
     async def _evidence(
         self,
         key: Hashable,
-        inquiry: Inquiry,
+        query: EpisodeQuery,
         found: Sequence[Symptom],
         read: Callable[[], Awaitable[_Result]],
     ) -> _Result | None:
-        sizes = sum(len(each.rows) for each in found), *inquiry.volume
+        sizes = sum(len(each.rows) for each in found), *query.volume
         if not sizes[0]:
             return None
         old = self._remembered.pop(key, None)
         if (
             old
-            and not inquiry.is_settled
+            and not query.is_settled
             and (sizes <= np.multiply(old[0], _GROWTH)).all()
         ):
             self._remembered[key] = old
@@ -144,24 +142,24 @@ class Investigator:
             _log.warning("cannot read the evidence of an incident: %s", error)
             self._is_complete = False
             return None
-        if result is not None and not inquiry.is_settled:
+        if result is not None and not query.is_settled:
             self._remembered[key] = sizes, result
             if len(self._remembered) > _MAX_REMEMBERED:
                 del self._remembered[next(iter(self._remembered))]
         return result
 
 
-def _timeline(parts: Sequence[Charges], inquiry: Inquiry, now_s: float) -> Timeline:
+def _timeline(parts: Sequence[Charges], query: EpisodeQuery, now_s: float) -> Timeline:
     with CPU_LIMITER:
         charges = Charges.join(parts)
-        environment, rows = inquiry.changes[0].track.series.environment, charges.rows
+        environment, rows = query.changes[0].track.series.environment, charges.rows
         is_own = np.array(
             [each.environment == environment for each in charges.series], bool
         )
         # After a request from a clock that is ahead, all other spans would seem overdue.
         is_wanted = is_own[rows["series"]] & (rows["request_start_s"] < now_s + 1)
         charges = charges.where(is_wanted).compacted()
-        if inquiry.healthy_s:
+        if query.healthy_s:
             # Any release in the time that is left out would seem to have started the fault.
             origins = [each._replace(version="") for each in charges.origins]
             charges = replace(charges, origins=origins)
@@ -176,13 +174,13 @@ def _symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
 
 
 def _explain(
-    timeline: Timeline, inquiry: Inquiry, found: Sequence[Symptom], meters: Meters
+    timeline: Timeline, query: EpisodeQuery, found: Sequence[Symptom], meters: Meters
 ) -> Sequence[tuple[Episode, Case | None]]:
     with CPU_LIMITER:
-        if inquiry.changes[0].track.effect is Effect.HANGING:
-            return [hanging_episode(timeline, inquiry.changes[0], found, meters)]
-        pairs = explain_symptoms(timeline, found, meters, inquiry.window_s[1])
-        if not (healthy_s := inquiry.healthy_s):
+        if query.changes[0].track.effect is Effect.HANGING:
+            return [hanging_episode(timeline, query.changes[0], found, meters)]
+        pairs = explain_symptoms(timeline, found, meters, query.window_s[1])
+        if not (healthy_s := query.healthy_s):
             return pairs
         return [
             (

@@ -15,9 +15,9 @@ from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.feed import RECENT_S
 from zerostate.stack.derived.limits import SLICE_S
 from zerostate.stack.derived.sources import Sources
+from zerostate.stack.incidents.episode_builder import EpisodeBuilder, EpisodeQuery
 from zerostate.stack.incidents.error_logs import log_episode
 from zerostate.stack.incidents.expired_text import TextEraser
-from zerostate.stack.incidents.investigator import Inquiry, Investigator
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes import Chart, Episode
@@ -83,7 +83,7 @@ class _Charted(NamedTuple):
 
 
 @final
-class Explainer:
+class StoredExplanations:
     """Spans are read only while the start of a change is new. Later, its summaries suffice.
 
     Attributes:
@@ -102,15 +102,15 @@ class Explainer:
         self._archive = summariser.archive
         self._problems = problems
         self._evidence = EvidenceReader(sources.analysis, sources.logs, sources.metrics)
-        self._investigator = Investigator(self._evidence, problems)
+        self._builder = EpisodeBuilder(self._evidence, problems)
         self._arrivals: object = None
         self._earlier_arrivals: object = None
         self._awaits_signals = False
         self._deadline_s = math.inf
         self._deferred: set[int] = set()
         self.backlog = 0
-        self._explained = database.facts("episodes", _Explained)
-        self._charts = database.facts("charts", _Charted)
+        self._explained = database.records("episodes", _Explained)
+        self._charts = database.records("charts", _Charted)
 
     @property
     def is_settled(self) -> bool:
@@ -120,8 +120,8 @@ class Explainer:
 
     def save_all(self) -> None:
         """Write the state to a new database. Blocks."""
-        self._database.update_facts("episodes", {}, self._explained)
-        self._database.update_facts("charts", {}, self._charts)
+        self._database.update_records("episodes", {}, self._explained)
+        self._database.update_records("charts", {}, self._charts)
 
     def erase_text(self, eraser: TextEraser) -> None:
         """Remove the text of expired telemetry from the stored state. Blocks."""
@@ -136,8 +136,8 @@ class Explainer:
             key: each._replace(chart=eraser.chart(each.chart))
             for key, each in self._charts.items()
         }
-        self._database.update_facts("episodes", self._explained, explained)
-        self._database.update_facts("charts", self._charts, charts)
+        self._database.update_records("episodes", self._explained, explained)
+        self._database.update_records("charts", self._charts, charts)
         self._explained, self._charts = explained, charts
 
     def _storage_key(self, first: Change) -> str:
@@ -177,7 +177,7 @@ class Explainer:
                 remainders = unexplained(own, incidents, self._archive)
                 parts = await asyncio.to_thread(list, remainders)
             found |= {each.key: each for each in parts}
-            # Only the changes of resources and of whole requests are explained together.
+            # Only the changes of subsystems and of whole requests are explained together.
             groups = clusters(parts) if stage <= 1 else ([each] for each in parts)
             for cluster in sorted(groups, key=lambda each: -each[0].start_s):
                 first, last = await self._explain_cluster(cluster, explained, now_s)
@@ -211,9 +211,9 @@ class Explainer:
             for key, each in self._explained.items()
             if deleted.isdisjoint(range(each.window_s[0] // 60, each.window_s[1] // 60))
         }
-        self._database.update_facts("episodes", self._explained, kept)
+        self._database.update_records("episodes", self._explained, kept)
         self._explained = kept
-        self._investigator.forget()
+        self._builder.forget()
 
     async def forget_logs(self) -> None:
         """Drop the reasons that may quote deleted log records.
@@ -238,10 +238,10 @@ class Explainer:
                 ]
                 kept[key] = each._replace(episodes=episodes, volume=(0, 0), inputs=[])
         await asyncio.to_thread(
-            self._database.update_facts, "episodes", self._explained, kept
+            self._database.update_records, "episodes", self._explained, kept
         )
         self._explained = kept
-        self._investigator.forget()
+        self._builder.forget()
 
     async def _explain_cluster(
         self, cluster: Sequence[Change], explained: dict[str, _Explained], now_s: float
@@ -250,19 +250,19 @@ class Explainer:
         key, found = self._storage_key(cluster[0]), list[list[Episode]]()
         first_s, _ = period_s = window_s(cluster, self._summariser.counts)
         healthy_s = first_s, int(cluster[0].start_s // 60) * 60
-        for own, inquiry in (
-            (key, Inquiry(cluster, period_s)),
-            (key + _LATEST, Inquiry(*latest_period(cluster), healthy_s)),
+        for own, query in (
+            (key, EpisodeQuery(cluster, period_s)),
+            (key + _LATEST, EpisodeQuery(*latest_period(cluster), healthy_s)),
         ):
-            new = await self._explain(own, inquiry, now_s) if inquiry.changes else None
+            new = await self._explain(own, query, now_s) if query.changes else None
             explained |= {own: new} if new else {}
             found.append([e for e in new.episodes if not e.excuse] if new else [])
         return found[0], found[1]
 
     async def _explain(
-        self, key: str, inquiry: Inquiry, now_s: float
+        self, key: str, query: EpisodeQuery, now_s: float
     ) -> _Explained | None:
-        cluster, (first_s, end_s) = inquiry.changes, inquiry.window_s
+        cluster, (first_s, end_s) = query.changes, query.window_s
         hanging = self._summariser.hanging.summaries
         is_hanging = any(first_s <= minute * 60 < end_s for minute in hanging)
         inputs = [
@@ -283,7 +283,7 @@ class Explainer:
         if old is not None and self._archive.version(*old.window_s) < old.version:
             return old
         is_same = old is not None and old[:4] == new[:4]
-        is_live = now_s < end_s + RECENT_S if inquiry.healthy_s else not is_settled
+        is_live = now_s < end_s + RECENT_S if query.healthy_s else not is_settled
         is_due = is_live or monotonic() < self._deadline_s
         if is_same or is_due:
             volume = await self._volume(new, old if is_same else None, now_s)
@@ -296,7 +296,7 @@ class Explainer:
             # Without its inputs, it stays due when no more logs or metrics arrive.
             return old and old._replace(inputs=[])
         if int(cluster[0].start_s // 60) not in self._archive.minutes and (
-            inquiry.healthy_s or not any(each.is_open for each in cluster)
+            query.healthy_s or not any(each.is_open for each in cluster)
         ):
             return None
         # Evidence that keeps timing out would otherwise use up every slice.
@@ -304,10 +304,10 @@ class Explainer:
         if not (is_live or is_retry):
             self._deadline_s = min(self._deadline_s, monotonic() + SLICE_S)
         failed = [outline(each, is_failed=True) for each in cluster]
-        episodes, is_complete = [] if inquiry.healthy_s else failed, True
+        episodes, is_complete = [] if query.healthy_s else failed, True
         with self._problems.isolate("the explanation of an incident"):
-            inquiry = inquiry._replace(volume=new.volume, is_settled=is_settled)
-            episodes, is_complete = await self._episodes(inquiry, now_s)
+            query = query._replace(volume=new.volume, is_settled=is_settled)
+            episodes, is_complete = await self._episodes(query, now_s)
         if not (is_complete or is_settled):
             # Otherwise the next round would find the same inputs, and not retry.
             new = new._replace(inputs=[])
@@ -332,26 +332,24 @@ class Explainer:
             return old.volume if old else (0, 0)
 
     async def _episodes(
-        self, inquiry: Inquiry, now_s: float
+        self, query: EpisodeQuery, now_s: float
     ) -> tuple[list[Episode], bool]:
-        """Return the episodes of an inquiry, and whether all their evidence could be read."""
-        first, counts = inquiry.changes[0], self._summariser.counts
+        """Return the episodes of an query, and whether all their evidence could be read."""
+        first, counts = query.changes[0], self._summariser.counts
         if first.track.effect is Effect.LOGGING:
             return [await log_episode(self._sources.logs, first)], True
         minute, hanging = int(first.start_s // 60), self._summariser.hanging
         if first.description or (
             minute not in counts and minute not in hanging.summaries
         ):
-            return [] if inquiry.healthy_s else list(
-                map(outline, inquiry.changes)
-            ), True
-        (first_s, end_s), reader = inquiry.window_s, self._summariser.reader
+            return [] if query.healthy_s else list(map(outline, query.changes)), True
+        (first_s, end_s), reader = query.window_s, self._summariser.reader
         parts = await reader.window(first_s, end_s, counts, now_s)
-        if inquiry.healthy_s:
-            parts += await reader.window(*inquiry.healthy_s, counts, now_s)
+        if query.healthy_s:
+            parts += await reader.window(*query.healthy_s, counts, now_s)
         starts_s = hanging.charges.rows["request_start_s"]
         parts.append(hanging.charges.where((starts_s >= first_s) & (starts_s < end_s)))
-        return await self._investigator.episodes(parts, inquiry, now_s)
+        return await self._builder.episodes(parts, query, now_s)
 
     def _store(
         self, explained: dict[str, _Explained], incidents: Sequence[Incident]
@@ -361,8 +359,8 @@ class Explainer:
             for each in incidents
             if each.outlasts_spans or each.development or len(each.periods_s) > 1
         }
-        self._database.update_facts("episodes", self._explained, explained)
-        self._database.update_facts("charts", self._charts, charts)
+        self._database.update_records("episodes", self._explained, explained)
+        self._database.update_records("charts", self._charts, charts)
         self._explained, self._charts = explained, charts
         return [
             charts[e.derived_id].chart if e.derived_id in charts else e.main.chart
