@@ -33,8 +33,9 @@ from replayed_notifications import VirtualClock
 from zerostate.stack import otlp
 from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.topics import News
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Journals, Sources
-from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.otlp import SpanKind
@@ -332,8 +333,8 @@ async def notifications(week: Week) -> list[tuple[float, dict]]:
             metrics=store.metrics,
             journals=Journals.of(store),
         )
-        evaluator = Evaluator(sources, clock)
-        resources.callback(evaluator.close)
+        evaluator = Evaluator(DerivedData(sources, clock))
+        resources.callback(evaluator.data.close)
         listing, errors = IncidentListing(evaluator), ErrorTriage(reader, evaluator)
         alerting = Alerting(
             WatchedRules(directory / "alerts.yaml"),

@@ -17,7 +17,7 @@ async def _run_no_rounds(_scheduler: object) -> None:
 if __name__ == "__main__":
     # As in the product, this must precede the import of Arrow.
     prepare_process()
-    from zerostate.stack.incidents.scheduler import Scheduler
+    from zerostate.stack.derived.scheduler import Scheduler
 
     Scheduler.run = _run_no_rounds
     sys.exit(main())

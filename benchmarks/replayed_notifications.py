@@ -16,8 +16,9 @@ from zerostate.stack.alerts.alerting import NEWS_INTERVAL_S
 from zerostate.stack.alerts.incident_news import IncidentNews
 from zerostate.stack.alerts.news import RECENT_NS, Announcer, Check
 from zerostate.stack.alerts.notifications import Notification
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Journals, Sources
-from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.otlp import decode_json
@@ -86,8 +87,8 @@ async def replay(exports: dict[int, dict[str, bytes]]) -> list[Notification]:
             running=running,
             journals=Journals.of(store),
         )
-        evaluator = Evaluator(sources, clock)
-        resources.callback(evaluator.close)
+        evaluator = Evaluator(DerivedData(sources, clock))
+        resources.callback(evaluator.data.close)
         news = IncidentNews(
             reader,
             ErrorTriage(reader, evaluator),

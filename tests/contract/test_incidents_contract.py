@@ -10,6 +10,7 @@ from kit.stack.incidents import Clock
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.stack.comparison.causes import find_causes
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
@@ -39,7 +40,7 @@ async def _diagnose(reader):
         analysis=adapt_reader(reader).analysis,
         triage=TriageStore(None),
     )
-    finder = IncidentListing(Evaluator(sources, Clock(10_000)))
+    finder = IncidentListing(Evaluator(DerivedData(sources, Clock(10_000))))
     assert await finder.evaluator.catch_up(inf), finder.evaluator.health.problem
     causes = await find_causes(reader, (None, None), (spans(60, 100), spans(0, 60)), {})
     return await finder.incidents((T0_NS, T0_NS + 400 * 10**9)), causes

@@ -9,6 +9,7 @@ from kit.stack.incidents import Clock
 from kit.stack.reasons import FAULT, TIMES, logged, metric, requests, slow, thrown
 from kit.stack.recording import http
 from kit.stack.spans import T0_NS
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
@@ -37,7 +38,8 @@ def _diagnose(with_store, spans, condition="", logs=b"", metrics=b""):
             logs=store.logs,
             metrics=store.metrics,
         )
-        with closing(Evaluator(sources, Clock(2_000))) as evaluator:
+        evaluator = Evaluator(DerivedData(sources, Clock(2_000)))
+        with closing(evaluator.data):
             assert await evaluator.catch_up(inf), evaluator.health.problem
             body = await IncidentListing(evaluator).incidents(times_ns)
         [incident] = body["incidents"]

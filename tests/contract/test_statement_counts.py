@@ -11,12 +11,13 @@ from starlette.applications import Starlette
 from kit.stack.deletion import deletion_of, files_with, run_deletion
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
+from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.statements import queries_route
 from zerostate.stack.derived import follower
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.derived.span_reader import SpanReader
-from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.statements import stored as statements
 from zerostate.stack.store.capabilities import period_sample
@@ -36,18 +37,18 @@ def call(recording, parent, at_s, text, time_s=0.01, *, facts=(), **fields):
     return recording.add("web SELECT", at_s, time_s, **fields)
 
 
-def evaluator_of(store, database=None):
+def analyses_of(store, database=None):
     reader = store.reader
     sources = Sources(
         samples=reader.samples, analysis=reader.analysis, triage=TriageStore(None)
     )
     clock = SimpleNamespace(wall_ns=lambda: T0_NS + DAY_S * 10**9)
-    return Evaluator(sources, clock, database)
+    return Analyses(reader, DerivedData(sources, clock, database))
 
 
-async def ranked(evaluator, first_s=0, end_s=DAY_S, **params):
+async def ranked(analyses, first_s=0, end_s=DAY_S, **params):
     params |= {"start": T0_NS + first_s * 10**9, "end": T0_NS + end_s * 10**9}
-    app = Starlette(routes=[queries_route(evaluator)])
+    app = Starlette(routes=[queries_route(analyses.statements)])
     async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as http:
         return (await http.get("http://stack/api/zs/queries", params=params)).json()
 
@@ -80,16 +81,17 @@ def test_statements_are_ranked_with_endpoints_and_lines(with_store):
 
     async def scenario(store):
         await store.write(recording.batch())
-        with closing(evaluator_of(store)) as evaluator:
+        analyses = analyses_of(store)
+        with closing(analyses.data):
             filters = {
                 "service": "web",
                 "environment": "prod",
                 "database": "postgresql",
             }
             for name in filters:
-                assert calls_of(await ranked(evaluator, **{name: "other"})) == {}
+                assert calls_of(await ranked(analyses, **{name: "other"})) == {}
             # The ten minutes before the first call are not part of the trend.
-            return await ranked(evaluator, -600, 180, **filters)
+            return await ranked(analyses, -600, 180, **filters)
 
     body = with_store(scenario)
 
@@ -114,40 +116,41 @@ def test_counters_follow_late_spans_and_deletions(with_store, tmp_path, monkeypa
             await store.write(recording.batch(at_s, at_s + 1))
             written.append((at_s, text))
 
-    async def check(evaluator):
+    async def check(analyses):
         for first_s, end_s in ((0, DAY_S), (60, 9060)):
-            body = await ranked(evaluator, first_s, end_s)
+            body = await ranked(analyses, first_s, end_s)
             assert calls_of(body) == Counter(
                 t for at, t in written if first_s <= at < end_s
             )
             assert (body["complete"], body["estimated"]) == (True, False)
 
-    async def check_each_stage(store, evaluator):
-        await check(evaluator)
-        await evaluator.advance()
+    async def check_each_stage(store, analyses):
+        await check(analyses)
+        await analyses.evaluator.advance()
         with monkeypatch.context() as patch:
             # The summariser's pass suffices, also after a restart.
             patch.delattr(SpanReader, "read")
-            await check(evaluator)
-            await evaluator.digests.advance()
-            await check(evaluator)
-            await check(evaluator_of(store, evaluator.database))
+            await check(analyses)
+            await analyses.statements.advance()
+            await check(analyses)
+            await check(analyses_of(store, analyses.data.database))
 
     async def scenario(store):
         database = Database(directory / "incidents.db")
-        with closing(evaluator_of(store, database)) as evaluator:
+        analyses = analyses_of(store, database)
+        with closing(analyses.data):
             await write(store, BOOKS, 5, 65, 9001, 9045, 9900, 30_000)
-            await check_each_stage(store, evaluator)
+            await check_each_stage(store, analyses)
             await write(store, SECRET, 9050, 30_055)
-            await check_each_stage(store, evaluator)
+            await check_each_stage(store, analyses)
             assert files_with(directory, "secret_table")
 
             deletion = await deletion_of(store, f'{{ span.db.statement = "{SECRET}" }}')
             await run_deletion(store, tmp_path, deletion)
-            await evaluator.erase_deleted()
+            await analyses.scheduler.erase_deleted()
             del written[-2:]
             assert not files_with(directory, "secret_table")
-            await check_each_stage(store, evaluator)
+            await check_each_stage(store, analyses)
 
     with_store(scenario)
 
@@ -163,39 +166,40 @@ def test_summed_period_stays_exact(with_store, tmp_path, monkeypatch):
             await store.write(recording.batch(at_s, at_s + 1))
             written.append((at_s, text))
 
-    async def check(evaluator):
+    async def check(analyses):
         for first_s in (0, start_s + 120):
-            body = await ranked(evaluator, first_s)
+            body = await ranked(analyses, first_s)
             assert calls_of(body) == Counter(t for at, t in written if at >= first_s)
-        body = await ranked(evaluator, start_s, start_s + 600)
+        body = await ranked(analyses, start_s, start_s + 600)
         trend = body["queries"][0]["trend"]
         assert [minute for minute, ns in enumerate(trend, 1) if ns] == [1, 4, 8]
 
-    async def check_each_stage(store, evaluator):
-        await check(evaluator)
-        await evaluator.advance()
-        await evaluator.digests.advance()
-        await check(evaluator)
-        await check(evaluator_of(store, evaluator.database))
-        await evaluator.digests.advance()
-        await check(evaluator)
+    async def check_each_stage(store, analyses):
+        await check(analyses)
+        await analyses.evaluator.advance()
+        await analyses.statements.advance()
+        await check(analyses)
+        await check(analyses_of(store, analyses.data.database))
+        await analyses.statements.advance()
+        await check(analyses)
         with monkeypatch.context() as patch:
             patch.delattr(SpanReader, "read")
             day = range(T0_NS // (60 * 10**9), (T0_NS // 10**9 + DAY_S) // 60)
-            counts, _ = await evaluator.digests.statements.counts(day, 10, waits=True)
+            counts, _ = await analyses.statements.counts(day, 10, waits=True)
         assert len(counts.rows) == len({text for _, text in written})
 
     async def scenario(store):
-        with closing(evaluator_of(store)) as evaluator:
+        analyses = analyses_of(store)
+        with closing(analyses.data):
             await write(store, BOOKS, 1, 4, 8)
-            await check_each_stage(store, evaluator)
+            await check_each_stage(store, analyses)
             await write(store, SECRET, 6)
-            await check_each_stage(store, evaluator)
+            await check_each_stage(store, analyses)
             deletion = await deletion_of(store, f'{{ span.db.statement = "{SECRET}" }}')
             await run_deletion(store, tmp_path, deletion)
-            await evaluator.erase_deleted()
+            await analyses.scheduler.erase_deleted()
             written.pop()
-            await check_each_stage(store, evaluator)
+            await check_each_stage(store, analyses)
 
     with_store(scenario)
 
@@ -243,8 +247,9 @@ def test_inexact_counts_are_marked(with_store, monkeypatch, weight, limits, expe
 
     async def scenario(store):
         await store.write(recording.batch())
-        with closing(evaluator_of(store)) as evaluator:
-            return await ranked(evaluator)
+        analyses = analyses_of(store)
+        with closing(analyses.data):
+            return await ranked(analyses)
 
     body = with_store(scenario)
 

@@ -10,14 +10,15 @@ from kit.stack.incidents import Clock, erase, expire, stored
 from kit.stack.logs import exception_record, log_request
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS, batch, of_service, span
-from zerostate.stack.app.incident_evaluator import _sources
+from zerostate.stack.app.stored_analyses import _sources
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import INCIDENTS_FILE, Database
 from zerostate.stack.derived.limits import Retention
 from zerostate.stack.error_groups.groups import error_groups
+from zerostate.stack.error_groups.history import ErrorHistory
 from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.error_groups.search import FailureSearch
 from zerostate.stack.error_groups.signature import Failure
-from zerostate.stack.incidents.error_history import ErrorHistory
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
@@ -54,12 +55,14 @@ class _Stack:
         sources = _sources(self.store, TriageStore(None), None)
         self.database = Database(self.directory)
         retention = Retention(_END_S - 20_000)
-        self.evaluator = Evaluator(sources, self.clock, self.database, retention)
+        self.evaluator = Evaluator(
+            DerivedData(sources, self.clock, self.database, retention)
+        )
         self.search = FailureSearch(self.store.reader, self.store.logs)
         self.history = ErrorHistory(self.store.reader, self.search, self.evaluator)
 
     def close(self):
-        self.evaluator.close()
+        self.evaluator.data.close()
 
     async def write(self, *spans):
         await self.store.write(batch(of_service("web", *spans)))

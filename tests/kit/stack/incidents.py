@@ -12,10 +12,10 @@ from unittest.mock import patch
 
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS
+from zerostate.stack.analyses import Analyses
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import INCIDENTS_FILE, Database
 from zerostate.stack.derived.sources import Journals, Sources
-from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.capabilities.journal import Journal
@@ -34,8 +34,8 @@ class Clock:
     monotonic_ns = wall_ns
 
 
-def listing_of(store, clock, directory=None, retention=None, triage=None):
-    """Return the incidents of an embedded store. Without a directory, they stay in memory."""
+def analyses_of(store, clock, directory=None, retention=None, triage=None):
+    """Return the analyses of an embedded store. Without a directory, they stay in memory."""
     triage = triage or TriageStore(directory)
     sources = Sources(
         samples=store.reader.samples,
@@ -45,8 +45,8 @@ def listing_of(store, clock, directory=None, retention=None, triage=None):
         metrics=store.metrics,
         journals=Journals.of(store),
     )
-    evaluator = Evaluator(sources, clock, Database(directory), retention)
-    return IncidentListing(evaluator, triage)
+    data = DerivedData(sources, clock, Database(directory), retention)
+    return Analyses(store.reader, data)
 
 
 class Watched:
@@ -55,14 +55,16 @@ class Watched:
     def __init__(self, store, directory, retention):
         self.store, self.directory, self.clock = store, directory, Clock()
         self._retention = retention
-        self.listing = listing_of(store, self.clock, directory, retention)
+        self.analyses = analyses_of(store, self.clock, directory, retention)
+        self.listing = self.analyses.incidents
 
     def restart(self):
         """Replace the evaluator with one that has only the stored state."""
-        self.listing.evaluator.close()
-        self.listing = listing_of(
+        self.analyses.data.close()
+        self.analyses = analyses_of(
             self.store, self.clock, self.directory, self._retention
         )
+        self.listing = self.analyses.incidents
 
     async def body(self, now_s=None, first_s=-(10**6), last_s=10**7, **filters):
         """Move the clock, evaluate, and return the response for a range."""
@@ -88,7 +90,7 @@ async def watched(*batches, retention=None):
                 await store.write(each)
             yield stack
         finally:
-            stack.listing.evaluator.close()
+            stack.analyses.data.close()
             await store.aclose()
 
 

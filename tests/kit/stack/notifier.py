@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 from starlette.applications import Starlette
 
-from kit.stack.incidents import Clock, listing_of
+from kit.stack.incidents import Clock, analyses_of
 from kit.stack.response_schemas import checked_client
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.traffic import traffic
@@ -15,7 +15,6 @@ from zerostate.stack.alerts.topics import News
 from zerostate.stack.alerts.transports.webhook import UnreachableError
 from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.silences import SilencesApi
-from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.triage.store import TriageStore
@@ -39,8 +38,11 @@ class Notifier:
         reader, triage = self.store.reader, TriageStore(self.directory)
         silences = Silences(triage, self.clock)
         self.triage = triage
-        self.listing = listing_of(self.store, self.clock, self.directory, triage=triage)
-        self.errors = ErrorTriage(reader, self.listing.evaluator)
+        self.analyses = analyses_of(
+            self.store, self.clock, self.directory, triage=triage
+        )
+        self.listing = self.analyses.incidents
+        self.errors = self.analyses.errors
         self.alerting = Alerting(
             WatchedRules(self.directory / "alerts.yaml"),
             reader=with_logged_exceptions(reader, self.store.logs),
@@ -64,7 +66,7 @@ class Notifier:
 
     def close(self):
         self.alerting.close()
-        self.listing.evaluator.close()
+        self.analyses.data.close()
 
     async def tick(self, seconds=20):
         self.clock.now_s += seconds

@@ -129,7 +129,7 @@ class Alerting:
             tasks.create_task(self.sender.run())
             for name, topic in TOPICS.items():
                 check = partial(self._check_news, name)
-                wakeup = self.news and self.news.incidents.evaluator.subscribe()
+                wakeup = self.news and self.news.incidents.evaluator.data.subscribe()
                 repeat = partial(PERIODIC.repeat, f"{topic}_check", wakeup=wakeup)
                 tasks.create_task(repeat(check, NEWS_INTERVAL_S))
             await PERIODIC.repeat("alert_rules", self._evaluate_rules, POLL_INTERVAL_S)

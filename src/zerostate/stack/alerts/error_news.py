@@ -12,7 +12,7 @@ from zerostate.stack.alerts.news import Announcer, Check, in_environment, pendin
 from zerostate.stack.alerts.notifications import ERROR_GROUP, NAME_LABEL, Notification
 from zerostate.stack.alerts.states import RESOLVED_RETENTION_NS, Alert, State
 from zerostate.stack.error_groups.schemas import ErrorGroup
-from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader

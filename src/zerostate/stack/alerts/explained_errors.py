@@ -3,7 +3,7 @@
 from typing import Final
 
 from zerostate.stack.error_groups.schemas import ErrorGroup
-from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.schemas import Incident
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader

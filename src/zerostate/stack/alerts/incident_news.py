@@ -28,7 +28,7 @@ from zerostate.stack.alerts.notifications import (
     Notification,
 )
 from zerostate.stack.alerts.states import Alert, State, on_condition_false
-from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.incidents.schemas import Incident
 from zerostate.stack.store import Reader
@@ -150,7 +150,7 @@ class IncidentNews:
             for each, _ in found
             if each.main.effect is Effect.SILENT
             and (opened := results.records[each.id].last(Kind.OPENED))
-            and each.due_s < min(evaluator.started_s, opened.at_s) - _OLD_SILENCE_S
+            and each.due_s < min(evaluator.data.started_s, opened.at_s) - _OLD_SILENCE_S
         }
         return {
             keys.get(each.id, each.id): (each, bodies.get(each.id))

@@ -42,7 +42,7 @@ async def no_data_alerts(
         if key.startswith(NO_DATA) and tracked.state is State.FIRING:
             stopped_s = tracked.fired_ns / NS_PER_S
             last_s = await asyncio.to_thread(
-                finder.evaluator.presence.last_request_s,
+                finder.evaluator.data.presence.last_request_s,
                 tracked.labels.get("environment", ""),
                 *(stopped_s, now_ns / NS_PER_S),
             )
@@ -69,6 +69,6 @@ async def no_data_alerts(
 async def has_requests(alert: Alert, finder: IncidentListing) -> bool:
     """Return whether any requests remain of the environment that an alert names."""
     evaluator, environment = finder.evaluator, alert.labels.get("environment", "")
-    now_s = evaluator.clock.wall_ns() / NS_PER_S
-    last_request_s = evaluator.presence.last_request_s
+    now_s = evaluator.data.clock.wall_ns() / NS_PER_S
+    last_request_s = evaluator.data.presence.last_request_s
     return bool(await asyncio.to_thread(last_request_s, environment, 0, now_s))

@@ -7,7 +7,7 @@ from zerostate.stack.alerts.error_news import ErrorNews
 from zerostate.stack.alerts.incident_news import IncidentNews
 from zerostate.stack.alerts.news import Announcer, Topic
 from zerostate.stack.alerts.notifications import ERROR_GROUP, INCIDENT
-from zerostate.stack.incidents.error_triage import ErrorTriage
+from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.store import Reader
 

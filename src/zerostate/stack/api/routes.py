@@ -5,6 +5,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock, SystemClock
+from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.jaeger.monitor import MonitorApi
 from zerostate.stack.api.jaeger.transform import transform
 from zerostate.stack.api.jaeger.v1 import V1Api
@@ -29,10 +30,8 @@ from zerostate.stack.api.native.trace.outlines import OutlinesApi
 from zerostate.stack.api.native.trace.profiles import ProfilesApi
 from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
 from zerostate.stack.api.shared_views import SharedViews
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
-from zerostate.stack.incidents.error_triage import ErrorTriage
-from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
@@ -47,21 +46,20 @@ def query_routes(
     logs: LogReader | None = None,
     metrics: MetricStore | None = None,
     running: RunningSpans | None = None,
-    errors: ErrorTriage | None = None,
-    finder: IncidentListing | None = None,
+    analyses: Analyses | None = None,
 ) -> list[BaseRoute]:
     """Return the ``/api`` routes; any other ``/api`` routes must be mounted before them.
 
     Unknown paths under ``/api`` return a JSON 404, so that clients never receive HTML.
     `clock` resolves relative time ranges and defaults to the system clock.
     TraceQL, comparisons and error groups search `logs` for exceptions. The views of one
-    trace include `running`. Without `finder`, the states of error groups are not persisted.
+    trace include `running`. Without `analyses`, the states of error groups are not persisted.
     """
     clock = clock or SystemClock()
     reader = with_logged_exceptions(reader, logs)
     running = RunningSpans(clock) if running is None else running
     live = live_reader(reader, running)
-    if finder is None:
+    if analyses is None:
         sources = Sources(
             samples=reader.samples,
             analysis=reader.analysis,
@@ -70,10 +68,10 @@ def query_routes(
             metrics=metrics,
             running=running,
         )
-        finder = IncidentListing(Evaluator(sources, clock))
-    errors = errors or ErrorTriage(reader, finder.evaluator)
+        analyses = Analyses(reader, DerivedData(sources, clock))
+    errors = analyses.errors
     jobs = JobsApi(reader, clock, running)
-    incidents = IncidentsApi(finder, clock)
+    incidents = IncidentsApi(analyses.incidents, clock)
     shared = SharedViews(
         clock,
         lambda: (reader.analysis.generation, errors.decisions(), incidents.decisions),
@@ -85,9 +83,9 @@ def query_routes(
         *CriticalPathApi(live).routes(),
         *DurationsApi(reader, clock).routes(),
         *ErrorGroupsApi(reader, errors, clock).routes(),
-        evaluation_route(finder.evaluator, errors.history),
-        *FindingsApi(reader, live, clock, jobs, finder).routes(),
-        queries_route(finder.evaluator),
+        evaluation_route(analyses.evaluator, errors.history),
+        *FindingsApi(reader, live, clock, jobs, analyses).routes(),
+        queries_route(analyses.statements),
         *incidents.routes(),
         *jobs.routes(),
         *LinksApi(reader).routes(),

@@ -10,7 +10,7 @@ from zerostate.stack.alerts import Alerting
 from zerostate.stack.alerts.state_store import STATE_FILE_NAME
 from zerostate.stack.api.native.deletions import DeletionsApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
-from zerostate.stack.app.incident_evaluator import StoredIncidents
+from zerostate.stack.app.stored_analyses import StoredAnalyses
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.deletion import Deleter, Intent, Step, Tombstones
 from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
@@ -32,7 +32,7 @@ def deletion_service(  # one argument for each place
     prometheus: PrometheusApi,
     pipelines: Pipelines,
     triage: TriageStore,
-    incidents: StoredIncidents,
+    derived: StoredAnalyses,
 ) -> tuple[Deleter | None, list[BaseRoute]]:
     """Restore the pending deletions, and return their runner and the API routes.
 
@@ -41,7 +41,7 @@ def deletion_service(  # one argument for each place
     Raises:
         StoreCorruptError: The record of a deletion is unreadable.
     """
-    directory, evaluator = config.data_dir, incidents.evaluator
+    directory = config.data_dir
 
     async def clear_memory(intent: Intent) -> None:
         store.reader.invalidate()
@@ -71,19 +71,19 @@ def deletion_service(  # one argument for each place
         return [
             *store.eraser.unsearched_files(),
             *unused_files(config, alerting),
-            *incidents.unsearched_files(),
+            *derived.unsearched_files(),
         ]
 
     steps: list[Step] = [
         clear_memory,
         erase_running,
         partial(_erase_triage, triage),
-        partial(_erase_incidents, incidents),
+        partial(_erase_derived, derived),
         erase_alerts,
         erase_queues,
     ]
     deleter = Deleter(directory, store.eraser, tombstones, steps, running.clock)
-    evaluator.feed.is_deleting = lambda: any(
+    derived.analyses.data.feed.is_deleting = lambda: any(
         not each.completed.is_set() for each in deleter.progress.values()
     )
     writable = None if config.read_only else deleter
@@ -95,11 +95,10 @@ async def _erase_triage(triage: TriageStore, intent: Intent) -> None:
         await triage.erase_text()
 
 
-async def _erase_incidents(incidents: StoredIncidents, intent: Intent) -> None:
-    await incidents.evaluator.erase_deleted()
-    await incidents.errors.history.erase_deleted()
+async def _erase_derived(derived: StoredAnalyses, intent: Intent) -> None:
+    await derived.analyses.scheduler.erase_deleted()
     if intent.erases_history and not intent.passes:
-        await incidents.evaluator.erase_history()
+        await derived.analyses.evaluator.erase_history()
 
 
 def unused_files(config: StackConfig, alerting: Alerting | None) -> Iterator[str]:

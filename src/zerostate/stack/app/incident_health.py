@@ -19,7 +19,9 @@ def health_warnings(evaluator: Evaluator) -> dict[str, str]:
     health = evaluator.health
     if health.problem:
         return {"incidents": f"incidents cannot be evaluated: {health.problem}"}
-    if (lag_s := evaluator.clock.wall_ns() / NS_PER_S - health.success_s) > MAX_LAG_S:
+    if (
+        lag_s := evaluator.data.clock.wall_ns() / NS_PER_S - health.success_s
+    ) > MAX_LAG_S:
         return {
             "incidents": f"the evaluation of incidents has not caught up for {lag_s:,.0f} s,"
             " so incidents may be missing"
@@ -29,7 +31,7 @@ def health_warnings(evaluator: Evaluator) -> dict[str, str]:
             "incidents": f"an internal error stopped {listed(problems)}, so incidents may be"
             " missing or incomplete; the log has the details"
         }
-    if damaged := evaluator.database.damaged_files():
+    if damaged := evaluator.data.database.damaged_files():
         return {
             "incidents": "the history of incidents and errors was damaged, and may be"
             f" incomplete; the original is kept as {damaged[-1].name} in the data"
@@ -79,6 +81,6 @@ def metric_lines(evaluator: Evaluator, *, is_open: bool) -> Iterator[str]:
 
 
 def _count_ongoing(evaluator: Evaluator) -> int:
-    now_s = evaluator.clock.wall_ns() / NS_PER_S
+    now_s = evaluator.data.clock.wall_ns() / NS_PER_S
     statuses = [incident.status(now_s) for incident, _ in evaluator.results.incidents]
     return statuses.count(Status.ONGOING)

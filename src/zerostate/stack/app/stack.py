@@ -30,7 +30,6 @@ from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.deletion_steps import deletion_service
-from zerostate.stack.app.incident_evaluator import StoredIncidents
 from zerostate.stack.app.listeners import Listeners, open_listeners
 from zerostate.stack.app.own_metrics import own_metric_lines
 from zerostate.stack.app.receivers import Receivers
@@ -39,6 +38,7 @@ from zerostate.stack.app.saved_retention import (
     save_retention,
     with_saved_retention,
 )
+from zerostate.stack.app.stored_analyses import StoredAnalyses
 from zerostate.stack.app.ui_app import ui_app
 from zerostate.stack.collector import (
     Ingest,
@@ -47,7 +47,6 @@ from zerostate.stack.collector import (
 )
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
-from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
 from zerostate.stack.pipelines import (
     Configuration,
@@ -207,10 +206,8 @@ class _Stack:
             with_intake(pipelines, None), Ledger(pipelines=pipelines.accounts)
         )
         reader = with_logged_exceptions(store.reader, store.logs)
-        incidents = StoredIncidents(self._config, store, triage, running)
-        evaluator = incidents.evaluator
-        finder = IncidentListing(evaluator, triage)
-        errors = incidents.errors
+        derived = StoredAnalyses(self._config, store, triage, running)
+        analyses = derived.analyses
         silences = Silences(triage, running.clock)
         page_url = self._config.public_url.rstrip("/") or urls.ui
         alerting = rules and Alerting(
@@ -219,7 +216,9 @@ class _Stack:
             directory=self._config.data_dir,
             page_url=page_url,
             running=running,
-            news=News(reader, finder, errors, page_url, silences.matches),
+            news=News(
+                reader, analyses.incidents, analyses.errors, page_url, silences.matches
+            ),
             silences=silences,
         )
         prometheus = PrometheusApi(
@@ -228,7 +227,7 @@ class _Stack:
                 own_metric_lines,
                 SelfMetrics(ingest.ledger, pipelines),
                 store,
-                evaluator,
+                analyses.evaluator,
                 alerting,
             ),
             span_totals=pipelines.span_totals.totals if pipelines.span_totals else None,
@@ -244,7 +243,7 @@ class _Stack:
             prometheus=prometheus,
             pipelines=pipelines,
             triage=triage,
-            incidents=incidents,
+            derived=derived,
         )
         stack_routes = [
             status_route(self._config, urls, problem),
@@ -255,13 +254,7 @@ class _Stack:
             *SilencesApi(silences).routes(),
         ]
         page = ui_app(
-            store,
-            problem,
-            alerting,
-            stack_routes,
-            running,
-            errors=errors,
-            finder=finder,
+            store, problem, alerting, stack_routes, running, analyses=analyses
         )
         ingest.auth_failures.on_failure = self._audit and self._audit.export_failure
         descriptors = _descriptor_budget()
@@ -285,7 +278,7 @@ class _Stack:
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
         servers += _otlp_http_servers(listeners, receivers, descriptors)
-        services = pipelines, upkeep, incidents.scheduler, alerting, deleter, MEMORY
+        services = pipelines, upkeep, analyses.scheduler, alerting, deleter, MEMORY
         try:
             await _start_grpc(listeners, receivers)
             async with self._in_background(each.run for each in services if each):
@@ -293,7 +286,7 @@ class _Stack:
         finally:
             await receivers.aclose(0)
             await upkeep.save()
-            await asyncio.to_thread(incidents.close)
+            await asyncio.to_thread(derived.close)
             if alerting:
                 alerting.close()
 

@@ -9,6 +9,7 @@ from starlette.routing import BaseRoute
 from starlette.types import ASGIApp
 
 from zerostate.stack.alerts import Alerting
+from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.native.metrics import MetricsApi
@@ -23,8 +24,6 @@ from zerostate.stack.collector import (
     health_route,
     readiness_route,
 )
-from zerostate.stack.incidents.error_triage import ErrorTriage
-from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.running import (
     RunningSpans,
     live_reader,
@@ -42,8 +41,7 @@ def ui_app(
     stack_routes: list[BaseRoute],
     running: RunningSpans | None = None,
     *,
-    errors: ErrorTriage | None = None,
-    finder: IncidentListing | None = None,
+    analyses: Analyses | None = None,
 ) -> ASGIApp:
     running = RunningSpans() if running is None else running
     reader = with_logged_exceptions(store.reader, store.logs)
@@ -60,9 +58,9 @@ def ui_app(
                 lambda: (
                     warnings()
                     | background_warnings(alerting)
-                    | (health_warnings(finder.evaluator) if finder else {})
+                    | (health_warnings(analyses.evaluator) if analyses else {})
                 ),
-                lambda: health_fields(finder.evaluator) if finder else {},
+                lambda: health_fields(analyses.evaluator) if analyses else {},
             ),
             readiness_route(problem),
             *AlertsApi(alerting, reader, lambda: store.counters.oldest_ns).routes(),
@@ -74,8 +72,7 @@ def ui_app(
                 logs=store.logs,
                 metrics=store.metrics,
                 running=running,
-                errors=errors,
-                finder=finder,
+                analyses=analyses,
             ),
             *tempo_routes(reader),
             *ui_routes(),

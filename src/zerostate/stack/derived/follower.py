@@ -1,22 +1,24 @@
 """The upkeep of one kind of digest as the spans of minutes arrive, expire or are deleted."""
 
 import asyncio
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from time import monotonic
 from typing import Final, Generic, TypeVar
 
-from zerostate.clock import Clock
+from typing_extensions import override
+
+from zerostate.stack.derived.consumer import Consumer, with_repair
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
-from zerostate.stack.derived.feed import ChangeFeed, Entry, FeedState
+from zerostate.stack.derived.feed import Entry, FeedState
 from zerostate.stack.derived.limits import SLICE_S
-from zerostate.stack.derived.sources import Sources
 from zerostate.stack.derived.span_reader import Reading, SpanReader, batches
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.stack.store.context.result_memory import ResultMemory
 from zerostate.units import NS_PER_S
 
 MAX_DIRECT_SPANS: Final = 100_000
@@ -30,26 +32,26 @@ _Minute = TypeVar("_Minute")
 _Digest = TypeVar("_Digest")
 
 
-class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
-    """A follower of the change feed.
+class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
+    """A consumer that stores a digest of each period.
 
     An offer is extracted from each minute that the summariser reads. When the minute has
     settled, the offer is analysed, and the result is stored in the digest of its period.
     Methods raise like `Database`, and like the queries of the store.
     """
 
-    def __init__(
-        self,
-        database: Database,
-        sources: Sources,
-        feed: ChangeFeed,
-        clock: Clock,
-        problems: Problems,
-    ) -> None:
-        self._table = self._open_table(database)
-        self._analysis, self._feed, self._clock = sources.analysis, feed, clock
-        self._reader = SpanReader(sources.samples, problems)
-        self._problems = problems
+    def __init__(self, evaluator: Consumer) -> None:
+        data = evaluator.data
+        super().__init__(data)
+        self._evaluator = evaluator
+        self._table = self._open_table(data.database)
+        self._analysis = data.sources.analysis
+        self._feed = data.feed
+        self._clock = data.clock
+        self._problems = data.problems
+        self._reader = SpanReader(data.sources.samples, data.problems)
+        # It loads what a request would, so it has the same limits.
+        self._memory = ResultMemory(pool=MEMORY.results)
         self._lock = asyncio.Lock()
         self._epoch, self._cursor = -1, 0
         self._pending: dict[int, int] = {}
@@ -87,8 +89,13 @@ class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
         self._table.merge_settled(unsettled)
 
     @property
+    @override
+    def cursor(self) -> int:
+        return self._cursor if self._epoch == self._feed.state.epoch else 0
+
+    @property
+    @override
     def backlog(self) -> int:
-        """The spans of the minutes that are due."""
         state = self._feed.state
         return sum(state.counts.get(each, 1) for each in self._due(state))
 
@@ -98,12 +105,21 @@ class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
             offers = self._extract(batch, reading, state)
             self._offers |= {n: (state.sequence, offers[n]) for n in batch}
 
-    async def drop_removed(self) -> None:
+    @override
+    async def erase_deleted(self) -> None:
+        await with_repair(self._drop_removed, self._evaluator)
+
+    @override
+    async def _run_round(self) -> None:
+        with self._memory.request():
+            await with_repair(self._analyse_due, self._evaluator)
+
+    async def _drop_removed(self) -> None:
         """Follow the feed, and remove the results of the minutes that have lost spans."""
         async with self._lock:
             await asyncio.to_thread(self._follow, self._feed.state)
 
-    async def advance(self, *, only_offered: bool = False) -> None:
+    async def _analyse_due(self, *, only_offered: bool = False) -> None:
         """Analyse the minutes that are due, newest first, for about `SLICE_S`."""
         async with self._lock:
             state, deadline_s = self._feed.state, monotonic() + SLICE_S
@@ -130,7 +146,7 @@ class MinuteDigests(ABC, Generic[_Offer, _Minute, _Digest]):
     async def _outdated(self, state: FeedState) -> set[int]:
         """Return the minutes whose stored results are missing or no longer valid."""
         if self._epoch != state.epoch:
-            await self.drop_removed()
+            await self._drop_removed()
         cursor = self._cursor
         changes = state.changes_since(cursor).items()
         changed = (

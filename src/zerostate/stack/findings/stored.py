@@ -33,6 +33,8 @@ _Digest: TypeAlias = dict[int, Tally]
 
 @final
 class StoredFindings(MinuteDigests[Array, Tally, _Digest]):
+    name = "findings"
+
     async def tally(self, start_ns: int, end_ns: int) -> Tally | None:
         """Return the tally of a range's entire minutes, or None if it is better sampled."""
         state = self._feed.state

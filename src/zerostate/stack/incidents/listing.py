@@ -56,7 +56,7 @@ class IncidentListing:
         self.evaluator: Final = evaluator
         self._acknowledgements = Acknowledgements(
             triage or TriageStore(None),
-            evaluator.clock,
+            evaluator.data.clock,
             lambda key: found[0] if (found := self._resolve(key)) else None,
             self.record,
         )
@@ -109,7 +109,7 @@ class IncidentListing:
             and (other.end_s >= first_s or other.status(now_s) is Status.ONGOING)
             and other.main.environment == incident.main.environment
         ]
-        periods = periods_of(body, others, self.evaluator.clock.wall_ns())
+        periods = periods_of(body, others, self.evaluator.data.clock.wall_ns())
         return await self.evaluator.surveys.get(
             body, periods, places_of(incident.main.origins)
         )
@@ -123,8 +123,10 @@ class IncidentListing:
         """
         if incident := await self._find_open(incident_id):
             evaluator = self.evaluator
-            now_ns = evaluator.clock.wall_ns()
-            await accept(evaluator.sources.triage, incident, evaluator.results, now_ns)
+            now_ns = evaluator.data.clock.wall_ns()
+            await accept(
+                evaluator.data.sources.triage, incident, evaluator.results, now_ns
+            )
         return await self.incident(incident_id)
 
     async def acknowledge(
@@ -141,14 +143,14 @@ class IncidentListing:
         Developers stop programs and close laptops, so a shorter history proves nothing.
         """
         # While the stack was down, exporters may have kept their spans.
-        if self.evaluator.started_s > (now_s := self._now_s()) - NO_DATA_S:
+        if self.evaluator.data.started_s > (now_s := self._now_s()) - NO_DATA_S:
             return {}
         return await asyncio.to_thread(self._stops, now_s, _is_always_busy)
 
     def _stops(
         self, end_s: float, is_unusual: Callable[[Sequence[int]], bool]
     ) -> dict[str, float]:
-        presence = self.evaluator.presence
+        presence = self.evaluator.data.presence
         return {
             name: last_s
             for name, last_s in presence.environments(end_s - DAY_S, end_s).items()
@@ -210,7 +212,7 @@ class IncidentListing:
         return {each for each in ids if record and self.record(each) is record}
 
     def _now_s(self) -> float:
-        return self.evaluator.clock.wall_ns() / NS_PER_S
+        return self.evaluator.data.clock.wall_ns() / NS_PER_S
 
     def _body(
         self,
@@ -233,7 +235,7 @@ class IncidentListing:
             )
         ]
         found.sort(key=lambda each: each[0].status(now_s) is not Status.ONGOING)
-        presence = self.evaluator.presence
+        presence = self.evaluator.data.presence
         try:
             services, deployments = presence.survey(first_s, end_s)
             minutes = len(presence.minutes(first_s, end_s))
@@ -279,7 +281,7 @@ class IncidentListing:
             state, notice = "failed", f"Incidents cannot be evaluated: {problem}."
         elif not is_current:
             state = "lagging"
-            done = self.evaluator.progress(self.evaluator.health.backlog_spans)
+            done = self.evaluator.data.progress(self.evaluator.health.backlog_spans)
             notice = f"The evaluation has not caught up with the spans ({done:.0%} done), so incidents may be missing."
         elif results.problems:
             notice = f"An internal error stopped {listed(results.problems)}, so incidents may be missing or incomplete. The stack's log has the details."

@@ -50,6 +50,8 @@ class _Digest(NamedTuple):
 
 @final
 class StoredStatements(MinuteDigests[StatementCounts, StatementCounts, _Digest]):
+    name = "statements"
+
     async def counts(
         self, minutes: range, step_minutes: int, *, waits: bool
     ) -> tuple[StatementCounts, bool]:
@@ -83,6 +85,11 @@ class StoredStatements(MinuteDigests[StatementCounts, StatementCounts, _Digest])
             StatementCounts.join, [*stored, *offered.values()]
         )
         return total, missing <= offered.keys()
+
+    @override
+    async def release_memory(self) -> None:
+        # The counters of a long backlog would not fit in memory.
+        await self._analyse_due(only_offered=True)
 
     async def _read(
         self, minutes: Collection[int], state: FeedState, deadline_s: float

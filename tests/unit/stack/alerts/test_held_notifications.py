@@ -57,7 +57,7 @@ def test_stall_that_an_earlier_release_reported_is_resolved(tmp_path, monkeypatc
         with monkeypatch.context() as patch:
             patch.setattr(stalls, "judge", lambda *_: None)
             await stack.play(during(100, 120, query=400), 140)
-        stack.listing.evaluator.database.write(
+        stack.listing.evaluator.data.database.write(
             "delete from facts where kind = ?", [["incidents"]]
         )
         [(key, alert)] = stack.alerting.state_store.alerts[INCIDENT].items()

@@ -3,6 +3,7 @@
 import asyncio
 
 from zerostate.stack.app.incident_health import health_fields, health_warnings
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.store.memory import MemoryStore
@@ -14,10 +15,14 @@ from zerostate.testing import FakeClock
 def test_health_warns_after_two_minutes_without_a_success_until_the_next():
     clock, reader = FakeClock(), adapt_reader(MemoryStore().reader)
     evaluator = Evaluator(
-        Sources(
-            samples=reader.samples, analysis=reader.analysis, triage=TriageStore(None)
-        ),
-        clock,
+        DerivedData(
+            Sources(
+                samples=reader.samples,
+                analysis=reader.analysis,
+                triage=TriageStore(None),
+            ),
+            clock,
+        )
     )
 
     clock.advance(119)

@@ -8,9 +8,9 @@ from kit.stack.cli_client import asked, store_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from kit.stack.traffic import during, traffic
+from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.findings import latency_findings
-from zerostate.stack.incidents import error_history
 from zerostate.stack.otlp import Event, SpanKind
 
 _RANGE = {"start": str(T0_NS), "end": str(T0_NS + 60 * 10**9)}

@@ -95,7 +95,7 @@ def test_deletion_reaches_the_names_in_a_salvaged_hour():
             await expire(stack, [old.trace_id])
             await stack.body(1_100)
             await erase(stack, [secret.trace_id])
-            stack.listing.evaluator.damage = DamagedError("a page is unreadable")
+            stack.listing.evaluator.data.damage = DamagedError("a page is unreadable")
             await stack.listing.evaluator.erase_deleted()
             return stored(stack)
 

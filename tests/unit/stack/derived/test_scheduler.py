@@ -14,10 +14,9 @@ from kit.stack.recording import Recording, gauge
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.comparison.evidence import EvidenceReader
-from zerostate.stack.derived import span_reader
-from zerostate.stack.incidents import explanations, scheduler, summariser
-from zerostate.stack.incidents.error_triage import ErrorTriage
-from zerostate.stack.incidents.scheduler import INTERVAL_S, POLL_INTERVAL_S, Scheduler
+from zerostate.stack.derived import scheduler, span_reader
+from zerostate.stack.derived.scheduler import INTERVAL_S, POLL_INTERVAL_S, Scheduler
+from zerostate.stack.incidents import explanations, summariser
 from zerostate.stack.server import periodic
 from zerostate.trace_analysis.incidents.detector import replay
 
@@ -60,9 +59,7 @@ async def _running(*batches):
     """Yield a `Watched`, its evaluator, and the task that runs it."""
     async with watched(*batches) as stack:
         stack.clock.now_s = 200
-        stack.errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
-        runner = Scheduler(stack.listing.evaluator, stack.errors.history)
-        task = asyncio.create_task(runner.run())
+        task = asyncio.create_task(stack.analyses.scheduler.run())
         try:
             yield stack, stack.listing.evaluator, task
         finally:
@@ -73,7 +70,7 @@ async def _running(*batches):
 def test_round_starts_after_new_data_or_the_interval(timer):
     async def run():
         async with _running() as (stack, running, _):
-            has_results = running.subscribe()
+            has_results = running.data.subscribe()
             assert await timer.sleeps_s.get() == POLL_INTERVAL_S
             has_results.clear()
             await timer.wake(1)
@@ -116,14 +113,13 @@ def test_failure_of_error_groups_does_not_hold_up_other_results():
     async def run():
         async with watched(_outage().batch()) as stack:
             stack.clock.now_s, evaluator = 400, stack.listing.evaluator
-            has_results = evaluator.subscribe()
+            has_results = evaluator.data.subscribe()
             has_results.clear()
-            errors = ErrorTriage(stack.store.reader, evaluator).history
-            errors.advance = fail
+            stack.analyses.errors.history._run_round = fail
             with pytest.raises(StoreUnavailableError):
-                await Scheduler(evaluator, errors).advance()
-            await evaluator.digests.drop_removed()
-            assert (evaluator.digests.backlog, has_results.is_set()) == (0, True)
+                await stack.analyses.scheduler.advance()
+            assert not stack.analyses.statements.is_behind
+            assert has_results.is_set()
 
     asyncio.run(run())
 
@@ -134,8 +130,7 @@ def test_only_a_request_that_waits_starts_a_round(timer):
             routes = query_routes(
                 stack.store.reader,
                 stack.clock,
-                errors=stack.errors,
-                finder=stack.listing,
+                analyses=stack.analyses,
             )
             transport = httpx.ASGITransport(Starlette(routes=routes))
             client = httpx.AsyncClient(transport=transport, base_url="http://s/api/zs")

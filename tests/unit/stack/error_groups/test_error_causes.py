@@ -11,8 +11,8 @@ from kit.stack.notifier import notifier
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.cli.stack.error_groups import error_lines
+from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups import signature as error_signature
-from zerostate.stack.incidents import error_history
 from zerostate.stack.otlp import SpanKind
 
 __all__ = ["with_stack"]
@@ -212,7 +212,7 @@ def test_merged_group_has_the_most_visible_state(with_stack, tmp_path, states, m
 def test_merged_group_is_not_ignored_after_its_history_is_lost(with_stack, tmp_path):
     async def scenario(stack):
         await upgrade_with_states(stack, tmp_path, "ignored", "open")
-        stack.listing.evaluator.close()
+        stack.listing.evaluator.data.close()
         stack.listing = None
         for path in tmp_path.rglob("incidents.db*"):
             path.unlink()

@@ -11,6 +11,7 @@ from kit.stack.logs import exception_record, log_request
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.derived.database import Database
+from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups import logged_errors
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.error_groups.table import (
@@ -19,8 +20,6 @@ from zerostate.stack.error_groups.table import (
     Occurrences,
     Period,
 )
-from zerostate.stack.incidents import error_history
-from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.selection import fitting
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store.queries import outlines
@@ -37,7 +36,7 @@ def _run(scenario, *resources):
     async def run():
         async with watched(batch(*resources)) as stack:
             await stack.store._spans.flush()
-            errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
+            errors = stack.analyses.errors
             return await scenario(stack, errors)
 
     return asyncio.run(run())

@@ -13,8 +13,8 @@ from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.derived.limits import Retention
 from zerostate.stack.derived.records import DamagedError
+from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups.table import ErrorTable
-from zerostate.stack.incidents import error_history
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 
@@ -166,7 +166,7 @@ def test_damage_that_the_history_finds_too_fails_no_round(with_stack, monkeypatc
         damage, rebuild = DamagedError("malformed"), evaluator._rebuild
 
         def rebuild_while_reported_again():
-            evaluator.damage = damage
+            evaluator.data.damage = damage
             monkeypatch.undo()
             rebuild()
 
@@ -184,7 +184,7 @@ def test_damage_that_the_history_finds_too_fails_no_round(with_stack, monkeypatc
 def test_database_of_format_1_gains_the_history(with_stack, tmp_path):
     async def scenario(stack):
         await _old_and_new(stack)
-        stack.listing.evaluator.close()
+        stack.listing.evaluator.data.close()
         with closing(sqlite3.connect(tmp_path / "incidents.db")) as db:
             for table in (
                 "errors",
@@ -287,7 +287,9 @@ def test_deletion_fails_if_the_logged_exceptions_cannot_be_counted(
         await stack.store.log_writer.write_protobuf(log_request(record))
         await stack.groups()
         await _erase(stack, 1)
-        monkeypatch.setattr(stack.listing.evaluator.sources.logs, "volume", time_out)
+        monkeypatch.setattr(
+            stack.listing.evaluator.data.sources.logs, "volume", time_out
+        )
         with pytest.raises(QueryDeadlineError):
             await stack.triage.history.erase_deleted()
         assert await stack.triage.history.catch_up()

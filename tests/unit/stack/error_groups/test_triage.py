@@ -7,7 +7,7 @@ import httpx
 import pytest
 from starlette.applications import Starlette
 
-from kit.stack.incidents import listing_of
+from kit.stack.incidents import analyses_of
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.query import QueryClient
@@ -15,7 +15,6 @@ from zerostate.cli.stack.error_groups import error_lines, fetch_errors
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.error_groups import signature as error_signature
-from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.triage.store import TRIAGE_FILE
 from zerostate.stack.ui import AccessGuard
@@ -40,11 +39,12 @@ class Stack:
 
     def restart(self, retention=None):
         if self.listing:
-            self.listing.evaluator.close()
-        self.listing = listing_of(self.store, self.clock, self.directory, retention)
+            self.listing.evaluator.data.close()
+        self.analyses = analyses_of(self.store, self.clock, self.directory, retention)
+        self.listing = self.analyses.incidents
         reader = self.store.reader
-        self.triage = ErrorTriage(reader, self.listing.evaluator)
-        app = Starlette(routes=query_routes(reader, self.clock, errors=self.triage))
+        self.triage = self.analyses.errors
+        app = Starlette(routes=query_routes(reader, self.clock, analyses=self.analyses))
         guard = AccessGuard(
             app, host="127.0.0.1", audit=AuditLog(self.directory / "audit")
         )

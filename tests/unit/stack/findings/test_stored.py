@@ -13,8 +13,6 @@ from zerostate.stack.derived import follower
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.findings import ranking, sampling
 from zerostate.stack.findings import stored as findings
-from zerostate.stack.incidents.error_triage import ErrorTriage
-from zerostate.stack.incidents.scheduler import Scheduler
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 
@@ -52,15 +50,14 @@ def _requests(times_s, table="", service="web", **attributes):
 
 
 async def _evaluate(stack):
-    evaluator = stack.listing.evaluator
-    scheduler = Scheduler(evaluator, ErrorTriage(stack.store.reader, evaluator).history)
+    scheduler = stack.analyses.scheduler
     await scheduler.advance()
     while scheduler._has_backlog:
         await scheduler.advance()
 
 
 async def _body(stack, first_s=0, end_s=_END_S, **params):
-    routes = query_routes(stack.store.reader, stack.clock, finder=stack.listing)
+    routes = query_routes(stack.store.reader, stack.clock, analyses=stack.analyses)
     params |= {"start": T0_NS + first_s * 10**9, "end": T0_NS + end_s * 10**9}
     transport = httpx.ASGITransport(Starlette(routes=routes))
     async with httpx.AsyncClient(transport=transport, base_url="http://s") as client:
@@ -137,7 +134,7 @@ def test_removed_trace_leaves_no_text_after_a_deletion(remove):
     async def scenario(stack):
         assert b"alice" in stored(stack)
         await remove(stack, [trace_id(9_001)])
-        await stack.listing.evaluator.erase_deleted()
+        await stack.analyses.scheduler.erase_deleted()
         assert b"alice" not in stored(stack)
         await _evaluate(stack)
         assert await _counts(stack) == {"carts": 1}

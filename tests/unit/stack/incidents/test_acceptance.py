@@ -38,7 +38,7 @@ def test_accepted_incident_becomes_the_baseline_also_after_a_restart(fault):
             [later] = await stack.incidents(3_000)
             assert brief(later)[:5] == ("mysql", "became_baseline", 600, 900, 31)
             assert later["id"] == incident["id"]
-            stack.listing.evaluator.close()
+            stack.listing.evaluator.data.close()
             (stack.directory / INCIDENTS_FILE).unlink()
             stack.restart()
             assert await stack.incidents() == [later]
@@ -91,7 +91,7 @@ def test_accepted_silences_end_one_after_the_other():
             ):
                 stack.clock.now_s = now_s
                 await stack.listing.accept(incident["id"])
-            stack.listing.evaluator.close()
+            stack.listing.evaluator.data.close()
             (stack.directory / INCIDENTS_FILE).unlink()
             stack.restart()
             assert [each[:4] for each in briefs(await stack.incidents(930))] == [

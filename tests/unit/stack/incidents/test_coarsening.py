@@ -38,7 +38,7 @@ def _trace_ids(spans):
 
 
 def _minutes(stack):
-    return SummaryArchive(stack.listing.evaluator.database).minutes.values()
+    return SummaryArchive(stack.listing.evaluator.data.database).minutes.values()
 
 
 async def _coarsen(stack):
@@ -192,7 +192,7 @@ def test_coarsening_shrinks_the_file():
 
     async def run():
         async with watched(spans.batch()) as stack:
-            database = stack.listing.evaluator.database
+            database = stack.listing.evaluator.data.database
             await stack.body(_NOW_S)
             database.scrub()
             fine_bytes = database.size_bytes()

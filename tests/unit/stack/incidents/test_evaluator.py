@@ -9,6 +9,7 @@ import pytest
 
 from kit.stack.incidents import brief, briefs, erase, expire, stored, watched
 from kit.stack.recording import Recording, records
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import INCIDENTS_FILE, Database
 from zerostate.stack.derived.limits import Retention
 from zerostate.stack.derived.sources import Sources
@@ -161,7 +162,7 @@ def test_deletion_in_progress_is_not_taken_for_expiry():
     async def run():
         async with watched(spans.batch()) as stack:
             await stack.body(1_000)
-            stack.listing.evaluator.feed.is_deleting = lambda: True
+            stack.listing.evaluator.data.feed.is_deleting = lambda: True
             await erase(stack, traces.values())
             await stack.body(2_000)
             await stack.listing.evaluator.erase_deleted()
@@ -206,7 +207,7 @@ def test_damaged_database_is_rebuilt_from_the_spans(damage, caplog):
     async def run():
         async with watched(spans.batch(end_s=130)) as stack:
             await stack.body(130)
-            stack.listing.evaluator.close()
+            stack.listing.evaluator.data.close()
             damage(stack.directory / INCIDENTS_FILE)
             stack.restart()
             await stack.store.write(spans.batch(130))
@@ -254,7 +255,9 @@ def _other_listing(stack, database, retention=None):
         analysis=stack.store.reader.analysis,
         triage=TriageStore(None),
     )
-    return IncidentListing(Evaluator(sources, stack.clock, database, retention))
+    return IncidentListing(
+        Evaluator(DerivedData(sources, stack.clock, database, retention))
+    )
 
 
 async def _listed(listing):
@@ -286,7 +289,7 @@ def test_read_only_evaluator_leaves_the_database_unchanged():
     async def run():
         async with watched(spans.batch(end_s=130)) as stack:
             await stack.body(130)
-            stack.listing.evaluator.close()
+            stack.listing.evaluator.data.close()
             contents = stored(stack)
             await stack.store.write(spans.batch(130))
             stack.clock.now_s = 200
@@ -294,7 +297,7 @@ def test_read_only_evaluator_leaves_the_database_unchanged():
                 stack, Database(stack.directory, is_read_only=True)
             )
             assert await _listed(listing) == [_OUTAGE]
-            listing.evaluator.close()
+            listing.evaluator.data.close()
             assert stored(stack) == contents
 
     asyncio.run(run())
@@ -342,7 +345,7 @@ def test_round_during_a_deletion_does_not_take_it_for_expiry():
     async def run():
         async with watched(spans.batch(end_s=170)) as stack:
             await stack.body(170)
-            stack.listing.evaluator.feed.is_deleting = lambda: True
+            stack.listing.evaluator.data.feed.is_deleting = lambda: True
             await erase(stack, [traces[at] for at in range(135, 165)])
             await stack.store.write(spans.batch(170, 175))
             await stack.body(300)

@@ -177,7 +177,7 @@ def test_recovery_during_a_deletion_restores_no_deleted_text():
         async with watched(spans.batch()) as stack:
             await stack.body(1_000)
             await expire(stack, traces)
-            stack.listing.evaluator.damage = DamagedError("malformed")
+            stack.listing.evaluator.data.damage = DamagedError("malformed")
             await stack.listing.evaluator.erase_deleted()
             assert files_with(stack.directory, "alice") == [KEPT]
 

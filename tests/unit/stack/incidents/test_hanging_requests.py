@@ -9,6 +9,7 @@ from kit.stack.incidents import briefs, causes, seconds, watched
 from kit.stack.reasons import call
 from kit.stack.recording import MYSQL, Recording, http
 from kit.stack.spans import batch, of_service, span
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.hanging_requests import HangingRequests
@@ -94,7 +95,7 @@ def _listing(stack, running):
         triage=triage,
         running=running,
     )
-    return IncidentListing(Evaluator(sources, stack.clock))
+    return IncidentListing(Evaluator(DerivedData(sources, stack.clock)))
 
 
 async def _listed(listing):

@@ -13,8 +13,8 @@ from kit.stack.traffic import DATABASE, during, traffic
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.derived import span_reader
-from zerostate.stack.incidents import evaluator, listing
+from zerostate.stack.derived import consumer, span_reader
+from zerostate.stack.incidents import listing
 from zerostate.stack.otlp import SpanKind
 
 _SLOW = during(100, 140, query=400)
@@ -22,7 +22,7 @@ _RANGE_NS = T0_NS, T0_NS + 3_600 * 10**9
 
 
 async def _get(stack, first_s=0, last_s=3_600, suffix="", **params):
-    routes = query_routes(stack.store.reader, stack.clock, finder=stack.listing)
+    routes = query_routes(stack.store.reader, stack.clock, analyses=stack.analyses)
     params |= {"start": T0_NS + first_s * 10**9, "end": T0_NS + last_s * 10**9}
     transport = httpx.ASGITransport(Starlette(routes=routes))
     async with httpx.AsyncClient(transport=transport, base_url="http://s") as client:
@@ -212,8 +212,8 @@ def test_failing_store_is_reported_beside_the_known_incidents(monkeypatch):
 
 
 def test_backlog_is_reported_until_it_is_evaluated(monkeypatch):
-    monkeypatch.setattr(evaluator, "_MAX_AWAITED_SPANS", 0)
-    monkeypatch.setattr(evaluator, "_BACKLOG_WAIT_S", 0.01)
+    monkeypatch.setattr(consumer, "_MAX_AWAITED_SPANS", 0)
+    monkeypatch.setattr(consumer, "_BACKLOG_WAIT_S", 0.01)
     read, released = span_reader.SpanReader.read, asyncio.Event()
 
     async def held(*arguments):

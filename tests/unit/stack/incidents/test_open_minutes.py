@@ -22,7 +22,7 @@ def _cells(spans, times_s):
             for first_s, now_s in zip([0, *times_s], times_s, strict=False):
                 await stack.store.write(spans.batch(first_s, now_s))
                 await stack.body(now_s)
-            archive = SummaryArchive(stack.listing.evaluator.database)
+            archive = SummaryArchive(stack.listing.evaluator.data.database)
             return archive.summary(STEP_S, 0, inf)
 
     summary = asyncio.run(run())

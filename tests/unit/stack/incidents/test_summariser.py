@@ -199,7 +199,7 @@ async def _summaries(*batches):
         for now_s, each in enumerate(batches, 8_000):
             await stack.store.write(each)
             await stack.body(now_s)
-        stack.listing.evaluator.close()
+        stack.listing.evaluator.data.close()
         database = Database(stack.directory)
         stored = archive.SummaryArchive(database)
         found = [

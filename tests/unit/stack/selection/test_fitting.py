@@ -15,7 +15,6 @@ from zerostate.stack.error_groups.groups import error_groups
 from zerostate.stack.error_groups.search import FailureSearch
 from zerostate.stack.findings.ranking import FindingRanker
 from zerostate.stack.incidents.error_logs import summarise_errors
-from zerostate.stack.incidents.error_triage import ErrorTriage
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection import fitting
 from zerostate.stack.selection.trace_sample import Window, sample_traces
@@ -54,7 +53,7 @@ def _run(scenario, *spans):
 
 
 async def _errors(stack):
-    errors = ErrorTriage(stack.store.reader, stack.listing.evaluator)
+    errors = stack.analyses.errors
     assert await errors.history.catch_up(inf)
     window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
     return error_groups(await errors.search.search(window), window).body

@@ -10,6 +10,7 @@ from kit.stack.reasons import FAULT, TIMES, call, examine, requests, thrown
 from kit.stack.recording import MYSQL, Recording, http
 from kit.stack.spans import batch, of_service
 from kit.stack.traffic import stored_spans
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
@@ -133,7 +134,9 @@ def test_connection_that_was_opened_long_ago_does_not_witness_a_silence():
                 triage=triage,
                 running=running,
             )
-            listing = IncidentListing(Evaluator(sources, stack.clock), triage)
+            listing = IncidentListing(
+                Evaluator(DerivedData(sources, stack.clock)), triage
+            )
             assert await listing.evaluator.catch_up(inf)
             return await listing.incidents((0, 2**62))
 

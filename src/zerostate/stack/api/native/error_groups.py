@@ -16,7 +16,7 @@ from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.error_groups.schemas import ErrorGroup, ErrorGroupState
-from zerostate.stack.incidents.error_triage import STATES, ErrorTriage, find_group
+from zerostate.stack.error_groups.triage import STATES, ErrorTriage, find_group
 from zerostate.stack.store import Reader
 
 _STATUSES: Final[Mapping[str, tuple[str, ...]]] = {

@@ -7,7 +7,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from zerostate.stack.api.responses import json_response
-from zerostate.stack.incidents.error_history import ErrorHistory
+from zerostate.stack.error_groups.history import ErrorHistory
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.units import NS_PER_S
 
@@ -17,21 +17,21 @@ if TYPE_CHECKING:
 
 def evaluation_route(evaluator: Evaluator, errors: ErrorHistory) -> Route:
     async def state(_request: Request) -> Response:
-        health, version = evaluator.health, evaluator.feed.version
-        is_current = not evaluator.is_scheduled or (
+        health, version = evaluator.health, evaluator.data.feed.version
+        is_current = not evaluator.data.is_scheduled or (
             version is not None and version == evaluator.version == errors.version
         )
-        success_s = min(health.success_s, errors.success_s)
-        age_s = evaluator.clock.wall_ns() / NS_PER_S - success_s
+        success_s = min(health.success_s, errors.health.success_s)
+        age_s = evaluator.data.clock.wall_ns() / NS_PER_S - success_s
         body: EvaluationState = {
             "current": is_current,
             "ageSeconds": 0 if is_current else max(0, age_s),
-            "storedBytes": evaluator.database.size_bytes(),
+            "storedBytes": evaluator.data.database.size_bytes(),
         }
         if not (is_current or health.problem) and (
             evaluator.is_behind or errors.is_behind
         ):
-            body["progress"] = evaluator.progress(
+            body["progress"] = evaluator.data.progress(
                 max(health.backlog_spans, errors.backlog)
             )
         return json_response(body)

@@ -10,6 +10,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import StoreError
 from zerostate.semconv import spans
+from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.task_network.jobs import JobsApi
 from zerostate.stack.api.native.window import parse_window
 from zerostate.stack.api.params import get_param, parse_bool
@@ -18,7 +19,6 @@ from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.findings.ranking import FindingRanker, findings_of_trace
 from zerostate.stack.incidents.explained_findings import explaining_incident
-from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.store import Reader
 from zerostate.stack.store.context.result_memory import attempt
 
@@ -33,9 +33,9 @@ class FindingsApi:
         live: Reader,
         clock: Clock,
         jobs: JobsApi,
-        finder: IncidentListing,
+        analyses: Analyses,
     ) -> None:
-        self._finder = finder
+        self._analyses = analyses
         self._jobs = jobs
         self._reader = reader
         self._live = live
@@ -66,12 +66,13 @@ class FindingsApi:
     async def _ranked(self, request: Request) -> Response:
         params = request.query_params
         window = await parse_window(params, self._reader, self._clock.wall_ns())
-        evaluator, stored = self._finder.evaluator, None
+        data = self._analyses.data
+        stored = None
         # The evaluator reports a database that fails.
-        with suppress(StoreError), evaluator.reporting_damage():
+        with suppress(StoreError), data.reporting_damage():
             if waits(request):
-                await evaluator.feed.poll()
-            stored = await evaluator.digests.findings.tally(
+                await data.feed.poll()
+            stored = await self._analyses.findings.tally(
                 window.requested_start_ns, window.end_ns
             )
         allows_preview = params.get("preview") == "true" and not waits(request)
@@ -81,7 +82,7 @@ class FindingsApi:
         param = get_param(params, "incidents")
         if param and parse_bool(*param) and body["findings"]:
             times = window.start_ns, window.end_ns
-            found = await self._finder.incidents(
+            found = await self._analyses.incidents.incidents(
                 times, "", window.environment, waits=waits(request)
             )
             body["findings"] = [

@@ -14,8 +14,8 @@ from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES
-from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.statements.schemas import QueryEndpoint, RankedQueries, RankedQuery
+from zerostate.stack.statements.stored import StoredStatements
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.trace_analysis.incidents.measure.arrays import combine
 from zerostate.trace_analysis.incidents.measure.spans import Array
@@ -34,17 +34,19 @@ _MIN_STEPS: Final = 8
 _MAX_STEPS: Final = 100
 
 
-def queries_route(evaluator: Evaluator) -> Route:
+def queries_route(statements: StoredStatements) -> Route:
+    data = statements.data
+
     async def ranked(request: Request) -> Response:
         params = request.query_params
-        start_ns, end_ns = range_ns(params, evaluator.clock.wall_ns())
+        start_ns, end_ns = range_ns(params, data.clock.wall_ns())
         minutes = range(start_ns // MINUTE_NS, -(-end_ns // MINUTE_NS))
-        must_wait = waits(request) or not evaluator.is_scheduled
+        must_wait = waits(request) or not data.is_scheduled
         counts, is_complete = StatementCounts(), False
-        with evaluator.reporting_damage():
-            if must_wait or not evaluator.feed.state.entries:
-                await evaluator.feed.poll()
-            counts, is_complete = await evaluator.digests.statements.counts(
+        with data.reporting_damage():
+            if must_wait or not data.feed.state.entries:
+                await data.feed.poll()
+            counts, is_complete = await statements.counts(
                 minutes, _step_minutes(minutes), waits=must_wait
             )
         body = await asyncio.to_thread(

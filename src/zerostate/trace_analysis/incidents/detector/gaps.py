@@ -87,7 +87,7 @@ def _is_silent(lasts_s: Array, silences: Sequence[Change]) -> Array:
 
 
 def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
-    """StoredHolds the gap after the requests of a service, ignoring its earlier silences."""
+    """Judge the gap after the requests of a service, ignoring its earlier silences."""
     last_s = float(last_starts_s(cells).max())
     oldest_s = (last_s // step_s - thresholds.BASELINE_STEPS + 1) * step_s
     cells = cells[cells["start_s"] >= oldest_s]
@@ -150,7 +150,7 @@ def _shortest_wait_s(usual_s: float, step_s: int) -> float:
 
 
 def missed_runs(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
-    """StoredHolds the gap after the runs of an operation."""
+    """Judge the gap after the runs of an operation."""
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
     pauses_s = np.append(np.inf, cells["start_s"][1:] - lasts_s[:-1])
     is_run = pauses_s > step_s

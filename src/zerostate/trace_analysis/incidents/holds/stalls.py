@@ -42,7 +42,7 @@ _MAX_SMALL_S: Final = 60
 
 
 def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
-    """StoredHolds an incident, given the earlier ones of its environment."""
+    """Judge an incident, given the earlier ones of its environment."""
     if not _is_mild(incident):
         return None
     lengths_s = [

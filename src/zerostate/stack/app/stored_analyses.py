@@ -1,4 +1,4 @@
-"""The incident evaluator of a stack, connected to its store and its data directory."""
+"""The derived data of a stack, connected to its store and its data directory."""
 
 import logging
 import os
@@ -8,13 +8,12 @@ from pathlib import Path
 from typing import Final, final
 
 from zerostate._base.platform.files import lock, make_private_directory, open_file
+from zerostate.stack.analyses import Analyses
 from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import INCIDENTS_FILE, Database
 from zerostate.stack.derived.limits import Retention
 from zerostate.stack.derived.sources import Journals, Sources
-from zerostate.stack.incidents.error_triage import ErrorTriage
-from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.incidents.scheduler import Scheduler
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import DurableStore, Store
 from zerostate.stack.triage.store import TriageStore
@@ -26,8 +25,8 @@ _log: Final = logging.getLogger(__name__)
 
 
 @final
-class StoredIncidents:
-    """An evaluator, and its claim on the database in the data directory.
+class StoredAnalyses:
+    """The analyses, and their claim on the database in the data directory.
 
     Stacks that store spans in ClickHouse may share a directory. The first one uses the
     database, and the others evaluate in memory.
@@ -48,17 +47,16 @@ class StoredIncidents:
         retention = Retention(
             keep_s, config.bounds.keep_incidents_s or keep_s, config.bounds.max_bytes
         )
-        self.evaluator: Final = Evaluator(
+        data = DerivedData(
             _sources(store, triage, running),
             running.clock,
             Database(directory, is_read_only=config.read_only),
             Retention(keep_s) if config.read_only else retention,
         )
-        self._resources.callback(self.evaluator.close)
-        self.errors: Final = ErrorTriage(store.reader, self.evaluator)
-        self.scheduler: Final = Scheduler(self.evaluator, self.errors.history)
+        self._resources.callback(data.close)
+        self.analyses: Final = Analyses(store.reader, data)
         if isinstance(store, DurableStore):
-            store.share_disk_limit(self.evaluator.database.size_bytes)
+            store.share_disk_limit(data.database.size_bytes)
 
     def close(self) -> None:
         """Close the database, and then release the lock. Blocks."""
@@ -71,12 +69,12 @@ class StoredIncidents:
                 f"{self._path} belongs to another stack; send deletions to that stack, "
                 "or stop it and remove the file"
             )
-        elif self._has_file and self.evaluator.has_expired_history():
+        elif self._has_file and self.analyses.evaluator.has_expired_history():
             yield (
                 f"{self._path} holds incidents whose spans have expired; to remove their "
                 "text, repeat the command with --history"
             )
-        for path in self.evaluator.database.damaged_files():
+        for path in self.analyses.data.database.damaged_files():
             yield f"{path} is damaged; to remove it, repeat the command with --history"
 
     def _claim(self, config: StackConfig) -> bool:

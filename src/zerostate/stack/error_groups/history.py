@@ -4,17 +4,18 @@ import asyncio
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from contextvars import Context
+from functools import partial
 from time import monotonic
 from typing import Final, NamedTuple, final
 
 import numpy as np
+from typing_extensions import override
 
 from zerostate.errors import (
     StoreError,
     StoreUnavailableError,
-    ZeroStateError,
 )
+from zerostate.stack.derived.consumer import Consumer, with_repair
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import RECENT_S, Entry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
@@ -26,7 +27,6 @@ from zerostate.stack.error_groups.table import (
     Occurrences,
     Period,
 )
-from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
@@ -35,15 +35,11 @@ from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.units import NS_PER_S
 
-READ_WAIT_S: Final = 10
-
 _MAX_SEARCH_SPANS: Final = 250_000
 """Adjacent periods are searched together up to this size, which takes about a second."""
 
 _MAX_SEARCH_PERIODS: Final = 36
 
-_MAX_AWAITED_SPANS: Final = 2_000_000
-"""A read does not wait for a larger backlog."""
 
 _PAST_EFFORT: Final = 10
 """A current period is searched in many rounds, but a past one has only one search."""
@@ -67,39 +63,42 @@ class _Due(NamedTuple):
 
 
 @final
-class ErrorHistory:
-    """Follows the change feed of an evaluator in rounds, and uses its database.
+class ErrorHistory(Consumer):
+    """The consumer that searches the periods whose failures may have changed."""
 
-    Attributes:
-        cursor: The sequence number of the feed up to which all periods are searched.
-        success_s: When the last round began that left no backlog, or else the evaluator.
-        version: The `ChangeFeed.version` at that time.
-    """
+    name = "error groups"
+    # A read that times out still has to search its range.
+    read_wait_s = 10
 
     def __init__(
-        self, reader: Reader, search: FailureSearch, evaluator: Evaluator
+        self, reader: Reader, search: FailureSearch, evaluator: Consumer
     ) -> None:
-        database = evaluator.database
+        super().__init__(evaluator.data)
+        database = self.data.database
         self.table: Final = ErrorTable(database)
         self._digests = DigestTable(
             database, "errors", _REVISION, Failures, Failures.merged
         )
         self._reader, self._search, self._evaluator = reader, search, evaluator
         self._lock = asyncio.Lock()
-        self._rounds: set[asyncio.Task[None]] = set()
-        self._next_round: asyncio.Task[None] | None = None
         self._feed = FeedState({}, {}, 0, -1)
         self._sequences: dict[int, int] = {}
         self._due: dict[int, _Due] = {}
         self._upkeep_s = -math.inf
         self._needs_scrub = False
-        self.is_behind = True
-        self.cursor, self.success_s = 0, evaluator.started_s
-        self.version: object = ()
+        self._cursor = 0
 
     @property
+    @override
+    def cursor(self) -> int:
+        return self._cursor
+
+    @property
+    @override
     def backlog(self) -> int:
-        """The spans that remain to be searched."""
+        if self._feed.epoch != self.data.feed.state.epoch:
+            # The next round determines what is due.
+            return 1
         return sum(
             1
             + sum(
@@ -107,16 +106,6 @@ class ErrorHistory:
             )
             for period, due in list(self._due.items())
         )
-
-    def stop(self) -> None:
-        for each in self._rounds:
-            each.cancel()
-
-    async def is_ready(self, *, waits: bool) -> bool:
-        """Like `catch_up`. Without `waits`, it suffices that the last round had no backlog."""
-        if waits or not self._evaluator.is_scheduled:
-            return await self.catch_up()
-        return not self.is_behind
 
     async def failures(self, window: Window, *, is_ready: bool) -> Failures:
         """Return the stored failures of a window, or search it if they are not ready."""
@@ -133,77 +122,32 @@ class ErrorHistory:
             return whole.in_environment(window.environment).distinct()
 
         # The rounds report a database that fails.
-        with suppress(StoreError), self._evaluator.reporting_damage():
+        with suppress(StoreError), self.data.reporting_damage():
             if is_ready and (failures := await asyncio.to_thread(stored)):
                 return failures
         return await self._search.search(window)
 
-    async def catch_up(self, timeout_s: float = READ_WAIT_S) -> bool:
-        """Wait until the table covers all acknowledged data, and return whether it does."""
-        if self.backlog <= _MAX_AWAITED_SPANS or timeout_s == math.inf:
-            with suppress(TimeoutError, ZeroStateError):
-                async with asyncio.timeout(timeout_s if timeout_s < math.inf else None):
-                    await self.advance()
-                    while self.is_behind:
-                        await self.advance()
-                    return True
-        return False
-
+    @override
     async def erase_deleted(self) -> None:
-        """Remove what was derived from deleted telemetry, also from the file.
-
-        Raises:
-            ZeroStateError: A query or a write failed.
-        """
         async with self._lock:
-            feed = await self._evaluator.feed.poll(follows_deletion=True)
+            feed = await self.data.feed.poll(follows_deletion=True)
             await asyncio.to_thread(self._follow, feed)
-            with self._evaluator.reporting_damage():
+            with self.data.reporting_damage():
                 await asyncio.to_thread(self._mark_distant_quotes)
-            await self._repairing(math.inf)
+            await with_repair(partial(self._refresh, math.inf), self._evaluator)
             await asyncio.to_thread(self.table.erase_unsearchable)
 
-    async def advance(self) -> None:
-        """Wait for a round that starts after this call. All waiting callers share it."""
-        if (task := self._next_round) is None:
-            # A round belongs to no request, so the limits of its first reader must not apply.
-            task = asyncio.create_task(self._locked_round(), context=Context())
-            self._next_round = task
-            self._rounds.add(task)
-            task.add_done_callback(self._rounds.discard)
-        await asyncio.shield(task)
-
-    async def _locked_round(self) -> None:
+    @override
+    async def _run_round(self) -> None:
         async with self._lock:
-            self._next_round = None
-            await self._repairing(SLICE_S)
-
-    async def _repairing(self, slice_s: float) -> None:
-        evaluator, is_current = self._evaluator, False
-        start_s, version = self._now_s(), evaluator.feed.version
-        try:
-            with evaluator.reporting_damage():
-                await self._refresh(slice_s)
-            if damage := evaluator.damage:
-                if not await evaluator.catch_up():
-                    raise StoreUnavailableError(str(damage)) from damage
-                await self._refresh(slice_s)
-            is_current = (
-                not self._due and self._feed.epoch == evaluator.feed.state.epoch
-            )
-        finally:
-            self.is_behind = not is_current
-        if is_current:
-            self.cursor = self._feed.sequence
-            self.success_s, self.version = start_s, version
-
-    def _now_s(self) -> float:
-        return self._evaluator.clock.wall_ns() / NS_PER_S
+            await with_repair(partial(self._refresh, SLICE_S), self._evaluator)
+            if not self.backlog:
+                self._cursor = self._feed.sequence
 
     async def _refresh(self, slice_s: float) -> None:
         """Search the periods that have changed, newest first, and a backlog for `slice_s`."""
-        await asyncio.to_thread(self._follow, await self._evaluator.feed.poll())
-        now_s, deadline_s = self._now_s(), math.inf
+        await asyncio.to_thread(self._follow, await self.data.feed.poll())
+        now_s, deadline_s = self.data.now_s(), math.inf
         if now_s - self._upkeep_s >= _UPKEEP_INTERVAL_S:
             await asyncio.to_thread(self._retry_gaps, now_s)
         while self._due and monotonic() < deadline_s:
@@ -219,7 +163,7 @@ class ErrorHistory:
     def _follow(self, feed: FeedState) -> None:
         cursor, due = self._feed.sequence, dict(self._due)
         if feed.epoch != self._feed.epoch:
-            cursor, self.cursor, self._sequences = 0, 0, self._digests.sequences()
+            cursor, self._cursor, self._sequences = 0, 0, self._digests.sequences()
             due = {
                 number: _Due(0)
                 for number, each in self.table.periods().items()
@@ -249,13 +193,13 @@ class ErrorHistory:
 
     def _tidy(self, now_s: float) -> None:
         self._digests.merge_settled([n for n in self._sequences if _is_live(n, now_s)])
-        retention = self._evaluator.retention
+        retention = self.data.retention
         if math.isfinite(keep_s := max(retention.keep_s, retention.keep_incidents_s)):
             self.table.expire(int((now_s - keep_s) * NS_PER_S))
         if self._needs_scrub:
             # After a backup has finished reading, a later round succeeds.
             with suppress(StoreUnavailableError):
-                self._evaluator.database.scrub()
+                self.data.database.scrub()
                 self._needs_scrub = False
         self._upkeep_s = now_s
 
@@ -315,9 +259,9 @@ class ErrorHistory:
         occurrences = [(n, e) for n, own in found.items() for e in _occurrences(own)]
         causes = (each for own in found.values() for each in own.causes)
         renamed = {(each.former_id, each.group_id) for each in causes if each.former_id}
-        with self._evaluator.database.transaction():
+        with self.data.database.transaction():
             # The sequence numbers of a database that has been rebuilt start over.
-            if feed.epoch == self._evaluator.feed.state.epoch:
+            if feed.epoch == self.data.feed.state.epoch:
                 self.table.add_successors(renamed)
                 self.table.store(periods, [*occurrences, *gaps])
                 self._digests.store(digests, feed.sequence)

@@ -16,7 +16,9 @@ from typing import Final, NamedTuple, cast, final
 from msgspec.structs import replace
 
 from zerostate.errors import InvalidQueryError, StoreError, StoreUnavailableError
+from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.error_groups.groups import Grouping, error_groups
+from zerostate.stack.error_groups.history import ErrorHistory
 from zerostate.stack.error_groups.regressions import is_outdated
 from zerostate.stack.error_groups.schemas import (
     EnvironmentHistory,
@@ -26,8 +28,6 @@ from zerostate.stack.error_groups.schemas import (
 )
 from zerostate.stack.error_groups.search import FailureSearch
 from zerostate.stack.error_groups.table import Occurrences
-from zerostate.stack.incidents.error_history import ErrorHistory
-from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
 from zerostate.stack.triage.store import Entry, Section
@@ -59,10 +59,10 @@ class Appearance(NamedTuple):
 class ErrorTriage:
     """Error groups with their states and their history."""
 
-    def __init__(self, reader: Reader, evaluator: Evaluator) -> None:
-        self._clock, self._store = evaluator.clock, evaluator.sources.triage
+    def __init__(self, reader: Reader, evaluator: Consumer) -> None:
+        self._clock, self._store = evaluator.data.clock, evaluator.data.sources.triage
         self._evaluator = evaluator
-        self.search: Final = FailureSearch(reader, evaluator.sources.logs)
+        self.search: Final = FailureSearch(reader, evaluator.data.sources.logs)
         self.history: Final = ErrorHistory(reader, self.search, evaluator)
 
     def decisions(self) -> Mapping[str, Entry]:
@@ -205,7 +205,7 @@ class ErrorTriage:
         self, times_ns: Mapping[str, int], *, waits: bool = False
     ) -> dict[str, list[Occurrences]]:
         """Return the occurrences after a time, without those of outdated instances."""
-        table, presence = self.history.table, self._evaluator.presence
+        table, presence = self.history.table, self._evaluator.data.presence
         found = await asyncio.to_thread(table.after, times_ns) if times_ns else {}
         if not any(each.version for own in found.values() for each in own):
             return found

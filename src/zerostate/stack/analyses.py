@@ -1,0 +1,31 @@
+"""The assembly of all kinds of derived data on one change feed and one scheduler."""
+
+from typing import Final, final
+
+from zerostate.stack.derived.data import DerivedData
+from zerostate.stack.derived.scheduler import Scheduler
+from zerostate.stack.error_groups.triage import ErrorTriage
+from zerostate.stack.findings.stored import StoredFindings
+from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.statements.stored import StoredStatements
+from zerostate.stack.store import Reader
+
+
+@final
+class Analyses:
+    """The incidents, error groups, statements and findings of a store."""
+
+    def __init__(self, reader: Reader, data: DerivedData) -> None:
+        self.data: Final = data
+        self.evaluator: Final = Evaluator(data)
+        self.incidents: Final = IncidentListing(self.evaluator, data.sources.triage)
+        self.errors: Final = ErrorTriage(reader, self.evaluator)
+        self.statements: Final = StoredStatements(self.evaluator)
+        self.findings: Final = StoredFindings(self.evaluator)
+        self.evaluator.offers.extend([self.statements.offer, self.findings.offer])
+        self.scheduler: Final = Scheduler(
+            data,
+            urgent=[self.evaluator, self.errors.history],
+            deferred=[self.statements, self.findings],
+        )

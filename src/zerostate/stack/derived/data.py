@@ -1,0 +1,75 @@
+"""The inputs, the database and the change feed that all kinds of derived data share."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, final
+
+from zerostate.clock import Clock
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.feed import ChangeFeed
+from zerostate.stack.derived.limits import Retention
+from zerostate.stack.derived.presence import Presence
+from zerostate.stack.derived.records import DamagedError
+from zerostate.stack.derived.sources import Sources
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.units import NS_PER_S
+
+
+@final
+class DerivedData:
+    """The shared state of the consumers of one change feed.
+
+    Attributes:
+        is_scheduled: Whether a `Scheduler` runs rounds. Without one, every read starts its own.
+        is_stopping: Whether long computations should give up.
+        damage: Damage that a user of the database has found, which the next round repairs.
+    """
+
+    def __init__(
+        self,
+        sources: Sources,
+        clock: Clock,
+        database: Database | None = None,
+        retention: Retention | None = None,
+    ) -> None:
+        self.sources: Final = sources
+        self.clock: Final = clock
+        self.database: Final = database or Database(None)
+        self.retention: Final = retention or Retention()
+        self.presence: Final = Presence(self.database)
+        self.problems: Final = Problems()
+        self.feed: Final = ChangeFeed(
+            self.database, sources, clock, self.retention.keep_s
+        )
+        self.started_s: Final = self.now_s()
+        self.listeners: Final[list[asyncio.Event]] = []
+        self.is_scheduled = False
+        self.is_stopping = False
+        self.damage: DamagedError | None = None
+
+    def now_s(self) -> float:
+        return self.clock.wall_ns() / NS_PER_S
+
+    def subscribe(self) -> asyncio.Event:
+        """Return an event that the scheduler sets when there may be something to notify."""
+        event = asyncio.Event()
+        self.listeners.append(event)
+        return event
+
+    def progress(self, backlog_spans: int) -> float:
+        """Return the share of the stored spans that an unfinished evaluation has covered."""
+        total = sum(self.feed.state.counts.values())
+        return min(max(0, 1 - backlog_spans / total), 0.99) if total else 0
+
+    @contextmanager
+    def reporting_damage(self) -> Iterator[None]:
+        """Suppress a `DamagedError` of the database, and have the next round repair it."""
+        try:
+            yield
+        except DamagedError as error:
+            self.damage = error
+
+    def close(self) -> None:
+        self.is_stopping = True
+        self.database.close()

@@ -1,0 +1,114 @@
+"""The background task that keeps all derived data up to date."""
+
+import asyncio
+from collections.abc import Sequence
+from time import monotonic
+from typing import Final, final
+
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.derived.consumer import Consumer
+from zerostate.stack.derived.data import DerivedData
+from zerostate.stack.server.periodic import PERIODIC
+
+INTERVAL_S: Final = 20
+"""The longest time between rounds. Holds lapse and incidents close even without new data."""
+
+POLL_INTERVAL_S: Final = 0.5
+
+_EARLY_SHARE: Final = 0.01
+"""New data starts a round early while rounds take less than this share of the time."""
+
+_MAX_CREDIT_S: Final = 3.0
+"""The time for early rounds that an idle stack saves up, as for an import in several files."""
+
+_SHARED_INTERVAL_S: Final = 5
+"""A shared database does not report new data, so it is polled at most this often."""
+
+
+@final
+class Scheduler:
+    """The order and the pace of the rounds of all consumers.
+
+    Notifications depend on the `urgent` consumers, so the `deferred` ones wait until those
+    have no backlog. A consumer that fails holds up no other.
+    """
+
+    def __init__(
+        self,
+        data: DerivedData,
+        *,
+        urgent: Sequence[Consumer],
+        deferred: Sequence[Consumer],
+    ) -> None:
+        self._data = data
+        self._urgent = urgent
+        self._deferred = deferred
+        self._consumers = [*urgent, *deferred]
+        self._started_s = monotonic() - INTERVAL_S
+        self._credit_s = _MAX_CREDIT_S
+        self._version: object = None
+        self._has_backlog = False
+
+    async def run(self) -> None:
+        """Run rounds until cancelled."""
+        self._data.is_scheduled = True
+        try:
+            await PERIODIC.repeat("incidents", self._run_due, INTERVAL_S)
+        finally:
+            self._data.is_stopping = True
+            for consumer in self._consumers:
+                consumer.stop()
+
+    async def _run_due(self) -> float:
+        elapsed_s, version = monotonic() - self._started_s, self._data.feed.version
+        credit_s = min(self._credit_s + elapsed_s * _EARLY_SHARE, _MAX_CREDIT_S)
+        has_news = (
+            elapsed_s >= _SHARED_INTERVAL_S
+            if version is None
+            else version != self._version
+        )
+        if self._has_backlog or elapsed_s >= INTERVAL_S or (has_news and credit_s > 0):
+            self._started_s, self._version = monotonic(), version
+            await self.advance()
+            credit_s -= monotonic() - self._started_s
+            # The cost of a backlog delays no round beyond the next.
+            self._credit_s = max(credit_s, -INTERVAL_S * _EARLY_SHARE)
+        return 0 if self._has_backlog else POLL_INTERVAL_S
+
+    async def advance(self) -> None:
+        """Apply the feed's changes to each kind of result, or a slice of its backlog.
+
+        Raises:
+            StoreUnavailableError: The round of a consumer failed.
+        """
+        for consumer in self._urgent:
+            await consumer.advance()
+        for listener in self._data.listeners:
+            listener.set()
+        if any(each.backlog and not each.health.problem for each in self._urgent):
+            advanced = self._urgent
+            with self._data.reporting_damage():
+                for consumer in self._deferred:
+                    await consumer.release_memory()
+        else:
+            advanced = self._consumers
+            for consumer in self._deferred:
+                await consumer.advance()
+        self._has_backlog = any(each.backlog or each.owes_upkeep for each in advanced)
+        for consumer in advanced:
+            if problem := consumer.health.problem:
+                raise StoreUnavailableError(problem)
+        with self._data.reporting_damage():
+            await self._data.feed.drop_empty(
+                min(each.cursor for each in self._consumers)
+            )
+
+    async def erase_deleted(self) -> None:
+        """Remove everything that was derived from deleted telemetry, also from the file.
+
+        Raises:
+            ZeroStateError: A query or a write failed.
+        """
+        for consumer in self._consumers:
+            await consumer.erase_deleted()
+        await asyncio.to_thread(self._data.database.scrub)
