@@ -130,12 +130,14 @@ class ErrorHistory(Consumer):
     @override
     async def erase_deleted(self) -> None:
         async with self._lock:
-            feed = await self.data.feed.poll(follows_deletion=True)
-            await asyncio.to_thread(self._follow, feed)
-            with self.data.reporting_damage():
-                await asyncio.to_thread(self._mark_distant_quotes)
-            await with_repair(partial(self._refresh, math.inf), self._evaluator)
-            await asyncio.to_thread(self.table.erase_unsearchable)
+            await with_repair(self._erase_deleted, self._evaluator)
+
+    async def _erase_deleted(self) -> None:
+        feed = await self.data.feed.poll(follows_deletion=True)
+        await asyncio.to_thread(self._follow, feed)
+        await asyncio.to_thread(self._mark_distant_quotes)
+        await self._refresh(math.inf)
+        await asyncio.to_thread(self.table.erase_unsearchable)
 
     @override
     async def _run_round(self) -> None:
