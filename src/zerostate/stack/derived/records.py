@@ -24,6 +24,7 @@ from zerostate.errors import StoreCorruptError
 from zerostate.stack.derived.schemas import ConcurrentChanges
 from zerostate.trace_analysis.incidents import episodes
 from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector import records as detector
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import Signs
@@ -330,7 +331,7 @@ PARTS: Final[dict[type, type]] = {
     episodes.Cause: _Cause,
     episodes.Impact: _Impact,
     episodes.Example: _Example,
-    episodes.Chart: _Chart,
+    Chart: _Chart,
     episodes.Episode: _Episode,
     Hold: _Hold,
     Signs: _Signs,

@@ -5,8 +5,9 @@ from typing import Final
 from zerostate.stack.comparison.evidence import reason_json
 from zerostate.stack.comparison.schemas import ExampleSpan
 from zerostate.stack.incidents import schemas
+from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
-from zerostate.trace_analysis.incidents.episodes import Chart, Example
+from zerostate.trace_analysis.incidents.episodes import Example
 from zerostate.trace_analysis.incidents.holds import stalls
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record

@@ -6,12 +6,13 @@ from dataclasses import replace
 from typing import Final, final
 
 from zerostate.stack.incidents.summariser import Summariser
+from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import (
     Change,
     Status,
     track_hash,
 )
-from zerostate.trace_analysis.incidents.episodes import Cause, Chart, Episode, Example
+from zerostate.trace_analysis.incidents.episodes import Cause, Episode, Example
 from zerostate.trace_analysis.incidents.incident import short_hash
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.mechanisms import STATES

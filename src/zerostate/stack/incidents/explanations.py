@@ -19,8 +19,9 @@ from zerostate.stack.incidents.episode_builder import EpisodeBuilder, EpisodeQue
 from zerostate.stack.incidents.error_logs import log_episode
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.summariser import Summariser
+from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
-from zerostate.trace_analysis.incidents.episodes import Chart, Episode
+from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.holds.excuses import excused
 from zerostate.trace_analysis.incidents.incident import Incident, clusters, window_s
 from zerostate.trace_analysis.incidents.isolation import Problems

@@ -25,8 +25,8 @@ from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.tracker import Results
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
+from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
-from zerostate.trace_analysis.incidents.episodes import Chart
 from zerostate.trace_analysis.incidents.holds import batch, spans_missing
 from zerostate.trace_analysis.incidents.incident import Incident, short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record

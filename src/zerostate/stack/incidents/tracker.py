@@ -12,8 +12,8 @@ from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.explanations import StoredExplanations
 from zerostate.stack.incidents.stored_holds import StoredHolds
 from zerostate.stack.incidents.summariser import Summariser
+from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
-from zerostate.trace_analysis.incidents.episodes import Chart
 from zerostate.trace_analysis.incidents.holds import stalls
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.isolation import Problems

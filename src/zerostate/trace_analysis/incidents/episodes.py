@@ -8,6 +8,10 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents.blame import Mechanism, periods_of
+from zerostate.trace_analysis.incidents.charts import (
+    Chart,
+    symptom_chart,
+)
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.grouping.groups import (
     Group,
@@ -29,17 +33,15 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     span_keys,
 )
 from zerostate.trace_analysis.incidents.measure.statistics import median
-from zerostate.trace_analysis.incidents.measure.summaries import as_requests
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.mechanisms import Explanation, explain, rows_of
+from zerostate.trace_analysis.incidents.mechanisms import Explanation, explain
 from zerostate.trace_analysis.incidents.network.faults import is_of_network
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.sentences import describe
-from zerostate.trace_analysis.incidents.symptoms import Symptom, label_of, measured
+from zerostate.trace_analysis.incidents.symptoms import Symptom, label_of
 from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
-    BASELINE_S,
     CERTAIN_SHARE,
     LONG_WAIT_S,
     ONSET_S,
@@ -47,10 +49,10 @@ from zerostate.trace_analysis.incidents.thresholds import (
     STEP_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect, Track
+from zerostate.trace_analysis.incidents.waiting import rows_of
 from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement, fact
 
 MAX_CAUSES: Final = 5
-MAX_POINTS: Final = 120
 _MAX_DEPTH: Final = 32
 
 _STRAY_GAPS: Final = 20
@@ -94,16 +96,6 @@ class Example(NamedTuple):
         [span_id] = span_keys(row["trace_high"], row["trace_low"], row["span"])
         high, low = row["trace_high"][0], row["trace_low"][0]
         return cls(f"{high:016x}{low:016x}", f"{span_id:016x}")
-
-
-class Chart(NamedTuple):
-    """A signal by step: a mean in seconds or calls, a ratio, or a rate. None without data."""
-
-    series: Series
-    effect: Effect
-    start_s: int
-    step_s: int
-    values: list[float | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -264,7 +256,7 @@ def _episode(
         is_estimate=bool(tops["weight"].max(initial=1) > 1),
         example=Example.of(main.rows),
         healthy_example=_healthy_example(timeline, main, found),
-        chart=_chart(timeline, main, start_s, end_s),
+        chart=symptom_chart(timeline, main, start_s, end_s),
     )
 
 
@@ -415,37 +407,3 @@ def _path(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
         path.append(timeline.series[code][1:3])
         keys = rows["caller"][rows["series"] == code]
     return path
-
-
-def _chart(timeline: Timeline, main: Symptom, start_s: float, end_s: float) -> Chart:
-    step_s = STEP_S * (
-        1 + int(end_s - start_s + 2 * BASELINE_S) // STEP_S // MAX_POINTS
-    )
-    first_s = int(start_s - BASELINE_S) // step_s * step_s
-    last_s = min(end_s + BASELINE_S, timeline.end_s)
-    rows = timeline.during(main.code, first_s, last_s)
-    if main.series.signal is Signal.REQUEST:
-        rows = as_requests(rows)
-    steps = ((rows["start_s"] - first_s) // step_s).astype(int)
-    count = int(last_s - first_s) // step_s + 1
-    if main.effect is Effect.SILENT:
-        rates = np.bincount(steps, rows["weight"], count) / step_s
-        return Chart(main.series, main.effect, first_s, step_s, rates.tolist())
-    is_valid, values = measured(rows, main.series.signal, main.effect)
-    if main.series.signal is Signal.OWN and not main.rows["failed"].all():
-        values = rows["request_failed"] if main.effect is Effect.FAILING else values
-    points = step_means(
-        steps[is_valid], values[is_valid], rows["weight"][is_valid], count
-    )
-    return Chart(main.series, main.effect, first_s, step_s, points)
-
-
-def step_means(
-    steps: Array, values: Array, weights: Array, count: int
-) -> list[float | None]:
-    sums = np.bincount(steps, values * weights.astype(float), count)
-    sizes = np.bincount(steps, weights, count)
-    return [
-        round(total / size, 6) if size else None
-        for total, size in zip(sums.tolist(), sizes.tolist(), strict=True)
-    ]

@@ -1,7 +1,6 @@
 """The mechanism of an incident, if its spans prove one, and the facts that describe it."""
 
 import re
-from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -10,23 +9,27 @@ from zerostate.trace_analysis.conventions import PROBE_NAMES
 from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.grouping.groups import Group, consumers
 from zerostate.trace_analysis.incidents.measure.charges import (
-    Series,
     Signal,
-    is_running,
 )
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
-from zerostate.trace_analysis.incidents.measure.statistics import median, regression
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.network.descriptions import describe_fault
 from zerostate.trace_analysis.incidents.network.faults import is_of_network
 from zerostate.trace_analysis.incidents.sentences import describe, typical
-from zerostate.trace_analysis.incidents.symptoms import Symptom, measured
+from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
     QUIET_S,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.waiting import (
+    concurrency_limit,
+    higher_load,
+    reasons_for_waits,
+    rows_in_flight,
+    rows_of,
+)
 from zerostate.trace_analysis.incidents.wording.facts import (
     Fact,
     Statement,
@@ -35,14 +38,11 @@ from zerostate.trace_analysis.incidents.wording.facts import (
     shorten,
 )
 
-_MIN_CORRELATION: Final = 0.8
-_MIN_LOAD_RATIO: Final = 2
 _MIN_STOP_S: Final = 15
 _MIN_TIMEOUT_S: Final = 1
 _LEAD_S: Final = 3
 _TOTAL_SHARE: Final = 0.9
 _HELD_RATIO: Final = 0.9
-_AT_LIMIT_SHARE: Final = 0.7
 STATES: Final = {
     Effect.SLOW: "slow",
     Effect.MORE_CALLS: "slow",
@@ -99,7 +99,11 @@ def _explain_service(timeline: Timeline, group: Group) -> Explanation:
         and server == main.series.server
     ):
         return _unanswered(timeline, main, group.name)
-    proven = dict(_waits(timeline, group, main)) if main.effect is Effect.SLOW else {}
+    proven = (
+        dict(reasons_for_waits(timeline, group, main))
+        if main.effect is Effect.SLOW
+        else {}
+    )
     mechanism = next(iter(proven), None)
     state = "blocked" if mechanism is Mechanism.BLOCKED else STATES[main.effect]
     pressures = tuple(fact(each) for each in proven if each is not Mechanism.BLOCKED)
@@ -230,27 +234,6 @@ def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     )
 
 
-def rows_of(
-    timeline: Timeline, like: Series, start_s: float, end_s: float, **fields: object
-) -> Array:
-    """Return the rows in a range, by start, of the series that have the values `fields`."""
-    parts = [
-        timeline.during(code, start_s, end_s)
-        for code, series in enumerate(timeline.series)
-        if series.environment == like.environment
-        and all(getattr(series, name) == value for name, value in fields.items())
-    ]
-    rows = np.concatenate([timeline.rows[:0], *parts])
-    return by_start(rows)
-
-
-def _in_flight(rows: Array) -> Array:
-    """Return the number of other rows that are running when each starts."""
-    ends_s = np.sort(rows["start_s"] + np.nan_to_num(rows["time_s"]))
-    ended = np.searchsorted(ends_s, rows["start_s"], "right")
-    return np.asarray(np.maximum(np.arange(len(rows)) - ended, 0))
-
-
 def _whole(rows: Array) -> Array:
     """Return rows that last from the end of their step to the end of their request."""
     rows = rows.copy()
@@ -259,101 +242,6 @@ def _whole(rows: Array) -> Array:
     # A connection is released shortly before the response ends.
     rows["time_s"] *= _HELD_RATIO
     return by_start(rows)
-
-
-def _waits(
-    timeline: Timeline, group: Group, main: Symptom
-) -> Iterator[tuple[Mechanism, Fact]]:
-    """Yield the mechanisms that make requests wait, most specific first."""
-    series, start_s = main.series, group.start_s
-    rows = rows_of(
-        timeline,
-        series,
-        start_s - BASELINE_S,
-        group.end_s,
-        server=series.server,
-        signal=series.signal,
-    )
-    others = _in_flight(rows)
-    is_timed, _ = measured(rows, series.signal, Effect.SLOW)
-    is_main = (rows["series"] == main.code) & is_timed
-    is_during = is_main & (rows["start_s"] >= start_s)
-    # In a sample, the calls in flight are unknown.
-    is_complete = rows["weight"].max(initial=1) == 1
-    if is_complete and np.count_nonzero(is_during) >= MIN_BASELINE:
-        slope_s, fit = regression(others[is_main], rows["time_s"][is_main])
-        # Any slowdown raises the calls in flight, and so does each step by which it grows.
-        # The fit must therefore also hold within each half of it.
-        inner_fit = min(
-            regression(others[at], rows["time_s"][at])[1]
-            for at in np.array_split(np.flatnonzero(is_during), 2)
-        )
-        if fit >= _MIN_CORRELATION and inner_fit >= _MIN_CORRELATION / 2:
-            yield (
-                Mechanism.CONTENTION,
-                fact("by_contention", usual_s=main.usual_s, added_s=slope_s),
-            )
-    limit = []
-    if series.signal is Signal.TRANSIT and is_complete:
-        limit = list(_limit(timeline, series, series.server, start_s, group.end_s))
-    starts_s = main.rows["start_s"]
-    have_ended = not is_running(timeline.find_requests(main.rows["request"])).any()
-    ends_s = np.sort(starts_s + main.rows["time_s"])
-    gap_s = median(np.diff(starts_s))
-    # Short requests that queue behind a long one also end together.
-    if limit:
-        yield from limit
-    elif (
-        have_ended
-        and len(starts_s) >= MIN_BASELINE
-        and median(np.diff(ends_s)) < gap_s / 5
-    ):
-        yield Mechanism.BLOCKED, fact("by_blocked")
-    yield from _load(
-        rows[rows["series"] == main.code],
-        start_s,
-        max(starts_s[-1], (start_s + main.end_s) / 2),
-        "requests",
-    )
-
-
-def _limit(
-    timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
-) -> Iterator[tuple[Mechanism, Fact]]:
-    signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
-    rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
-    rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
-    rows = rows[~np.isin(rows["caller"], rows["request"])]
-    if len(rows) < MIN_BASELINE or rows["weight"].max() > 1:
-        return
-    rows["time_s"] = rows["request_time_s"]
-    running = _in_flight(rows) + 1
-    limit = int(running.max())
-    busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
-    if min(np.mean(running == limit), busy_ratio) >= _AT_LIMIT_SHARE:
-        shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
-        name = (
-            timeline.series[shares.argmax()].operation
-            if np.count_nonzero(shares) > 1
-            else ""
-        )
-        found = fact(
-            "by_limit", service=service, limit=limit, operation=name, share=shares.max()
-        )
-        yield Mechanism.CONCURRENCY_LIMIT, found
-
-
-def _load(
-    rows: Array, start_s: float, end_s: float, noun: str
-) -> Iterator[tuple[Mechanism, Fact]]:
-    is_before = rows["start_s"] < start_s - 1
-    before, during = rows[is_before], rows[~is_before & (rows["start_s"] <= end_s)]
-    if min(len(before), len(during)) < MIN_BASELINE:
-        return
-    usual = before["weight"].sum() / max(start_s - 1 - before["start_s"][0], 1)
-    rate = during["weight"].sum() / max(end_s - start_s + 1, 1)
-    if rate >= _MIN_LOAD_RATIO * usual:
-        yield Mechanism.MORE_LOAD, fact("by_rate", usual=usual, rate=rate, noun=noun)
 
 
 def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
@@ -394,8 +282,12 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     stop = Mechanism.STOPPED, fact("by_idle_consumer", idle_s=idle_s)
     proven = [
         *([stop] if has_stopped else []),
-        *_load(sent, start_s, peak_s, "messages"),
-        *(e for name in names for e in _limit(timeline, series, name, start_s, end_s)),
+        *higher_load(sent, start_s, peak_s, "messages"),
+        *(
+            e
+            for name in names
+            for e in concurrency_limit(timeline, series, name, start_s, end_s)
+        ),
     ]
     return Explanation(
         main,
@@ -433,7 +325,7 @@ def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     if totals_s.max() >= max(end_s - start_s, totals_s.sum()) / 2:
         holders = rows[(rows["series"] == totals_s.argmax()) & (held_s > 0)]
         name = timeline.series[int(totals_s.argmax())].operation
-        peak = int(_in_flight(_whole(holders)).max()) + 1
+        peak = int(rows_in_flight(_whole(holders)).max()) + 1
         count = peak if holders["weight"].max() == 1 else None
         circumstance = fact(
             "pool_holders",

@@ -5,15 +5,9 @@ from collections.abc import Sequence
 import numpy as np
 
 from zerostate.trace_analysis.incidents.blame import Blame, periods_of
+from zerostate.trace_analysis.incidents.charts import MAX_POINTS, Chart, step_means
 from zerostate.trace_analysis.incidents.detector.records import Change, History
-from zerostate.trace_analysis.incidents.episodes import (
-    MAX_POINTS,
-    Cause,
-    Chart,
-    Episode,
-    Example,
-    step_means,
-)
+from zerostate.trace_analysis.incidents.episodes import Cause, Episode, Example
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import by_start
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline

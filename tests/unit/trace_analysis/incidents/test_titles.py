@@ -5,8 +5,9 @@ import pytest
 from zerostate.stack.derived.records import decode_record, encode_record
 from zerostate.stack.incidents.explanations import _Explained
 from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Status
-from zerostate.trace_analysis.incidents.episodes import Cause, Chart, Episode, Example
+from zerostate.trace_analysis.incidents.episodes import Cause, Episode, Example
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.titles import MAX_TITLE_CHARS, title_of

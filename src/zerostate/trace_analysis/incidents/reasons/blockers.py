@@ -7,7 +7,6 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.mechanisms import rows_of
 from zerostate.trace_analysis.incidents.reasons.case import Case, of_service
 from zerostate.trace_analysis.incidents.thresholds import (
     CERTAIN_SHARE,
@@ -15,6 +14,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     ONSET_S,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.waiting import rows_of
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
 _RELEASE_S: Final = 0.5

@@ -7,10 +7,10 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.mechanisms import rows_of
 from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, of_service
 from zerostate.trace_analysis.incidents.thresholds import MIN_BASELINE
 from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.waiting import rows_of
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
 _MIN_RATIO: Final = 2

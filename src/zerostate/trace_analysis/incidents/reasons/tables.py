@@ -15,9 +15,9 @@ from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.mechanisms import rows_of
 from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, literal
 from zerostate.trace_analysis.incidents.symptoms import label_of
+from zerostate.trace_analysis.incidents.waiting import rows_of
 from zerostate.trace_analysis.incidents.wording.facts import fact, shorten
 
 _MIN_SHARE: Final = 0.7
