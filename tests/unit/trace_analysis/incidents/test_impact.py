@@ -2,6 +2,7 @@
 
 from random import Random
 
+import numpy as np
 import pytest
 
 from kit.stack.incidents import mechanism, seconds
@@ -9,6 +10,10 @@ from kit.stack.reasons import call, examine, examine_all
 from kit.stack.recording import MYSQL, Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.charges import CHARGE, Series, Signal
+from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.statements import fold_columns, tables_of
 
 
@@ -224,3 +229,14 @@ def test_slightly_slow_database_does_not_explain_a_crash():
         call(spans, served, "api query", time_s, facts=MYSQL, is_exported=not error)
 
     assert [each.cause for each in examine_all(spans)] == ["mysql", "api"]
+
+
+def test_lost_time_counts_the_requests_that_sampling_dropped():
+    rows = np.zeros(3, CHARGE)
+    rows["span"] = 1, 2, 3
+    rows["time_s"] = 0.5, 1.5, 2.5
+    rows["weight"] = 1, 8, 2
+    series = Series("", "web", "GET /", Signal.OWN, "web", "web")
+    symptom = Symptom(0, series, Effect.SLOW, rows[1:], baseline=rows[:1])
+
+    assert Loss([symptom, symptom]).lost_s == 8 * 1 + 2 * 2

@@ -41,9 +41,10 @@ def _ongoing(body):
         (range(480, 1_500, 60), []),
         ([480], ["web"]),
         (range(480, 520, 5), ["web"]),
+        (range(480, 1_500, 170), ["web"]),
         ([-3_000, *range(480, 1_500, 60)], ["web"]),
     ],
-    ids=["renamed", "one request", "one visit", "not new"],
+    ids=["renamed", "one request", "one visit", "too rare", "not new"],
 )
 def test_successor_must_carry_the_runs_of_a_stopped_job(successor_s, ongoing):
     spans = Recording().serve("web GET /cart", range(0, 1_500, 5))
