@@ -283,6 +283,14 @@ def up(
             envvar="ZEROSTATE_JSON_LOGS",
         ),
     ] = False,
+    debug_incidents: Annotated[
+        bool,
+        option(
+            "--debug-incidents",
+            "Log each decision about incidents, with its rule and inputs.",
+            envvar="ZEROSTATE_DEBUG_INCIDENTS",
+        ),
+    ] = False,
     _verbose: Annotated[
         bool,
         option("-v --verbose", "Show a traceback on errors.", envvar=VERBOSE_VARIABLE),
@@ -302,6 +310,8 @@ def up(
 
     if json_logs:
         _write_json_logs()
+    if debug_incidents:
+        _log_decisions()
     if store and (max_disk or max_log_disk or max_metric_disk or max_spans):
         raise ConfigError(
             "--max-disk, --max-log-disk, --max-metric-disk, --max-spans: cannot be used "
@@ -342,6 +352,20 @@ def _write_json_logs() -> None:
     configure_stdlib_logs(service="zerostate-stack")
     # Suppress uvicorn's startup message for each port.
     logging.getLogger("uvicorn").setLevel(logging.WARNING)
+
+
+def _log_decisions() -> None:
+    import logging
+
+    from zerostate._base.control_characters import EscapingFormatter
+    from zerostate.trace_analysis.incidents.decisions import LOGGER
+
+    LOGGER.setLevel(logging.DEBUG)
+    # Without a handler, Python writes only warnings.
+    if not LOGGER.hasHandlers():
+        handler = logging.StreamHandler()
+        handler.setFormatter(EscapingFormatter())
+        LOGGER.addHandler(handler)
 
 
 def _warn_of_misspelt_variables(environ: Mapping[str, str]) -> None:

@@ -68,7 +68,7 @@ class ErrorHistory(Consumer):
 
     name = "error groups"
     # A read that times out still has to search its range.
-    read_wait_s = 10
+    read_wait_s = 10.0
 
     def __init__(
         self, reader: Reader, search: FailureSearch, evaluator: Consumer

@@ -27,6 +27,7 @@ from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.incidents.tracker import IncidentTracker, Results
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
+from zerostate.trace_analysis.incidents import decision_log, decisions
 from zerostate.trace_analysis.incidents.detector.progress import with_acceptance
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Replay
@@ -70,6 +71,7 @@ class Evaluator(Consumer):
 
     def __init__(self, data: DerivedData) -> None:
         super().__init__(data)
+        decisions.LOGGER.addFilter(decision_log.describe)
         sources = data.sources
         evidence = EvidenceReader(sources.analysis, sources.logs, sources.metrics)
         self.surveys: Final = Surveys(data.database, evidence)

@@ -8,6 +8,7 @@ from zerostate.stack.derived.feed import RECENT_S
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.store import LogQuery
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.holds.situation import Signs
 from zerostate.trace_analysis.incidents.thresholds import MAX_IDLE_S, QUIET_S, SIGNS_S
@@ -84,6 +85,7 @@ class Witnesses:
             found[change.key] = seen_s
         return found
 
+    @rule
     def delayed(self, silences: Sequence[Change], now_s: float) -> dict[str, Hold]:
         """Return the holds of the silences that late spans may yet fill. Call it once a round."""
         self._learn_delays(silences, now_s)

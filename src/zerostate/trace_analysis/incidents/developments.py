@@ -4,6 +4,7 @@ from typing import Final
 
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.blame import PLACES
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, MIN_BASELINE
@@ -26,6 +27,7 @@ def is_timeless(reason: Reason) -> bool:
     return reason.kind in _OF_ANY_TIME and not is_against_past
 
 
+@rule
 def differs(first: Episode, latest: Episode) -> bool:
     """Return whether the effect, the error or the affected part of the requests has changed."""
     if latest is first or latest.requests < MIN_AFFECTED:

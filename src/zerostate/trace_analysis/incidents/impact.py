@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.measure.scales import TIME
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
@@ -210,23 +211,24 @@ def _faults(timeline: Timeline, parts: Sequence[Loss]) -> Iterator[Loss]:
 
 def _belonging(timeline: Timeline, loss: Loss, parts: Sequence[Loss]) -> list[int]:
     """Return the indexes of the parts that show the same fault as a loss."""
+    return [at for at, part in enumerate(parts) if _belongs(timeline, loss, part)]
+
+
+@rule
+def _belongs(timeline: Timeline, loss: Loss, part: Loss) -> bool:
+    first, second = sorted((loss, part), key=lambda each: each.start_s)
     error = loss.error(timeline)
-
-    def belongs(part: Loss) -> bool:
-        first, second = sorted((loss, part), key=lambda each: each.start_s)
-        if error and (other := part.error(timeline)):
-            closed_s = (e.change.closed_s for e in first.symptoms if e.change)
-            return other == error and second.start_s <= max([first.end_s, *closed_s])
-        # A change that was reported earlier, or that goes on, needs its own explanation.
-        is_inside = (
-            part.alarm_s >= loss.core.start_s - ONSET_S
-            and part.end_s <= loss.end_s + QUIET_S
-        )
-        if is_inside and part.is_minor(loss):
-            return True
-        return part.core.begins_with(timeline, loss.core)
-
-    return [at for at, part in enumerate(parts) if belongs(part)]
+    if error and (other := part.error(timeline)):
+        closed_s = (e.change.closed_s for e in first.symptoms if e.change)
+        return other == error and second.start_s <= max([first.end_s, *closed_s])
+    # A change that was reported earlier, or that goes on, needs its own explanation.
+    is_inside = (
+        part.alarm_s >= loss.core.start_s - ONSET_S
+        and part.end_s <= loss.end_s + QUIET_S
+    )
+    if is_inside and part.is_minor(loss):
+        return True
+    return part.core.begins_with(timeline, loss.core)
 
 
 def stages_of(timeline: Timeline, loss: Loss, losses: Sequence[Loss]) -> list[Loss]:
@@ -286,6 +288,7 @@ def _without_stragglers(loss: Loss) -> Loss:
     return loss
 
 
+@rule
 def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Symptom]:
     """Yield the routes that suffer like the main one, but are too rare for an alarm."""
     known = {each.code for each in loss.symptoms}
@@ -332,6 +335,7 @@ class Demand(NamedTuple):
     usual_share: float
 
 
+@rule
 def new_demand(
     timeline: Timeline, service: str, start_s: float, end_s: float
 ) -> Demand | None:

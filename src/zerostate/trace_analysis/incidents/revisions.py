@@ -9,6 +9,7 @@ import numpy as np
 
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes import (
     MAX_CAUSES,
@@ -56,12 +57,8 @@ def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
     result = list(filter(_is_release, episodes))
     releases = len(result)
     for episode in filterfalse(_is_release, episodes):
-        blamed = {each.cause for each in episode.reasons}
         for at, release in enumerate(result[:releases]):
-            if (
-                release.subsystem in blamed
-                and abs(release.start_s - episode.start_s) <= ONSET_S
-            ):
+            if _is_part_of_release(episode, release):
                 names = {each.name for each in release.causes}
                 causes = release.causes + [
                     e for e in episode.causes if e.name not in names
@@ -87,6 +84,12 @@ def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
         else:
             result.append(episode)
     return result
+
+
+@rule
+def _is_part_of_release(episode: Episode, release: Episode) -> bool:
+    is_blamed = any(each.cause == release.subsystem for each in episode.reasons)
+    return is_blamed and abs(release.start_s - episode.start_s) <= ONSET_S
 
 
 def _is_release(episode: Episode) -> bool:

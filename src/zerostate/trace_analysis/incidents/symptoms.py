@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.measure.charges import Label, Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import CALLS, TIME
@@ -252,6 +253,7 @@ def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
         yield located or Symptom(code, series, effect, abnormal, healthy, change)
 
 
+@rule
 def _is_other_route(
     timeline: Timeline, located: Symptom, abnormal: Array, healthy: Array
 ) -> bool:
@@ -288,6 +290,7 @@ def _below(timeline: Timeline, requests: Array) -> Array:
     return np.asarray(rows[is_below])
 
 
+@rule
 def _located(
     timeline: Timeline, change: Change, abnormal: Array, healthy: Array
 ) -> Symptom | None:
@@ -325,6 +328,7 @@ def _located(
     return Symptom(code, timeline.series[code], effect, rows, baseline, change)
 
 
+@rule
 def _earlier_failures(timeline: Timeline, slow: Symptom) -> Iterator[Symptom]:
     """Yield the failures of a callee that began just before its caller became slow.
 

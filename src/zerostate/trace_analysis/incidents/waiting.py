@@ -6,6 +6,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.grouping.groups import Group
 from zerostate.trace_analysis.incidents.measure.charges import (
     Series,
@@ -48,6 +49,7 @@ def rows_in_flight(rows: Array) -> Array:
     return np.asarray(np.maximum(np.arange(len(rows)) - ended, 0))
 
 
+@rule
 def reasons_for_waits(
     timeline: Timeline, group: Group, main: Symptom
 ) -> Iterator[tuple[Mechanism, Fact]]:
@@ -106,6 +108,7 @@ def reasons_for_waits(
     )
 
 
+@rule
 def concurrency_limit(
     timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
 ) -> Iterator[tuple[Mechanism, Fact]]:
@@ -132,6 +135,7 @@ def concurrency_limit(
         yield Mechanism.CONCURRENCY_LIMIT, found
 
 
+@rule
 def higher_load(
     rows: Array, start_s: float, end_s: float, noun: str
 ) -> Iterator[tuple[Mechanism, Fact]]:

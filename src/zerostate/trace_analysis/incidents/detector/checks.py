@@ -5,6 +5,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.conventions import NETWORK_CHECKS
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
@@ -35,6 +36,7 @@ def by_pool(summary: Summary, effect: Effect, step_s: int) -> dict[Track, list[i
     return pools
 
 
+@rule
 def first_failure(
     track: Track, cells: Array, codes: list[int], since_s: float
 ) -> Suspicion | None:

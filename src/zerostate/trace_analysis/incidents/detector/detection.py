@@ -11,6 +11,7 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import requirement, rule
 from zerostate.trace_analysis.incidents.detector import checks, silences, traffic_loss
 from zerostate.trace_analysis.incidents.detector.alarms import Alarm, Test, alarms
 from zerostate.trace_analysis.incidents.detector.materiality import (
@@ -230,6 +231,7 @@ class _Detector:
             frozen_steps, steps[is_later]
         )
 
+    @rule
     def _is_accepted(self, track: Track, baseline: Array, window: Array) -> bool:
         """Return whether a finer change became normal after the start of the baseline."""
         return any(
@@ -240,6 +242,7 @@ class _Detector:
         )
 
     @staticmethod
+    @requirement
     def _limits(
         track: Track, alarm: Alarm, window: Array, baseline: Array, scale: Scale
     ) -> tuple[int, dict[int, int]] | None:

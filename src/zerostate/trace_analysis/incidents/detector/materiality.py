@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import requirement, rule
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
@@ -45,6 +46,7 @@ class Suspicion(NamedTuple):
     is_aftermath: bool = False
 
 
+@rule
 def is_material(suspicion: Suspicion) -> bool:
     effect = suspicion.track.effect
     if not _persists(suspicion):
@@ -73,6 +75,7 @@ def _median(cells: Array, name: str) -> float:
     return quantile(cells[name], cells["weight"])
 
 
+@requirement
 def _persists(suspicion: Suspicion) -> bool:
     cells, step_s = suspicion.abnormal, suspicion.step_s
     if step_s == STEP_S:
@@ -106,6 +109,7 @@ def _lengths_s(suspicion: Suspicion) -> tuple[float, float]:
     return max(last_s - first_s, 1), max(first_s - baseline["start_s"].min(), 1)
 
 
+@requirement
 def _is_new_record(suspicion: Suspicion) -> bool:
     """Compare rates too, because sampling removes requests but not their log records."""
     baseline, lengths_s = suspicion.baseline, _lengths_s(suspicion)
@@ -121,6 +125,7 @@ def _is_new_record(suspicion: Suspicion) -> bool:
     )
 
 
+@requirement
 def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> bool:
     """Return whether the abnormal requests replace successful ones, unlike a crawler's.
 
@@ -158,6 +163,7 @@ def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> boo
     )
 
 
+@requirement
 def _is_noticeable(suspicion: Suspicion) -> bool:
     slow, usual = suspicion.abnormal, suspicion.baseline
     now_s, usual_s = (_median(each, "request_time_s") for each in (slow, usual))
@@ -181,6 +187,7 @@ def _is_noticeable(suspicion: Suspicion) -> bool:
     )
 
 
+@rule
 def _is_within_tail(suspicion: Suspicion) -> bool:
     """Return whether durations that depend on their input, like a model's, may be usual."""
     slow, usual = suspicion.abnormal, suspicion.baseline
@@ -199,6 +206,7 @@ def _is_within_tail(suspicion: Suspicion) -> bool:
     return not is_certain or _median(slow, "time_s") < 2 * high_s
 
 
+@rule
 def _is_concentrated(cells: Array, limit_s: float, step_s: int) -> bool:
     """Return whether the times above a limit are absent from many steps, unlike a tail.
 

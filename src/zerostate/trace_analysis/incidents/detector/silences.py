@@ -9,6 +9,7 @@ from itertools import groupby
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.gaps import (
     Gap,
     may_be_missed_run,
@@ -65,12 +66,19 @@ def _scan(
             each.is_open or last_s < each.progress.end_s - 1 for each in earlier
         ):
             continue
-        judge = missed_runs if track.series.operation else steady_gap
-        if gap := judge(cells[: at + 1], earlier, period.step_s):
+        if gap := _unusual_gap(track, cells[: at + 1], earlier, period.step_s):
             change = _change(track, gap, period.step_s)
             if period.since_s <= change.alarm_s and last_s + gap.wait_s < next_s:
                 found.append(followed(change))
     return found
+
+
+@rule
+def _unusual_gap(
+    track: Track, requests: Array, earlier: Sequence[Change], step_s: int
+) -> Gap | None:
+    judge = missed_runs if track.series.operation else steady_gap
+    return judge(requests, earlier, step_s)
 
 
 def _long_gaps(

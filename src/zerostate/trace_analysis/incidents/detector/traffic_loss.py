@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.period import Period
 from zerostate.trace_analysis.incidents.detector.progress import ended
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress
@@ -96,6 +97,7 @@ def _scan(
     return found
 
 
+@rule
 def _loss(
     track: Track, cells: Array, blocks: _Blocks, at: int, losses: Sequence[Change]
 ) -> Change | None:
@@ -156,6 +158,7 @@ def _loss(
     )
 
 
+@rule
 def _is_called(track: Track, before_s: float, period: Period) -> bool:
     """Return whether other services sent most of a service's requests before a time."""
     traffic, (environment, service) = period.traffic, track.series[:2]

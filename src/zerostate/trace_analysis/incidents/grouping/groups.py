@@ -7,6 +7,7 @@ from functools import cache, cached_property, partial
 from typing import Final
 
 from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.decisions import requirement, rule
 from zerostate.trace_analysis.incidents.grouping.harmless import excuse_of
 from zerostate.trace_analysis.incidents.impact import Loss, losses_of, stages_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -176,6 +177,7 @@ def _of_symptom(blame: Blame, symptom: Symptom) -> Blame:
     return blame._replace(symptom=symptom, proof=None if is_other else blame.proof)
 
 
+@rule
 def _are_two_faults(stages: Sequence[Blame]) -> bool:
     first, second = stages[0], stages[-1]
     if first.mechanism is Mechanism.DEPLOYMENT:
@@ -200,6 +202,7 @@ def _merge(timeline: Timeline, blames: Sequence[Blame]) -> list[Group]:
     return [group for own in groups.values() for group in own]
 
 
+@requirement
 def _is_same_fault(group: Group, symptom: Symptom, cuts_s: Sequence[float]) -> bool:
     """Return whether a peer's symptom is no new fault, which a lasting slowdown would hide."""
     has_recovered = any(group.start_s < each <= symptom.start_s for each in cuts_s)
@@ -209,6 +212,7 @@ def _is_same_fault(group: Group, symptom: Symptom, cuts_s: Sequence[float]) -> b
     return symptom.start_s <= group.start_s + ONSET_S or effects == {symptom.effect}
 
 
+@rule
 def _continues(group: Group, new: Blame) -> bool:
     symptom = new.symptom
     if new.mechanism is Mechanism.DEPLOYMENT and not group.has(Mechanism.DEPLOYMENT):
@@ -268,6 +272,7 @@ def _uncertainty_s(group: Group) -> float:
     return MIN_GAP_RATIO * min(gaps_s) if _is_silence(group) else 0
 
 
+@rule
 def _explains(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
@@ -304,6 +309,7 @@ def _explains(
     return is_possible and _is_consequence(timeline, cause, group, waiting)
 
 
+@rule
 def _explains_silence(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
@@ -333,6 +339,7 @@ def _connected(timeline: Timeline, names: set[str]) -> set[str]:
     return found
 
 
+@rule
 def _is_consequence(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
@@ -369,6 +376,7 @@ def _is_consequence(
     return delay_s <= (AFTERMATH_S if is_queueing or is_with_its_calls else ONSET_S)
 
 
+@rule
 def _is_too_small(cause: Group, group: Group) -> bool:
     """Return whether a slowdown is too slight to have made a service refuse its calls."""
     is_refused = any(
@@ -384,6 +392,7 @@ def _is_silence(group: Group) -> bool:
     return all(each.effect is Effect.SILENT for each in group.symptoms)
 
 
+@rule
 def _stopped_together(cause: Group, group: Group) -> bool:
     """Return whether two services fell silent at once; the busier one stands for both."""
     gaps_s = [
@@ -394,6 +403,7 @@ def _stopped_together(cause: Group, group: Group) -> bool:
     return gaps_s[0] < gaps_s[1] and abs(group.start_s - cause.start_s) <= slack_s
 
 
+@rule
 def _is_only_slow(group: Group) -> bool:
     """Return whether its requests get through: they are busy, or do not wait for long."""
     return not group.has(Mechanism.DEPLOYMENT) and all(
@@ -403,6 +413,7 @@ def _is_only_slow(group: Group) -> bool:
     )
 
 
+@rule
 def _spills_into(timeline: Timeline, cause: Group, group: Group) -> bool:
     """Return whether a busy service also lengthens the calls that it times, by less."""
     own = [

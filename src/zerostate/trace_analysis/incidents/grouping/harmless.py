@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
@@ -43,6 +44,7 @@ def excuse_of(
     return "warm_up" if _is_warm_up(timeline, own) else ""
 
 
+@rule
 def _are_bystanders(own: Sequence[Symptom]) -> bool:
     """Return whether delays were found only in a pool, and are too slight to matter alone."""
     loss = Loss(own)
@@ -59,6 +61,7 @@ def _are_few(symptoms: Sequence[Symptom]) -> bool:
     return sum(len(each.rows) for each in symptoms) < MIN_AFFECTED
 
 
+@rule
 def _are_strays(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> bool:
@@ -81,6 +84,7 @@ def _are_strays(
     return _are_few(own) and all(map(is_minor, own))
 
 
+@rule
 def _is_warm_up(timeline: Timeline, own: Sequence[Symptom]) -> bool:
     """Return whether only new processes were slow, mildly, and less so as they aged."""
     for each in own:

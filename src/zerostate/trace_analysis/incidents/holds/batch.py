@@ -5,6 +5,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.gaps import RECENT_STEPS
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import totals
@@ -40,6 +41,7 @@ _MAX_SIMILAR_RATIO: Final = 2
 """Two runs are similar if neither is more than this many times as long as the other."""
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change = situation.change
     cells = situation.surroundings.traffic.requests(change.track)

@@ -4,6 +4,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
@@ -21,6 +22,7 @@ _SLACK_S: Final = 600
 _MAX_LENGTH_S: Final = DAY_S / 2
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change, usual = situation.change, situation.baseline
     length_s = situation.now_s - change.start_s

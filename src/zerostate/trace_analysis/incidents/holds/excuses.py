@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.incident import Incident
@@ -29,6 +30,7 @@ _REASONS: Final = {
 """The results of `harmless.excuse_of`. The last is for changes without any symptom."""
 
 
+@rule
 def excused(
     changes: Mapping[str, Change],
     incidents: Iterable[Incident],
@@ -40,7 +42,7 @@ def excused(
     found = []
     for key, change in changes.items():
         if key not in reported:
-            rule = rules.get(key, "no_impact")
+            name = rules.get(key, "no_impact")
             until_s = change.progress.last_s + EXPLAINED_S
-            found.append((change, Hold(rule, _REASONS[rule](), until_s)))
+            found.append((change, Hold(name, _REASONS[name](), until_s)))
     return found

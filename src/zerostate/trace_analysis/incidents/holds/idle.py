@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import totals
 from zerostate.trace_analysis.incidents.holds.situation import PAST_STEP_S, Situation
@@ -27,6 +28,7 @@ _REASON: Final = define(
 _HOUR_S: Final = 3_600
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change, around = situation.change, situation.surroundings
     # The remaining requests of a partial loss show that the telemetry works.

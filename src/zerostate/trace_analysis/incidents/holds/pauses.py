@@ -4,6 +4,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.incidents.measure.summaries import last_starts_s
@@ -75,6 +76,7 @@ def habit_of(situation: Situation) -> Habit:
     return Habit(len(pauses_s), max(pauses_s), limit_s)
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     count, longest_s, limit_s = habit_of(situation)
     if not limit_s:

@@ -4,6 +4,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic, totals
 from zerostate.trace_analysis.incidents.holds.situation import Situation
@@ -25,6 +26,7 @@ _TRIAL_WAITS: Final = 4
 """A successor is observed for this many times the wait for the alarm."""
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change, around = situation.change, situation.surroundings
     start_s, step_s = change.start_s, change.step_s

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, MIN_BASELINE
@@ -23,6 +24,7 @@ _MAX_RATIO: Final = 3
 """The remaining shares of requests and of health checks agree within this factor."""
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change, around = situation.change, situation.surroundings
     usual, *later = around.rates(around.probes)
@@ -36,6 +38,7 @@ def judge(situation: Situation) -> Hold | None:
     )
 
 
+@rule
 def judge_job(situation: Situation) -> Hold | None:
     """Hold the gap after a stray run, which ended a gap that was no outage."""
     change, earlier = situation.change, situation.earlier[-1:]

@@ -6,6 +6,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import totals
 from zerostate.trace_analysis.incidents.holds.pauses import MIN_NIGHT_S, habit_of
@@ -38,6 +39,7 @@ _STRAY_SHARE: Final = 0.05
 """Up to this share of the usual requests does not end a silence."""
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     if situation.has_lost_probes:
         return None
@@ -84,6 +86,7 @@ def _comparable_days(situation: Situation, slack_s: float) -> dict[int, float]:
     return {days: each for days, each in found.items() if each is not None}
 
 
+@rule
 def judge_day_off(situation: Situation) -> Hold | None:
     """Delay the notification by a working day, if a service is used in sessions and runs."""
     if not (habit_of(situation).pauses and situation.is_alive):

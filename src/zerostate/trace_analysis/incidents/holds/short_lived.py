@@ -4,6 +4,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import (
     PAST_S,
@@ -24,6 +25,7 @@ _ESTABLISHED_S: Final = 2 * 3_600
 """A program that has run for this long in the last days is a service, which may have crashed."""
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change = situation.change
     if change.step_s > STEP_S or change.track.series.operation or situation.is_relapse:

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
 from zerostate.trace_analysis.incidents.holds.situation import Situation
@@ -18,6 +19,7 @@ _REASON: Final = define(
 )
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change, around = situation.change, situation.surroundings
     if change.track.series.operation:

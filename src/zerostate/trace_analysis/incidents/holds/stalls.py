@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.thresholds import (
@@ -41,6 +42,7 @@ _MAX_SMALL_S: Final = 60
 """A stall of at most this many requests may last this long, even if it is the first."""
 
 
+@rule
 def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     """Judge an incident, given the earlier ones of its environment."""
     if not _is_mild(incident):
@@ -65,6 +67,7 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     return Hold(_RULE, reason, until_s, is_listed=True)
 
 
+@rule
 def _scattered(incident: Incident) -> Hold | None:
     """Hold a few slow requests that were only slightly late, or were among many healthy ones."""
     affected, total = incident.requests[0], sum(e.total for e in incident.operations)

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -15,6 +16,7 @@ _REASON: Final = define(
 )
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change, around = situation.change, situation.surroundings
     if not around.calls:

@@ -5,6 +5,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -30,6 +31,7 @@ _TIMEOUT_RATIO: Final = 1.5
 _MAX_STREAM_S: Final = 1_800
 
 
+@rule
 def judge(situation: Situation) -> Hold | None:
     change, usual = situation.change, situation.baseline
     times_s, weights = usual["time_s"], usual["weight"]

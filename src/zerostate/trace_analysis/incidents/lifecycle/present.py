@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -91,12 +92,14 @@ def _is_substantial(episode: Episode) -> bool:
     return episode.requests >= (MIN_AFFECTED if episode.error else MIN_BASELINE)
 
 
+@rule
 def _is_separate(silence: Change, episode: Episode) -> bool:
     """Return whether a service fell silent during a minor fault of its own."""
     is_own = silence.track.series.server == episode.subsystem
     return is_own and not episode.may_lead_to_silence(silence.start_s)
 
 
+@rule
 def _outlasts(
     change: Change,
     episode: Episode,

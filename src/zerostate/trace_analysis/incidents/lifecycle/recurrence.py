@@ -7,6 +7,7 @@ from typing import Final
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents import thresholds
 from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Episode
 from zerostate.trace_analysis.incidents.incident import IDLE_GAPS, Incident, is_similar
@@ -58,6 +59,7 @@ def assemble(
     return sorted(found, key=lambda each: (each.start_s, each.id))
 
 
+@rule
 def _continues(last: Episode, end_s: float, later: Incident) -> bool:
     """Return whether a single episode continues a fault, given its last episode and its end."""
     episode, pause_s = later.main, later.start_s - end_s
@@ -81,6 +83,7 @@ def _has_subject_of(episode: Episode, other: Episode) -> bool:
     return str(episode.subject) == str(other.subject)
 
 
+@rule
 def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
     if episode.effect is not last.effect:
@@ -114,6 +117,7 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     return is_alike and is_same_signal and (bool(shared) or episode.track == last.track)
 
 
+@rule
 def _have_other_reasons(one: Episode, other: Episode) -> bool:
     """Return whether two episodes are both explained, and no reason applies to both."""
     keys, other_keys = (
@@ -127,6 +131,7 @@ def _have_other_reasons(one: Episode, other: Episode) -> bool:
     return bool(keys and other_keys) and keys.isdisjoint(other_keys)
 
 
+@rule
 def _follows_rollback(release: Episode, episode: Episode) -> bool:
     """Return whether the version that an episode blames served none of a later one's requests."""
     # The process with the most affected requests comes first.

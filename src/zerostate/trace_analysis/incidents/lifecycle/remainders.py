@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, History, Status
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -151,6 +152,7 @@ def unexplained(
         yield from _remainders(change, sorted(periods_s), history)
 
 
+@rule
 def _remainders(
     change: Change, covers: Sequence[tuple[float, float]], history: History
 ) -> Iterator[Change]:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple, final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Status, track_hash
 from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.incident import Incident, Severity, short_hash
@@ -180,7 +181,7 @@ class Round:
         return owners
 
     def _merge(self, merged: Record, survivor: Record) -> None:
-        self.records[merged.id] = self._with(merged, Kind.MERGED, survivor.id)
+        self.records[merged.id] = self._transition(merged, Kind.MERGED, survivor.id)
         aliases = (*survivor.aliases, merged.id, *merged.aliases)
         self.records[survivor.id] = replace(survivor, aliases=aliases[-_MAX_ALIASES:])
 
@@ -218,13 +219,13 @@ class Round:
             if incident.hold or not self._has_waited(record):
                 return record
             at_s = incident.episodes[0].alarm_s if is_past and not record.state else 0
-            record = self._with(record, Kind.OPENED, record.origin, at_s)
+            record = self._transition(record, Kind.OPENED, record.origin, at_s)
             record = replace(
                 record, reported=incident.severity, topics=(incident.topic,), origin=""
             )
         if is_over and self._is_current:
             at_s = incident.end_s if is_past else 0
-            return self._with(record, Kind.CLOSED, status.value, at_s)
+            return self._transition(record, Kind.CLOSED, status.value, at_s)
         if status is not Status.ONGOING:
             return self._awaiting(record, None)
         return self._updated(record, incident)
@@ -247,7 +248,7 @@ class Round:
         if not (kind and self._has_waited(record)):
             return record
         return replace(
-            self._with(record, kind),
+            self._transition(record, kind),
             reported=reported.at_least(now),
             topics=tuple(dict.fromkeys([*record.topics, incident.topic])),
         )
@@ -273,7 +274,7 @@ class Round:
             record = replace(record, last_seen=main)
         record = self._awaiting(record, Kind.WITHDRAWN)
         is_due = self._is_current and (not record.is_open or self._has_waited(record))
-        return self._with(record, Kind.WITHDRAWN) if is_due else record
+        return self._transition(record, Kind.WITHDRAWN) if is_due else record
 
     def _awaiting(self, record: Record, kind: Kind | None) -> Record:
         if kind is record.due:
@@ -283,7 +284,8 @@ class Round:
     def _has_waited(self, record: Record) -> bool:
         return bool(record.due and self._now_s - record.due_s >= _WAITS_S[record.due])
 
-    def _with(
+    @rule
+    def _transition(
         self, record: Record, kind: Kind, detail: str = "", at_s: float = 0
     ) -> Record:
         self._sequence += 1
@@ -306,6 +308,7 @@ def _unused(key: str, used: Container[str]) -> str:
     return key
 
 
+@rule
 def _worsening(reported: Severity, now: Severity) -> Kind | None:
     is_outage = now.failed_share >= max(CERTAIN_SHARE, 2 * reported.failed_share)
     if now.is_failing and (is_outage or not reported.is_failing):

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import TIME
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
@@ -114,6 +115,7 @@ def recoveries_s(timeline: Timeline, peer: str) -> list[float]:
     return sorted(before_faults_s)[1:]
 
 
+@rule
 def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     """Return whether a symptom of the network results from ordinary work."""
     peer, start_s = symptom.series.server, symptom.start_s
@@ -135,6 +137,7 @@ def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     return bool(has_left or is_checked or not len(last_failures(timeline, symptom)))
 
 
+@rule
 def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
     if _is_chain(timeline, symptom.series.server):
         return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
@@ -146,6 +149,7 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
     return is_general or _is_under_load(timeline, symptom)
 
 
+@rule
 def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
     start_s, last_s = symptom.start_s, symptom.last_s
     periods_s = (start_s, last_s), (start_s - BASELINE_S, start_s)
@@ -270,6 +274,7 @@ def _hops(timeline: Timeline, peer: str) -> list[str]:
     return sorted({e.service for e in calls}) + sorted({e.relay for e in calls} - {""})
 
 
+@rule
 def _has_failed(timeline: Timeline, hop: str, symptom: Symptom) -> bool:
     """Return whether the link of a hop failed for about as long as a symptom lasted."""
     period_s = symptom.start_s - ONSET_S, symptom.end_s + ONSET_S

@@ -17,6 +17,7 @@ from zerostate.trace_analysis.incidents.contrast import (
     confinement,
     typical_values,
 )
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.spans import (
@@ -152,6 +153,7 @@ class Candidate(NamedTuple):
         return [of_service(self.origin), flag, f"({results})"]
 
 
+@rule
 def shared_value(case: Case) -> Iterator[Reason]:
     """Yield the value that best separates the affected requests from the others."""
     sample, tested = case.sample, list(candidates(case, case.sample))

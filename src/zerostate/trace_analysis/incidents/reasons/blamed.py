@@ -7,6 +7,7 @@ import numpy as np
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
@@ -14,6 +15,7 @@ from zerostate.trace_analysis.incidents.reasons.case import Case, literal
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
 
+@rule
 def blamed_value(case: Case) -> Iterator[Reason]:
     _, server, mechanism, values, proof = case.blame
     if mechanism is Mechanism.CACHE_MISSES and proof:

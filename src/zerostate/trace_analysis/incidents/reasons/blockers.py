@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.reasons.case import Case, of_service
@@ -21,6 +22,7 @@ _RELEASE_S: Final = 0.5
 """The waiting calls end within this time of the one that held them up."""
 
 
+@rule
 def blocking_call(case: Case) -> Iterator[Reason]:
     series, timeline = case.main.series, case.timeline
     if (series.signal, case.main.effect) != (Signal.CALL, Effect.SLOW):

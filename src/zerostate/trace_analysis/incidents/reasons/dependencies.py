@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.reasons.case import Case
@@ -14,6 +15,7 @@ from zerostate.trace_analysis.incidents.wording.facts import fact
 _WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
 
 
+@rule
 def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
     """Yield the only dependency that the exception or the log record of failures names."""
     own = case.main.series

@@ -11,6 +11,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     normalise_message,
     root_cause,
 )
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
 from zerostate.trace_analysis.incidents.symptoms import label_of
@@ -42,6 +43,7 @@ def is_response(error: str) -> bool:
     return bool(re.match(conventions.RESPONSE_EXCEPTIONS, error))
 
 
+@rule
 def root_exception(case: Case) -> Iterator[Reason]:
     if case.is_failure:
         found = filter(None, (_of_spans(case), _of_logs(case)))

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
@@ -22,6 +23,7 @@ from zerostate.trace_analysis.profiles import (
 _MAX_SOURCE_CHARS: Final = 60
 
 
+@rule
 def slower_line(case: Case) -> Iterator[Reason]:
     main = case.main
     if main.effect is not Effect.SLOW or main.series.signal not in (

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     normalise_message,
 )
 from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, Query, Reason
 from zerostate.trace_analysis.incidents.reasons.case import Case, LogChange
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
@@ -51,6 +52,7 @@ def is_new_action(change: LogChange) -> bool:
     )
 
 
+@rule
 def operator_action(case: Case) -> Iterator[Reason]:
     """Yield a reload or the like that was not logged before, and with which the fault began."""
     start_s = case.periods.during_s[0]
@@ -107,6 +109,7 @@ def logged_exception(
             )
 
 
+@rule
 def new_message(case: Case) -> Iterator[Reason]:
     """Yield the new record that the affected requests write, or else a new warning."""
     affected = np.concatenate([each.rows["trace_low"] for each in case.symptoms])

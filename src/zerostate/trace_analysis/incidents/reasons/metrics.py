@@ -7,6 +7,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.blame import Mechanism, saturations
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import median
@@ -22,6 +23,7 @@ _MAX_STEPS: Final = 1_000
 """The steps of a chart, with a margin to the limit of its route."""
 
 
+@rule
 def saturated_resources(case: Case) -> Iterator[Reason]:
     server, timeline = case.blame.server, case.timeline
     instance = ""

@@ -7,6 +7,7 @@ from typing import Final
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.contrast import MIN_CONFINEMENT_EVIDENCE
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import MAX_TEXT_CHARS, Array
@@ -25,6 +26,7 @@ _WORDS: Final = re.compile(
 """Any other segment of a path may be an id or a token."""
 
 
+@rule
 def unfinished_path(case: Case) -> Iterator[Reason]:
     rows, series = case.sample.affected, case.main.series
     if series.signal not in (Signal.TRANSIT, Signal.OWN):

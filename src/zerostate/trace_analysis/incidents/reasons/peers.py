@@ -3,12 +3,14 @@
 from collections.abc import Iterator
 
 from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.network.descriptions import failure_behind
 from zerostate.trace_analysis.incidents.reasons.case import Case, literal
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
 
+@rule
 def recorded_fault(case: Case) -> Iterator[Reason]:
     if failure := failure_behind(case.timeline, case.blame.server, case.symptoms):
         key = conventions.NETWORK_KEYS["code"]

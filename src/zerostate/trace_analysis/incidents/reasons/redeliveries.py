@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
 from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
@@ -17,6 +18,7 @@ _MIN_DELIVERIES: Final = 5
 _KEYS: Final = (*conventions.PARTITION, *conventions.OFFSET, *conventions.MESSAGE_ID)
 
 
+@rule
 def poison_message(case: Case) -> Iterator[Reason]:
     if not case.is_failure:
         return

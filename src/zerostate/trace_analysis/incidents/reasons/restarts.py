@@ -7,6 +7,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
@@ -23,6 +24,7 @@ _MIN_RESTARTS: Final = 2
 """One restart is how any outage ends."""
 
 
+@rule
 def crash_loop(case: Case) -> Iterator[Reason]:
     timeline, (start_s, end_s) = case.timeline, case.periods.during_s
     rows = timeline.served(

@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, of_service
@@ -16,6 +17,7 @@ from zerostate.trace_analysis.incidents.wording.facts import fact
 _MIN_RATIO: Final = 2
 
 
+@rule
 def retry_storm(case: Case) -> Iterator[Reason]:
     # Retries of calls that are refused at once put no load on their callee.
     if not any(each.effect is Effect.SLOW for each in case.symptoms):

@@ -5,6 +5,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.impact import MAX_SPARED, new_demand
 from zerostate.trace_analysis.incidents.measure.spans import Array
@@ -21,6 +22,7 @@ _MIN_EXPLAINED_SHARE: Final = 0.7
 _MAX_USUAL_SHARE: Final = 0.3
 
 
+@rule
 def surge(case: Case) -> Iterator[Reason]:
     requests, is_read = case.load.requests, case.is_read(case.load)
     is_now, is_before = requests.is_affected & is_read, requests.is_earlier & is_read
@@ -66,6 +68,7 @@ def surge(case: Case) -> Iterator[Reason]:
         )
 
 
+@rule
 def expensive_route(case: Case) -> Iterator[Reason]:
     timeline, service = case.timeline, case.service
     if not (demand := new_demand(timeline, service, *case.periods.during_s)):
@@ -87,6 +90,7 @@ def expensive_route(case: Case) -> Iterator[Reason]:
     )
 
 
+@rule
 def expensive_client(case: Case) -> Iterator[Reason]:
     """Yield a new value whose requests took most of the time, although they may be few."""
     requests, found = case.longest.requests, []

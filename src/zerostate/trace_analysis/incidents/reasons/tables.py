@@ -10,6 +10,7 @@ import numpy as np
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.contrast import MAX_VALUES
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -28,6 +29,7 @@ _MIN_RISE_RATIO: Final = 2
 """If all queries slow down alike, the busiest table merely keeps its share."""
 
 
+@rule
 def slow_table(case: Case) -> Iterator[Reason]:
     timeline, series = case.timeline, case.main.series
     if series.signal is not Signal.CALL or case.is_failure:

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.incidents.blame import (
     periods_of,
     saturations,
 )
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss, new_demand
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import TIME
@@ -48,6 +49,7 @@ def _has_slow_calls(loss: Loss) -> bool:
     return is_outgoing and loss.effect is Effect.SLOW
 
 
+@rule
 def lack_of_descriptors(scene: Scene, loss: Loss) -> Blame | None:
     """Calls failed before they left the caller, which could open no socket."""
     symptom = loss.core.main
@@ -60,6 +62,7 @@ def lack_of_descriptors(scene: Scene, loss: Loss) -> Blame | None:
     return _caller(loss, None) if is_unanswered and has_error else None
 
 
+@rule
 def starvation(scene: Scene, loss: Loss) -> Blame | None:
     """A service was slow itself while one route kept it busy."""
     service, core = loss.series.service, loss.core
@@ -70,6 +73,7 @@ def starvation(scene: Scene, loss: Loss) -> Blame | None:
     return _caller(loss, Mechanism.MORE_LOAD) if demand else None
 
 
+@rule
 def saturation(scene: Scene, loss: Loss) -> Blame | None:
     """The caller lacked CPU time, so it read its responses late."""
     if not _has_slow_calls(loss):
@@ -84,6 +88,7 @@ def saturation(scene: Scene, loss: Loss) -> Blame | None:
     return None
 
 
+@rule
 def network_delay(scene: Scene, loss: Loss) -> Blame | None:
     """The caller's packets are late in both directions."""
     is_delayed = _has_slow_calls(loss) and _is_caller_delayed(
@@ -92,6 +97,7 @@ def network_delay(scene: Scene, loss: Loss) -> Blame | None:
     return _caller(loss, Mechanism.DELAYED_CALLER) if is_delayed else None
 
 
+@rule
 def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
     """Requests wait for connections, although the queries are as usual."""
     has_slow_queries = any(
@@ -104,6 +110,7 @@ def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
     return _caller(loss, Mechanism.POOL) if is_exhausted else None
 
 
+@rule
 def more_calls(_: Scene, loss: Loss) -> Blame | None:
     """Each request makes more calls, which are not retries."""
     rows, baseline = loss.core.main.rows, loss.core.main.baseline
@@ -112,6 +119,7 @@ def more_calls(_: Scene, loss: Loss) -> Blame | None:
     return None if are_retries(rows, baseline) else _caller(loss, Mechanism.MORE_CALLS)
 
 
+@rule
 def stall(scene: Scene, loss: Loss) -> Blame | None:
     """Most callees of a service became slow concurrently."""
     comparable = [

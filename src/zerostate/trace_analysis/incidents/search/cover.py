@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -37,7 +38,7 @@ def search(
             and not _is_side_effect(each.core, loss.core)
         ]
         covered = partial(_covered_impact, {each: suspects[each] for each in others})
-        cause = max(suspects[loss], key=covered)
+        cause = _choose(loss, {each: covered(each) for each in suspects[loss]})
         # In the remainder, this loss supports no other cause.
         suspects[loss] = {cause: suspects[loss][cause]}
         leader = next(each for each in others if cause in suspects[each])
@@ -47,6 +48,13 @@ def search(
     return blames
 
 
+@rule
+def _choose(_loss: Loss, covered_impacts: dict[_Cause, float]) -> _Cause:
+    """Return the first of the causes that cover most. The loss identifies the decision."""
+    return max(covered_impacts, key=covered_impacts.__getitem__)
+
+
+@rule
 def _is_side_effect(loss: Loss, other: Loss) -> bool:
     """Return whether both the requests and each of their calls lost far less than in another."""
     delay_s, other_s = (

@@ -9,6 +9,7 @@ import numpy as np
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
 from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import CALLS
@@ -38,12 +39,14 @@ _MIN_LOOKUP_SHARE: Final = 0.9
 _MIN_MISS_RISE: Final = 0.3
 
 
+@rule
 def slow_relay(scene: Scene, loss: Loss) -> Blame | None:
     symptom = loss.core.main
     is_slow = _is_relay_slow(symptom, scene.symptoms_beside(loss))
     return Blame(symptom, symptom.series.relay) if is_slow else None
 
 
+@rule
 def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
     """The names of several hosts cannot be resolved. A single name may just be wrong."""
 
@@ -58,6 +61,7 @@ def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
     return Blame(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
 
 
+@rule
 def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
     """Requests that read a cache now query a database as well, which they seldom did."""
     calls = [

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.incidents.blame import (
     saturations,
 )
 from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import TIME
@@ -46,11 +47,13 @@ class _Place(NamedTuple):
     losses: list[Loss]
 
 
+@rule
 def place_of_callee(scene: Scene, loss: Loss) -> Blame | None:
     is_traced = loss.series.signal is Signal.TRANSIT
     return _place_of(scene.timeline, loss.core, "callee") if is_traced else None
 
 
+@rule
 def place_of_caller(scene: Scene, loss: Loss) -> Blame | None:
     return _place_of(scene.timeline, loss.core, "origin")
 
@@ -68,6 +71,7 @@ def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:
     return min(found, key=lambda each: len(each.values), default=None)
 
 
+@rule
 def shared_places(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
     """Several services suffer on the same hosts, or in one zone."""
     timeline = scene.timeline

@@ -7,6 +7,7 @@ import numpy as np
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import MAX_SPARED, Loss
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.search.origins import confined
@@ -22,6 +23,7 @@ _IMMEDIATE_S: Final = 3
 """Two events within this time are hardly a coincidence."""
 
 
+@rule
 def release(scene: Scene, loss: Loss) -> Blame | None:
     """The loss is confined to a new version, and is no side effect of a larger one."""
     core, service = loss.core, loss.series.service

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from zerostate.trace_analysis.incidents.blame import Blame
+from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.network import faults
@@ -39,6 +40,7 @@ def _has_no_calls(loss: Loss) -> bool:
     return loss.series.signal is Signal.QUEUE or loss.effect is Effect.SILENT
 
 
+@rule
 def _peers(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
     for loss in scene.losses:
         if faults.is_of_network(scene.timeline, symptom := loss.core.main):

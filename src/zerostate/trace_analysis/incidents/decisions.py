@@ -1,0 +1,61 @@
+"""The declaration of rules, whose decisions are logged at debug level."""
+
+import logging
+from collections.abc import Callable, Iterator, Mapping
+from functools import wraps
+from inspect import signature
+from typing import Final, NamedTuple, ParamSpec, TypeVar, cast
+
+LOGGER: Final = logging.getLogger("zerostate.decisions")
+
+RULES: Final[set[str]] = set()
+"""The names of all declared rules: their module and their function."""
+
+_Parameters = ParamSpec("_Parameters")
+_Result = TypeVar("_Result")
+
+
+class Consultation(NamedTuple):
+    """One call of a rule. `decision_log.describe` turns it into text."""
+
+    rule: str
+    arguments: Mapping[str, object]
+    result: object
+    applies: bool
+
+
+def rule(function: Callable[_Parameters, _Result]) -> Callable[_Parameters, _Result]:
+    """Declare a rule that decides something if its result is true, or it yields anything."""
+    return _logged(function, decisive=True)
+
+
+def requirement(
+    function: Callable[_Parameters, _Result],
+) -> Callable[_Parameters, _Result]:
+    """Declare a rule that decides something if its result is false, by rejecting a candidate."""
+    return _logged(function, decisive=False)
+
+
+def _logged(
+    function: Callable[_Parameters, _Result], *, decisive: bool
+) -> Callable[_Parameters, _Result]:
+    module = function.__module__.rpartition(".incidents.")[2]
+    name = f"{module}.{function.__name__.lstrip('_')}"
+    RULES.add(name)
+
+    @wraps(function)
+    def logged(*args: _Parameters.args, **kwargs: _Parameters.kwargs) -> _Result:
+        result = function(*args, **kwargs)
+        if not LOGGER.isEnabledFor(logging.DEBUG):
+            return result
+        outcome: object = result
+        if isinstance(result, Iterator):
+            items = list(result)
+            outcome = items
+            result = cast("_Result", iter(items))
+        arguments = signature(function).bind(*args, **kwargs).arguments
+        consultation = Consultation(name, arguments, outcome, bool(outcome) is decisive)
+        LOGGER.debug(name, extra={"consultation": consultation})
+        return result
+
+    return logged

@@ -1,0 +1,77 @@
+"""Tests of the log from which a conclusion can be retraced."""
+
+import logging
+
+import pytest
+
+from kit.stack.incidents import body_of
+from kit.stack.recording import Recording
+from zerostate.trace_analysis.incidents.decisions import LOGGER, RULES
+from zerostate.trace_analysis.incidents.holds import rules as holds
+from zerostate.trace_analysis.incidents.reasons.sources import SOURCES
+
+
+def _evaluate():
+    """Return the incidents of a database outage, a brief stall and a renamed service."""
+    spans = Recording()
+    for at in range(900):
+        error = "no access for ann@example.com" if 300 <= at < 360 else None
+        spans.query("web GET /cart", at, error=error, facts={"db.system": "mysql"})
+        spans.add("old GET /item" if at < 500 else "new GET /item", at)
+        spans.add("blog GET /", at)
+    spans.serve("blog GET /", [700 + n / 100 for n in range(50)], 0.5)
+    return body_of(spans.batch(), now_s=900)
+
+
+@pytest.fixture
+def decisions(caplog):
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        _evaluate()
+    return [record.decision for record in caplog.records]
+
+
+def _deciding(decisions, rule):
+    return next(each for each in decisions if each.rule == rule and each.applies)
+
+
+def test_log_leads_from_the_alarm_to_the_cause(decisions):
+    alarm = _deciding(decisions, "detector.materiality.is_material")
+    cause = _deciding(decisions, "search.cover.choose")
+
+    assert "web | GET /cart" in alarm.subject
+    assert "baseline=" in alarm.inputs["suspicion"]
+    assert "abnormal=60 " in cause.inputs["loss"]
+    assert cause.verdict == "[mysql]"
+
+
+def test_log_has_rejected_alarms_and_holds(decisions):
+    rejected = _deciding(decisions, "detector.materiality.persists")
+    held = _deciding(decisions, "holds.renamed.judge")
+
+    assert (rejected.subject.split()[0], rejected.verdict) == ("blog", "no")
+    assert (held.subject.split()[0], held.verdict.split()[0]) == ("old", "renamed")
+
+
+def test_rule_that_finds_nothing_is_logged_without_deciding(decisions):
+    own = [each for each in decisions if each.rule == "reasons.restarts.crash_loop"]
+
+    assert {(each.verdict, each.applies) for each in own} == {("nothing", False)}
+    assert {each.rule for each in decisions} < RULES
+
+
+def test_logging_changes_no_result_and_quotes_no_message(caplog):
+    expected = _evaluate()
+    assert not caplog.records
+
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        assert _evaluate() == expected
+
+    assert "ann@example.com" in str(expected)
+    assert "rule search.cover.choose decides: [mysql] <- loss: web" in caplog.text
+    assert "ann@example.com" not in caplog.text
+
+
+def test_every_hold_and_source_of_evidence_is_a_declared_rule():
+    functions = [*(judge for judge, _ in holds.RULES), *SOURCES]
+
+    assert [each for each in functions if not hasattr(each, "__wrapped__")] == []
