@@ -10,4 +10,4 @@ def test_js_peer_lists_exactly_the_registered_types() -> None:
     source = (FOLDER / "wire.mjs").read_text()
     (listed,) = re.findall(r"TYPES = new Set\(\[(.*?)\]\)", source, flags=re.DOTALL)
 
-    assert sorted(re.findall(r"'([^']*)'", listed)) == sorted(REGISTERED_TYPES)
+    assert sorted(re.findall(r'"([^"]*)"', listed)) == sorted(REGISTERED_TYPES)

@@ -3,10 +3,31 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { describeAccess, diskSize, dropReason, exporterSummaries, formatRetention, losses } from "./static/about/labels.js";
-import { alertRange, condition, ownLabels, sortByUrgency, stateAge, valueFormat } from "./static/alerts/labels.js";
+import {
+  describeAccess,
+  diskSize,
+  dropReason,
+  exporterSummaries,
+  formatRetention,
+  losses,
+} from "./static/about/labels.js";
+import {
+  alertRange,
+  condition,
+  ownLabels,
+  sortByUrgency,
+  stateAge,
+  valueFormat,
+} from "./static/alerts/labels.js";
 
-const RULE = { expr: "{ } | rate() > 5", comparison: ">", threshold: 5, forSeconds: 0, rangeSeconds: 300, labels: {} };
+const RULE = {
+  expr: "{ } | rate() > 5",
+  comparison: ">",
+  threshold: 5,
+  forSeconds: 0,
+  rangeSeconds: 300,
+  labels: {},
+};
 
 test("valueFormat infers the unit from the rule expression", () => {
   const slow = { ...RULE, expr: "{ } | quantile_over_time(duration, .95) by (name) > 0.4" };
@@ -22,7 +43,12 @@ test("condition formats the operator, threshold and pending period", () => {
 });
 
 test("sortByUrgency ranks evaluation errors just below firing rules", () => {
-  const rules = [{ state: "inactive" }, { state: "inactive", lastError: "x" }, { state: "pending" }, { state: "firing" }];
+  const rules = [
+    { state: "inactive" },
+    { state: "inactive", lastError: "x" },
+    { state: "pending" },
+    { state: "firing" },
+  ];
   assert.deepEqual(sortByUrgency(rules), [rules[3], rules[1], rules[2], rules[0]]);
 });
 
@@ -31,7 +57,11 @@ test("ownLabels drops static labels and alertRange covers the evaluation window"
   const labels = { alertname: "A", severity: "page", "resource.service.name": "shop" };
   assert.deepEqual(ownLabels(rule, labels), [["service.name", "shop"]]);
   const alert = { state: "resolved", since: "1970-01-01T01:00:00Z" };
-  assert.deepEqual(alertRange(rule, alert, 0), { startMs: 3_240_000, endMs: 3_600_000, lookback: "" });
+  assert.deepEqual(alertRange(rule, alert, 0), {
+    startMs: 3_240_000,
+    endMs: 3_600_000,
+    lookback: "",
+  });
   assert.equal(alertRange(rule, { ...alert, state: "firing" }, 9e6).endMs, 9e6);
 });
 
@@ -43,14 +73,25 @@ test("losses gives a reason and advice, including for unknown reasons", () => {
     unstoredItems: { logs: 7 },
     store: { damagedSegments: 0, corruptRegions: 0 },
   };
-  assert.deepEqual(losses(ledger).map(({ count, what }) => [count, what]), [[2, "span"], [5, "span"], [1, "request"], [7, "log record"]]);
+  assert.deepEqual(
+    losses(ledger).map(({ count, what }) => [count, what]),
+    [
+      [2, "span"],
+      [5, "span"],
+      [1, "request"],
+      [7, "log record"],
+    ],
+  );
   assert.equal(losses(ledger)[1].why, "sampled out by filter/noise");
   assert.equal(losses(ledger)[2].why, "some day");
   assert.match(losses(ledger)[3].advice, /OTEL_LOGS_EXPORTER=none/);
 });
 
 test("dropReason names the component and the reason", () => {
-  assert.equal(dropReason({ component: "tail_sampling", reason: "sampled_out" }), "sampled out by tail_sampling");
+  assert.equal(
+    dropReason({ component: "tail_sampling", reason: "sampled_out" }),
+    "sampled out by tail_sampling",
+  );
   assert.equal(dropReason({ component: "otlp", reason: "queue_full" }), "queue full (otlp)");
 });
 
@@ -66,11 +107,21 @@ test("exporterSummaries is empty when the local store is the only exporter", () 
 
 test("diskSize and formatRetention use the units of the CLI flags", () => {
   assert.deepEqual([0, 999, 2e10, 1.5e6].map(diskSize), ["0 B", "999 B", "20 GB", "1.5 MB"]);
-  assert.deepEqual([604_800, 43_200, 5400].map(formatRetention), ["7 days", "12 hours", "90 minutes"]);
+  assert.deepEqual([604_800, 43_200, 5400].map(formatRetention), [
+    "7 days",
+    "12 hours",
+    "90 minutes",
+  ]);
 });
 
 test("describeAccess reports exposure, authentication and TLS", () => {
-  const port = { purpose: "page", number: 16686, exposed: true, encrypted: true, protection: "token" };
+  const port = {
+    purpose: "page",
+    number: 16686,
+    exposed: true,
+    encrypted: true,
+    protection: "token",
+  };
   assert.equal(describeAccess(port), "Remote access, token authentication, TLS (port 16686)");
   assert.equal(
     describeAccess({ ...port, exposed: false, encrypted: false, protection: "none" }),

@@ -19,5 +19,8 @@ test("only names are rewritten, and their tooltip is the recorded form", (contex
   const route = "^books/(?P<pk>[0-9]+)/$";
 
   assert.equal(untrustedText(route).text, route);
-  assert.deepEqual({ ...untrustedName(route, "main") }, { class: "main", title: route, text: "/books/{pk}/" });
+  assert.deepEqual(
+    { ...untrustedName(route, "main") },
+    { class: "main", title: route, text: "/books/{pk}/" },
+  );
 });

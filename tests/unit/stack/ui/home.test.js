@@ -5,16 +5,41 @@ import test from "node:test";
 
 import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
-import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./static/home/commands.js";
-import { byUrgency, excludeFrequentQuery, groupByRoot, stoppedServices, totalOf, verdictOf } from "./static/home/model.js";
-import { bandsOf, isSymptom, markdownOf, periodText, severityOf, signalOf } from "./static/incidents/model.js";
+import {
+  commands,
+  doctorCommand,
+  externalGrpcEndpoint,
+  externalUrl,
+} from "./static/home/commands.js";
+import {
+  byUrgency,
+  excludeFrequentQuery,
+  groupByRoot,
+  stoppedServices,
+  totalOf,
+  verdictOf,
+} from "./static/home/model.js";
+import {
+  bandsOf,
+  isSymptom,
+  markdownOf,
+  periodText,
+  severityOf,
+  signalOf,
+} from "./static/incidents/model.js";
 
 function summary(traceId, rootServiceName, rootOperationName) {
   return { traceId, rootServiceName, rootOperationName };
 }
 
 test("rate uses two significant digits and a suitable unit", () => {
-  const expected = [[1234.5, "1,235/s"], [12.34, "12/s"], [0.0534, "3.2/min"], [0.0005, "1.8/h"], [0, "0/h"]];
+  const expected = [
+    [1234.5, "1,235/s"],
+    [12.34, "12/s"],
+    [0.0534, "3.2/min"],
+    [0.0005, "1.8/h"],
+    [0, "0/h"],
+  ];
   for (const [perSecond, text] of expected) assert.equal(rate(perSecond), text);
 });
 
@@ -39,12 +64,23 @@ test("verdictOf is green only with current, healthy traffic that can be judged",
 });
 
 test("verdictOf claims nothing unless the state is current, and always has the notice", () => {
-  for (const state of ["too_little_data", "no_data", "lagging", "failed", "unheard_of", "current"]) {
+  for (const state of [
+    "too_little_data",
+    "no_data",
+    "lagging",
+    "failed",
+    "unheard_of",
+    "current",
+  ]) {
     for (const current of [busy(0), busy(40), [], null]) {
       for (const incidents of [[], [{ status: "recovered" }], [{ status: "ongoing" }]]) {
-        const { tone, title, notice } = verdictOf({ incidents, state, enoughData: true, notice: "Why." }, current);
+        const { tone, title, notice } = verdictOf(
+          { incidents, state, enoughData: true, notice: "Why." },
+          current,
+        );
         assert.equal(notice, "Why.");
-        if (state !== "current") assert.doesNotMatch(`${tone} ${title}`, /good|(no|0) (ongoing )?incidents/i);
+        if (state !== "current")
+          assert.doesNotMatch(`${tone} ${title}`, /good|(no|0) (ongoing )?incidents/i);
       }
     }
   }
@@ -64,17 +100,33 @@ test("verdictOf is not green while a hold is active, and counts it", () => {
 });
 
 test("verdictOf is not green if a part of the evaluation failed", () => {
-  const { tone, title, notice } = verdictOf({ ...found(), complete: false, notice: "Why." }, busy(0));
+  const { tone, title, notice } = verdictOf(
+    { ...found(), complete: false, notice: "Why." },
+    busy(0),
+  );
   assert.deepEqual([tone, title, notice], ["warn", "Incidents may be missing", "Why."]);
 });
 
 test("stoppedServices omits a service that still receives some requests", () => {
-  const loss = { status: "ongoing", effect: "silent", symptom: "traffic_loss", causes: [{ name: "a", kind: "service" }] };
+  const loss = {
+    status: "ongoing",
+    effect: "silent",
+    symptom: "traffic_loss",
+    causes: [{ name: "a", kind: "service" }],
+  };
   assert.equal(stoppedServices([loss], busy(0)).size, 0);
 });
 
 test("markdownOf has the withdrawn status and the escaped hold, and no empty path", () => {
-  const incident = { status: "withdrawn", summary: "", startTimeUnixNano: "0", endTimeUnixNano: "1", causes: [{ name: "a", evidence: "b" }], path: [], operations: [] };
+  const incident = {
+    status: "withdrawn",
+    summary: "",
+    startTimeUnixNano: "0",
+    endTimeUnixNano: "1",
+    causes: [{ name: "a", evidence: "b" }],
+    path: [],
+    operations: [],
+  };
   const text = markdownOf({ ...incident, hold: { active: false, reason: "<b>" } }, null, "");
   assert.match(text, /^Withdrawn\. /m);
   assert.ok(text.includes("The notification was withheld. \\<b\\>"));
@@ -82,29 +134,65 @@ test("markdownOf has the withdrawn status and the escaped hold, and no empty pat
 });
 
 test("bandsOf shades each episode, and the last one until the incident ends", () => {
-  const episodes = [[1, 2], [5, 6]].map(([start, end]) => ({ startTimeUnixNano: `${start}e6`, endTimeUnixNano: `${end}e6` }));
+  const episodes = [
+    [1, 2],
+    [5, 6],
+  ].map(([start, end]) => ({ startTimeUnixNano: `${start}e6`, endTimeUnixNano: `${end}e6` }));
   const bands = bandsOf({ startTimeUnixNano: "1e6", endTimeUnixNano: null, episodes });
-  assert.deepEqual(bands.map(({ startMs }) => startMs), [1, 5]);
+  assert.deepEqual(
+    bands.map(({ startMs }) => startMs),
+    [1, 5],
+  );
   assert.deepEqual([bands[0].endMs, bands[1].endMs > 6], [2, true]);
 });
 
 test("signalOf names the signals that are counted per second", () => {
-  const labels = ["request", "unfinished", "log"].map((signal) => signalOf({ signal, unit: "requests_per_second" })[0]);
+  const labels = ["request", "unfinished", "log"].map(
+    (signal) => signalOf({ signal, unit: "requests_per_second" })[0],
+  );
   assert.deepEqual(labels, ["Request rate", "Unfinished requests", "Error log records"]);
 });
 
 test("stoppedServices omits a service that has recovered or returned", () => {
-  const stop = (name, status) => ({ status, effect: "silent", causes: [{ name, kind: "service" }, { name: "mail", kind: "queue" }] });
-  const incidents = [stop("a", "became_baseline"), stop("b", "became_baseline"), stop("c", "recovered"), stop("d", "ongoing")];
-  assert.deepEqual([...stoppedServices(incidents, [{ service: "a" }, { service: "d" }])], ["b", "d"]);
+  const stop = (name, status) => ({
+    status,
+    effect: "silent",
+    causes: [
+      { name, kind: "service" },
+      { name: "mail", kind: "queue" },
+    ],
+  });
+  const incidents = [
+    stop("a", "became_baseline"),
+    stop("b", "became_baseline"),
+    stop("c", "recovered"),
+    stop("d", "ongoing"),
+  ];
+  assert.deepEqual(
+    [...stoppedServices(incidents, [{ service: "a" }, { service: "d" }])],
+    ["b", "d"],
+  );
 });
 
 test("isSymptom needs the period and a failing endpoint of one incident", () => {
-  const operations = [{ service: "api", operation: "GET /a", failed: 7 }, { service: "api", operation: "GET /b", failed: 0 }];
+  const operations = [
+    { service: "api", operation: "GET /a", failed: 7 },
+    { service: "api", operation: "GET /b", failed: 0 },
+  ];
   const incidents = [{ startTimeUnixNano: "100e9", endTimeUnixNano: "130e9", operations }];
-  const group = { status: "open", firstSeenUnixNano: "99e9", lastSeenUnixNano: "130e9", endpoints: [{ service: "api", name: "GET /a" }] };
+  const group = {
+    status: "open",
+    firstSeenUnixNano: "99e9",
+    lastSeenUnixNano: "130e9",
+    endpoints: [{ service: "api", name: "GET /a" }],
+  };
   assert.equal(isSymptom(group, incidents), true);
-  for (const change of [{ firstSeenUnixNano: "50e9" }, { lastSeenUnixNano: "140e9" }, { status: "regressed" }, { endpoints: [{ service: "api", name: "GET /b" }] }]) {
+  for (const change of [
+    { firstSeenUnixNano: "50e9" },
+    { lastSeenUnixNano: "140e9" },
+    { status: "regressed" },
+    { endpoints: [{ service: "api", name: "GET /b" }] },
+  ]) {
     assert.equal(isSymptom({ ...group, ...change }, incidents), false);
   }
 });
@@ -120,23 +208,50 @@ test("byUrgency sorts by errors, then by calls", () => {
     { service: "busy", errors: 0, calls: 9 },
     { service: "job", errors: 0, calls: 0, spans: { errors: 2, calls: 2 } },
   ];
-  assert.deepEqual(byUrgency(services).map(({ service }) => service), ["job", "busy", "idle"]);
+  assert.deepEqual(
+    byUrgency(services).map(({ service }) => service),
+    ["job", "busy", "idle"],
+  );
 });
 
 test("groupByRoot groups traces and excludeFrequentQuery excludes frequent roots", () => {
-  const kinds = groupByRoot([summary("1", "a", "beat"), summary("2", "a", "order"), summary("3", "b", "beat"), summary("4")]);
-  assert.deepEqual(kinds.map(({ operation, traces }) => [operation, traces.length]), [["beat", 2], ["order", 1], [undefined, 1]]);
-  assert.equal(excludeFrequentQuery(kinds.slice(0, 1)), '{ span:parentID = "" && kind != client && name != "beat" }');
+  const kinds = groupByRoot([
+    summary("1", "a", "beat"),
+    summary("2", "a", "order"),
+    summary("3", "b", "beat"),
+    summary("4"),
+  ]);
+  assert.deepEqual(
+    kinds.map(({ operation, traces }) => [operation, traces.length]),
+    [
+      ["beat", 2],
+      ["order", 1],
+      [undefined, 1],
+    ],
+  );
+  assert.equal(
+    excludeFrequentQuery(kinds.slice(0, 1)),
+    '{ span:parentID = "" && kind != client && name != "beat" }',
+  );
 });
 
 test("tracesWith encodes the conditions and time range", () => {
-  const url = new URL(tracesWith({ startMs: 0, endMs: 1, lookback: "6h" }, 'name = "a"', false, "status = error"), "http://x");
-  assert.deepEqual(Object.fromEntries(url.searchParams), { traceql: '{ name = "a" && status = error }', lookback: "6h" });
+  const url = new URL(
+    tracesWith({ startMs: 0, endMs: 1, lookback: "6h" }, 'name = "a"', false, "status = error"),
+    "http://x",
+  );
+  assert.deepEqual(Object.fromEntries(url.searchParams), {
+    traceql: '{ name = "a" && status = error }',
+    lookback: "6h",
+  });
 });
 
 test("externalUrl uses the browser's hostname and the curl snippet is valid OTLP", () => {
   assert.equal(externalUrl("http://127.0.0.1:4318", "localhost"), "http://127.0.0.1:4318");
-  assert.equal(externalUrl("http://127.0.0.1:4318", "traces.example"), "http://traces.example:4318");
+  assert.equal(
+    externalUrl("http://127.0.0.1:4318", "traces.example"),
+    "http://traces.example:4318",
+  );
   const [{ text }] = commands("http://127.0.0.1:4318", 5);
   const body = JSON.parse(text.slice(text.indexOf("'{") + 1, -1));
   assert.match(body.resourceSpans[0].scopeSpans[0].spans[0].traceId, /^[0-9a-f]{32}$/);
@@ -151,7 +266,9 @@ test("commands include a token placeholder only when one is required", () => {
 });
 
 test("commands use the syntax of PowerShell on Windows", () => {
-  const text = commands("http://a:1", 5, true, true).map((each) => each.text).join("\n");
+  const text = commands("http://a:1", 5, true, true)
+    .map((each) => each.text)
+    .join("\n");
   assert.match(text, /^Invoke-RestMethod -Headers @\{Authorization='Bearer TOKEN'\} /);
   assert.match(text, /^\$env:OTEL_EXPORTER_OTLP_ENDPOINT = "http:\/\/a:1"$/m);
   assert.doesNotMatch(text, /^export |&&|<<|\\$/m);
@@ -159,13 +276,19 @@ test("commands use the syntax of PowerShell on Windows", () => {
 
 test("externalGrpcEndpoint has a scheme only with TLS", () => {
   assert.equal(externalGrpcEndpoint("127.0.0.1:4317", "traces.example"), "traces.example:4317");
-  assert.equal(externalGrpcEndpoint("https://127.0.0.1:4317", "traces.example"), "https://traces.example:4317");
+  assert.equal(
+    externalGrpcEndpoint("https://127.0.0.1:4317", "traces.example"),
+    "https://traces.example:4317",
+  );
   assert.equal(externalGrpcEndpoint("127.0.0.1:4317", "localhost"), "127.0.0.1:4317");
 });
 
 test("doctorCommand adds --url for a non-default origin", () => {
   assert.equal(doctorCommand("http://127.0.0.1:16686"), "zerostate doctor");
-  assert.equal(doctorCommand("https://traces.example"), "zerostate doctor --url https://traces.example");
+  assert.equal(
+    doctorCommand("https://traces.example"),
+    "zerostate doctor --url https://traces.example",
+  );
 });
 
 test("periodText leaves the duration of an ongoing incident to its summary", () => {

@@ -3,10 +3,20 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { apiParams, logMessage, logSummary, logsUrl, readPairs, readSearch, severity, validatePairs } from "./static/logs/params.js";
+import {
+  apiParams,
+  logMessage,
+  logSummary,
+  logsUrl,
+  readPairs,
+  readSearch,
+  severity,
+  validatePairs,
+} from "./static/logs/params.js";
 
 test("severity prefers the number and falls back to the text", () => {
-  const label = (severityNumber, severityText) => Object.values(severity({ severityNumber, severityText })).join(" ");
+  const label = (severityNumber, severityText) =>
+    Object.values(severity({ severityNumber, severityText })).join(" ");
   assert.equal(label(9, "Information"), "INFO quiet");
   assert.equal(label(20), "ERROR error");
   assert.equal(label(0, "warning"), "WARNING warn");
@@ -18,7 +28,13 @@ test("severity prefers the number and falls back to the text", () => {
 
 test("logSummary returns the first line of a string or an entire structured body", () => {
   const text = { body: { stringValue: "failed\n  at x()\n" } };
-  const map = { body: { kvlistValue: { values: [{ key: "a", value: { arrayValue: { values: [{ intValue: "1" }] } } }] } } };
+  const map = {
+    body: {
+      kvlistValue: {
+        values: [{ key: "a", value: { arrayValue: { values: [{ intValue: "1" }] } } }],
+      },
+    },
+  };
   assert.equal(logSummary(text), "failed …");
   assert.equal(logMessage(text), "failed\n  at x()\n");
   assert.equal(logSummary(map), '{ "a": [ 1 ] }');
@@ -26,14 +42,19 @@ test("logSummary returns the first line of a string or an entire structured body
 });
 
 test("readPairs parses quoted values and validatePairs reports invalid input", () => {
-  assert.deepEqual(readPairs('a.b=1 name="Ada L" empty=""'), [["a.b", "1"], ["name", "Ada L"], ["empty", ""]]);
+  assert.deepEqual(readPairs('a.b=1 name="Ada L" empty=""'), [
+    ["a.b", "1"],
+    ["name", "Ada L"],
+    ["empty", ""],
+  ]);
   assert.equal(validatePairs(' a=1  b="x y" '), "");
   assert.match(validatePairs("a=1 oops"), /oops/);
   assert.match(validatePairs('a="x'), /Invalid filter/);
 });
 
 test("log search round-trips through the URL", () => {
-  const address = "/logs?words=%22card+declined%22&severity=error&attributes=n%3D1&environment=prod&lookback=6h";
+  const address =
+    "/logs?words=%22card+declined%22&severity=error&attributes=n%3D1&environment=prod&lookback=6h";
   const search = readSearch(new URL(address, "http://x").searchParams, 21_600_000);
   assert.equal(logsUrl(search), address);
   assert.deepEqual(apiParams(search), {

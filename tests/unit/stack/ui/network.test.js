@@ -7,7 +7,11 @@ import { HEIGHT, WIDTH, ringLayout } from "./static/network/layout.js";
 
 test("ringLayout gives distinct positions and keeps connected peers adjacent", () => {
   const peers = ["a", "b", "c", "d", "e"];
-  const at = ringLayout(peers, [{ peers: ["a", "d"] }, { peers: ["d", "b"] }, { peers: ["a", "gone"] }]);
+  const at = ringLayout(peers, [
+    { peers: ["a", "d"] },
+    { peers: ["d", "b"] },
+    { peers: ["a", "gone"] },
+  ]);
   assert.deepEqual([...at.keys()].slice(0, 3), ["a", "d", "b"]);
   assert.equal(new Set([...at.values()].map(({ x, y }) => `${x} ${y}`)).size, peers.length);
   for (const { x, y } of at.values()) assert.ok(x > 0 && x < WIDTH && y > 0 && y < HEIGHT);

@@ -3,7 +3,15 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { ago, duration, escapeName, escapeValue, number, parseTraceId, truncate } from "./static/base/format.js";
+import {
+  ago,
+  duration,
+  escapeName,
+  escapeValue,
+  number,
+  parseTraceId,
+  truncate,
+} from "./static/base/format.js";
 import { serviceColours } from "./static/base/colours.js";
 import { attribute, displayValue, kindName, nanos, statusName } from "./static/base/otlp.js";
 
@@ -16,28 +24,62 @@ test("nanos preserves precision and returns zero for invalid input", () => {
 });
 
 test("number inserts thousands separators", () => {
-  assert.deepEqual([0, 999, 1000, -123_456, 10_027_008, 1234.5].map(number), ["0", "999", "1,000", "-123,456", "10,027,008", "1,234.5"]);
+  assert.deepEqual([0, 999, 1000, -123_456, 10_027_008, 1234.5].map(number), [
+    "0",
+    "999",
+    "1,000",
+    "-123,456",
+    "10,027,008",
+    "1,234.5",
+  ]);
 });
 
 test("kindName and statusName accept numbers and enum names", () => {
-  assert.deepEqual([kindName(2), kindName("SPAN_KIND_CLIENT"), kindName(undefined), kindName(99)], ["SERVER", "CLIENT", "INTERNAL", "INTERNAL"]);
-  assert.deepEqual([statusName({ code: 2 }), statusName({ code: "STATUS_CODE_OK" }), statusName(undefined)], ["ERROR", "OK", "UNSET"]);
+  assert.deepEqual(
+    [kindName(2), kindName("SPAN_KIND_CLIENT"), kindName(undefined), kindName(99)],
+    ["SERVER", "CLIENT", "INTERNAL", "INTERNAL"],
+  );
+  assert.deepEqual(
+    [statusName({ code: 2 }), statusName({ code: "STATUS_CODE_OK" }), statusName(undefined)],
+    ["ERROR", "OK", "UNSET"],
+  );
 });
 
 test("displayValue formats every value type and preserves large integers", () => {
   assert.deepEqual(displayValue({ stringValue: "" }), { type: "string", text: "" });
-  assert.deepEqual(displayValue({ intValue: "9007199254740993" }), { type: "int", text: "9007199254740993" });
+  assert.deepEqual(displayValue({ intValue: "9007199254740993" }), {
+    type: "int",
+    text: "9007199254740993",
+  });
   assert.deepEqual(displayValue({ bytesValue: "AAH+" }), { type: "bytes", text: "0001fe" });
   assert.deepEqual(displayValue({ boolValue: false }), { type: "bool", text: "false" });
   assert.equal(displayValue(undefined).type, "empty");
-  const values = [{ intValue: "1" }, { intValue: "9007199254740993" }, { stringValue: "1" }, { doubleValue: "NaN" }];
-  assert.deepEqual(JSON.parse(displayValue({ arrayValue: { values } }).text), [1, "9007199254740993", "1", "NaN"]);
+  const values = [
+    { intValue: "1" },
+    { intValue: "9007199254740993" },
+    { stringValue: "1" },
+    { doubleValue: "NaN" },
+  ];
+  assert.deepEqual(JSON.parse(displayValue({ arrayValue: { values } }).text), [
+    1,
+    "9007199254740993",
+    "1",
+    "NaN",
+  ]);
   assert.equal(attribute([{ key: "k", value: { intValue: 7 } }], "k"), "7");
   assert.equal(attribute([], "k"), null);
 });
 
 test("duration uses three significant digits and a suitable unit", () => {
-  const expected = { 0: "0 ns", 999: "999 ns", 1234: "1.23 µs", 1_500_000: "1.5 ms", 2e9: "2 s", 125e9: "2 min 5 s", 7200e9: "2 h" };
+  const expected = {
+    0: "0 ns",
+    999: "999 ns",
+    1234: "1.23 µs",
+    1_500_000: "1.5 ms",
+    2e9: "2 s",
+    125e9: "2 min 5 s",
+    7200e9: "2 h",
+  };
   for (const [ns, text] of Object.entries(expected)) assert.equal(duration(Number(ns)), text);
   assert.equal(ago(START, Number(START / 1_000_000n) + 90_000), "90 s ago");
 });
@@ -45,9 +87,13 @@ test("duration uses three significant digits and a suitable unit", () => {
 test("parseTraceId accepts hex, a traceparent and a trace URL", () => {
   const id = "0af7651916cd43dd8448eb211c80319c";
   assert.deepEqual(parseTraceId(` ${id.toUpperCase()} `), { traceId: id, spanId: null });
-  assert.deepEqual(parseTraceId(`00-${id}-b7ad6b7169203331-01`), { traceId: id, spanId: "b7ad6b7169203331" });
+  assert.deepEqual(parseTraceId(`00-${id}-b7ad6b7169203331-01`), {
+    traceId: id,
+    spanId: "b7ad6b7169203331",
+  });
   assert.equal(parseTraceId(`http://127.0.0.1:16686/trace/${id}?span=b7`).traceId, id);
-  for (const bad of ["", "0".repeat(32), "xyz", `${id}0`, "javascript:alert(1)"]) assert.equal(parseTraceId(bad), null);
+  for (const bad of ["", "0".repeat(32), "xyz", `${id}0`, "javascript:alert(1)"])
+    assert.equal(parseTraceId(bad), null);
 });
 
 test("parseTraceId accepts a prefix", () => {
@@ -71,7 +117,8 @@ test("escapeName makes control characters and outer whitespace visible", () => {
 });
 
 test("escapeName preserves joiners and variation selectors", () => {
-  for (const name of ["שלום", "می\u200cخواهم", "👩\u200d💻", "❤\ufe0f", "葛\u{e0100}"]) assert.equal(escapeName(name), name);
+  for (const name of ["שלום", "می\u200cخواهم", "👩\u200d💻", "❤\ufe0f", "葛\u{e0100}"])
+    assert.equal(escapeName(name), name);
 });
 
 test("escapeValue preserves whitespace unless the value is blank", () => {

@@ -5,30 +5,80 @@ import test from "node:test";
 
 import { quoted } from "./static/base/queries.js";
 import { readSearch, searchUrl } from "./static/search/url_state.js";
-import { axesOf, durationTicks, nearest, pixelOf, pointAtPixel, timeTicks } from "./static/search/axes.js";
+import {
+  axesOf,
+  durationTicks,
+  nearest,
+  pixelOf,
+  pointAtPixel,
+  timeTicks,
+} from "./static/search/axes.js";
 import { splitComparison } from "./static/search/common_attributes.js";
-import { fieldOf, inputOf, literalOf, readConditions, writeConditions } from "./static/search/conditions.js";
+import {
+  fieldOf,
+  inputOf,
+  literalOf,
+  readConditions,
+  writeConditions,
+} from "./static/search/conditions.js";
 import { recentSearches, remember } from "./static/search/recent.js";
 import { contextAt, suggestions } from "./static/search/suggest.js";
-import { attributeField, isMetrics, spanSelectorOf, tokens, unquoted } from "./static/search/tokens.js";
+import {
+  attributeField,
+  isMetrics,
+  spanSelectorOf,
+  tokens,
+  unquoted,
+} from "./static/search/tokens.js";
 import { dateTime, timeZone } from "./static/base/format.js";
 import { startLabel } from "./static/search/traces.js";
 
 const NOW = Date.UTC(2026, 0, 2);
-const KNOWN = ["span.http.route", "event.http.route", "event.exception.type", "span.fuel", "resource.region"];
+const KNOWN = [
+  "span.http.route",
+  "event.http.route",
+  "event.exception.type",
+  "span.fuel",
+  "resource.region",
+];
 
 const queryOf = (address) => readSearch(new URLSearchParams(address), KNOWN, NOW).query;
 
 test("tokens concatenate to the original query", () => {
-  for (const query of ['{ span."a b" =~ `x` && duration>1.5ms } // end', '{ .a = "open', "{ span. } | ?", "👩 \\", ""]) {
-    assert.equal(tokens(query).map(({ text }) => text).join(""), query);
+  for (const query of [
+    '{ span."a b" =~ `x` && duration>1.5ms } // end',
+    '{ .a = "open',
+    "{ span. } | ?",
+    "👩 \\",
+    "",
+  ]) {
+    assert.equal(
+      tokens(query)
+        .map(({ text }) => text)
+        .join(""),
+      query,
+    );
   }
   const kinds = tokens('{span.a=1&&.b!="x"}->>{}').map(({ kind }) => kind);
-  assert.deepEqual(kinds, ["operator", "attribute", "operator", "number", "operator", "attribute", "operator", "string", "operator", "operator", "operator", "operator"]);
+  assert.deepEqual(kinds, [
+    "operator",
+    "attribute",
+    "operator",
+    "number",
+    "operator",
+    "attribute",
+    "operator",
+    "string",
+    "operator",
+    "operator",
+    "operator",
+    "operator",
+  ]);
 });
 
 test("strings and attribute names round-trip through quoting", () => {
-  for (const text of ["", "a b", 'Ann "A."', "two\nlines", "\\", "`"]) assert.equal(unquoted(quoted(text)), text);
+  for (const text of ["", "a b", 'Ann "A."', "two\nlines", "\\", "`"])
+    assert.equal(unquoted(quoted(text)), text);
   assert.equal(unquoted("`a\\`"), "a\\");
   assert.equal(unquoted('"a\nb"'), "a\nb");
   assert.equal(unquoted('"open'), null);
@@ -37,7 +87,8 @@ test("strings and attribute names round-trip through quoting", () => {
 });
 
 test("simple queries round-trip through the query builder", () => {
-  const query = '{ resource.service.name = "shop" && duration >= 5ms && span.a = -1.5 && status = error && .b = nil }';
+  const query =
+    '{ resource.service.name = "shop" && duration >= 5ms && span.a = -1.5 && status = error && .b = nil }';
   assert.equal(writeConditions(readConditions(query)), query);
   assert.deepEqual(readConditions("{ span:duration>1s&&span.cached }"), [
     { field: "duration", operator: ">", value: "1s" },
@@ -47,14 +98,34 @@ test("simple queries round-trip through the query builder", () => {
 });
 
 test("readConditions returns null for unsupported queries", () => {
-  const more = ["{ .a = 1 || .b = 2 }", "{ } >> { }", "{ } | rate()", "{ (.a = 1) }", "{ .a = .b }", "{ .a + 1 = 2 }", "{ .a = 1 // why\n}", "{ .a = }",
-    "{ .a = 1 && }", "{ && .a = 1 }", "{ .a = 1", "{ error }"];
+  const more = [
+    "{ .a = 1 || .b = 2 }",
+    "{ } >> { }",
+    "{ } | rate()",
+    "{ (.a = 1) }",
+    "{ .a = .b }",
+    "{ .a + 1 = 2 }",
+    "{ .a = 1 // why\n}",
+    "{ .a = }",
+    "{ .a = 1 && }",
+    "{ && .a = 1 }",
+    "{ .a = 1",
+    "{ error }",
+  ];
   for (const query of more) assert.equal(readConditions(query), null, query);
 });
 
 test("literalOf infers the literal type from the field and input", () => {
-  const typed = [["span.a", "=", "500", "500"], ["span.a", "=", '"500"', '"500"'], ["name", "=", "500", '"500"'], ["status", "=", "error", "error"],
-    ["span.a", "=", "error", '"error"'], ["span.a", "=~", "5..", '"5.."'], ["span.a", ">", "100ms", "100ms"], ["span.a", "=", "GET ", '"GET "']];
+  const typed = [
+    ["span.a", "=", "500", "500"],
+    ["span.a", "=", '"500"', '"500"'],
+    ["name", "=", "500", '"500"'],
+    ["status", "=", "error", "error"],
+    ["span.a", "=", "error", '"error"'],
+    ["span.a", "=~", "5..", '"5.."'],
+    ["span.a", ">", "100ms", "100ms"],
+    ["span.a", "=", "GET ", '"GET "'],
+  ];
   for (const [field, operator, text, value] of typed) {
     assert.equal(literalOf(field, operator, text), value);
     assert.equal(literalOf(field, operator, inputOf({ field, operator, value })), value);
@@ -62,16 +133,37 @@ test("literalOf infers the literal type from the field and input", () => {
 });
 
 test("fieldOf resolves unscoped attribute names", () => {
-  const meant = { "http.route": ".http.route", "exception.type": "event.exception.type", unknown: ".unknown", "span.x": "span.x", name: "name", "trace:id": "trace:id", "a b": '."a b"', " ": "" };
+  const meant = {
+    "http.route": ".http.route",
+    "exception.type": "event.exception.type",
+    unknown: ".unknown",
+    "span.x": "span.x",
+    name: "name",
+    "trace:id": "trace:id",
+    "a b": '."a b"',
+    " ": "",
+  };
   for (const [typed, field] of Object.entries(meant)) assert.equal(fieldOf(typed, KNOWN), field);
 });
 
 test("legacy URL parameters translate to TraceQL", () => {
-  assert.equal(queryOf("service=a%20b&operation=GET%20&minDuration=1.5ms&maxDuration=2s"), '{ resource.service.name = "a b" && name = "GET " && duration >= 1.5ms && duration <= 2s }');
-  assert.equal(queryOf('tags=error=true fuel=9007199254740993 exception.type="My Error"'), '{ status = error && .fuel = 9007199254740993 && event.exception.type = "My Error" }');
-  assert.equal(queryOf("tags=http.route=/x"), '{ (.http.route = "/x" || event.http.route = "/x") }');
+  assert.equal(
+    queryOf("service=a%20b&operation=GET%20&minDuration=1.5ms&maxDuration=2s"),
+    '{ resource.service.name = "a b" && name = "GET " && duration >= 1.5ms && duration <= 2s }',
+  );
+  assert.equal(
+    queryOf('tags=error=true fuel=9007199254740993 exception.type="My Error"'),
+    '{ status = error && .fuel = 9007199254740993 && event.exception.type = "My Error" }',
+  );
+  assert.equal(
+    queryOf("tags=http.route=/x"),
+    '{ (.http.route = "/x" || event.http.route = "/x") }',
+  );
   assert.equal(queryOf("tags=span.kind=SERVER&traceql={ .a = 1 }"), "{ .a = 1 && kind = server }");
-  assert.equal(queryOf("service=x&traceql={ } >> { }"), '{ } >> { } | { resource.service.name = "x" }');
+  assert.equal(
+    queryOf("service=x&traceql={ } >> { }"),
+    '{ } >> { } | { resource.service.name = "x" }',
+  );
   assert.equal(queryOf("tags=fuel"), "{ fuel }");
 });
 
@@ -83,16 +175,31 @@ test("readSearch accepts Jaeger UI URLs", () => {
 });
 
 test("search state round-trips through the URL", () => {
-  const search = { query: '{ name = "a&b" }', show: "spans", sort: "longest", limit: 50, range: { startMs: NOW - 1000, endMs: NOW, lookback: "" } };
-  assert.deepEqual(readSearch(new URL(searchUrl(search), "http://x").searchParams, [], NOW), search);
-  const { limit, show, range } = readSearch(new URLSearchParams("limit=-3&show=x&lookback=ever"), [], NOW);
+  const search = {
+    query: '{ name = "a&b" }',
+    show: "spans",
+    sort: "longest",
+    limit: 50,
+    range: { startMs: NOW - 1000, endMs: NOW, lookback: "" },
+  };
+  assert.deepEqual(
+    readSearch(new URL(searchUrl(search), "http://x").searchParams, [], NOW),
+    search,
+  );
+  const { limit, show, range } = readSearch(
+    new URLSearchParams("limit=-3&show=x&lookback=ever"),
+    [],
+    NOW,
+  );
   assert.deepEqual([limit, show, range.lookback], [100, "traces", "1h"]);
 });
 
 test("suggestions depend on the context at the caret", () => {
   const at = (text) => {
     const place = contextAt(text, text.length);
-    return suggestions(place, { fields: KNOWN, values: ['"GET /"', "500"] }).map(({ label }) => label);
+    return suggestions(place, { fields: KNOWN, values: ['"GET /"', "500"] }).map(
+      ({ label }) => label,
+    );
   };
   assert.deepEqual(at("{ span.h"), ["span.http.route"]);
   assert.deepEqual(at("{ http"), ["span.http.route", "event.http.route"]);
@@ -118,14 +225,21 @@ test("spanSelectorOf extracts the selector of a metrics query", () => {
   assert.ok(isMetrics("{ } | rate()"));
   assert.ok(!isMetrics('{ name = "rate" } | count() > 1'));
   assert.equal(spanSelectorOf("{ .a } | select(.b) | rate() by (c)"), "{ .a } | select(.b)");
-  assert.equal(spanSelectorOf("({ status = error } | rate()) / ({ } | rate())"), "{ status = error }");
+  assert.equal(
+    spanSelectorOf("({ status = error } | rate()) / ({ } | rate())"),
+    "{ status = error }",
+  );
   assert.equal(spanSelectorOf("{ .a }"), "{ .a }");
 });
 
 test("splitComparison separates the scope from the selection", () => {
   const among = ['resource.service.name = "pay"'];
-  assert.deepEqual(splitComparison('{ resource.service.name = "pay" && status = error }'), { among, selection: ["status = error"] });
-  for (const query of ["{ }", '{ name = "x" }', "{ traceDuration > 1s }", "{ .a = 1 } >> { }"]) assert.equal(splitComparison(query), null, query);
+  assert.deepEqual(splitComparison('{ resource.service.name = "pay" && status = error }'), {
+    among,
+    selection: ["status = error"],
+  });
+  for (const query of ["{ }", '{ name = "x" }', "{ traceDuration > 1s }", "{ .a = 1 } >> { }"])
+    assert.equal(splitComparison(query), null, query);
 });
 
 test("dateTime shows the zone that applies at that time", (t) => {
@@ -151,7 +265,10 @@ test("startLabel is relative for recent times and absolute otherwise", () => {
 
 test("query history is deduplicated and bounded", (t) => {
   const stored = new Map();
-  globalThis.localStorage = { getItem: (key) => stored.get(key) ?? null, setItem: (key, value) => stored.set(key, value) };
+  globalThis.localStorage = {
+    getItem: (key) => stored.get(key) ?? null,
+    setItem: (key, value) => stored.set(key, value),
+  };
   t.after(() => delete globalThis.localStorage);
   for (const query of ["{ .a }", "{ .b }", "{ .a }"]) remember(query);
   assert.deepEqual(recentSearches(), ["{ .a }", "{ .b }"]);
@@ -162,21 +279,36 @@ test("query history is deduplicated and bounded", (t) => {
 });
 
 test("scatter plot scales map points to pixels and back", () => {
-  const points = [{ atMs: NOW, durationNs: 1e6 }, { atMs: NOW + 60_000, durationNs: 1e9 }];
+  const points = [
+    { atMs: NOW, durationNs: 1e6 },
+    { atMs: NOW + 60_000, durationNs: 1e9 },
+  ];
   const axes = axesOf(points, 600, 200);
   for (const point of points) {
     const back = pointAtPixel(axes, ...pixelOf(axes, point));
-    assert.ok(Math.abs(back.atMs - point.atMs) < 1 && Math.abs(back.durationNs / point.durationNs - 1) < 1e-9);
+    assert.ok(
+      Math.abs(back.atMs - point.atMs) < 1 &&
+        Math.abs(back.durationNs / point.durationNs - 1) < 1e-9,
+    );
   }
   assert.deepEqual(durationTicks(axes), [1e6, 1e7, 1e8, 1e9]);
-  assert.deepEqual(timeTicks(axes, 0).map(({ label }) => label), ["00:00:00", "00:00:10", "00:00:20", "00:00:30", "00:00:40", "00:00:50", "00:01:00"]);
+  assert.deepEqual(
+    timeTicks(axes, 0).map(({ label }) => label),
+    ["00:00:00", "00:00:10", "00:00:20", "00:00:30", "00:00:40", "00:00:50", "00:01:00"],
+  );
   const pixels = points.map((point) => pixelOf(axes, point));
   assert.equal(nearest(pixels, pixels[1][0] - 3, pixels[1][1], 10), 1);
   assert.equal(nearest(pixels, 300, 100, 10), -1);
 });
 
 test("axesOf handles a single point and zero durations", () => {
-  for (const points of [[{ atMs: NOW, durationNs: 0 }], [{ atMs: NOW, durationNs: 5 }, { atMs: NOW, durationNs: -1 }]]) {
+  for (const points of [
+    [{ atMs: NOW, durationNs: 0 }],
+    [
+      { atMs: NOW, durationNs: 5 },
+      { atMs: NOW, durationNs: -1 },
+    ],
+  ]) {
     const axes = axesOf(points, 300, 100);
     assert.ok(pixelOf(axes, points[0]).every(Number.isFinite));
     assert.ok(durationTicks(axes).length > 0);

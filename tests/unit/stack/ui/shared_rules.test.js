@@ -9,7 +9,14 @@ import { readableName } from "./static/base/readable_names.js";
 import { stackParts } from "./static/base/stack_frames.js";
 import { listed, readListing } from "./static/errors/listing.js";
 import { severity } from "./static/logs/params.js";
-import { ENUM_VALUES, INTRINSICS, fieldOf, isDuration, literalOf, readConditions } from "./static/search/conditions.js";
+import {
+  ENUM_VALUES,
+  INTRINSICS,
+  fieldOf,
+  isDuration,
+  literalOf,
+  readConditions,
+} from "./static/search/conditions.js";
 import { contextAt, suggestions } from "./static/search/suggest.js";
 import { isMetrics, significantTokens } from "./static/search/tokens.js";
 import { selfNs } from "./static/trace/self_time.js";
@@ -20,7 +27,9 @@ const constantsOf = (type) => RULES.constants.find((row) => row.type === type)?.
 const functionOf = (text) => text.split("(")[0];
 
 test("every intrinsic that a filter may use is suggested", () => {
-  const usable = RULES.intrinsics.filter(({ selectOnly }) => !selectOnly).map(({ names }) => names[0]);
+  const usable = RULES.intrinsics
+    .filter(({ selectOnly }) => !selectOnly)
+    .map(({ names }) => names[0]);
   assert.deepEqual(INTRINSICS.map(([name]) => name).sort(), usable.sort());
 });
 
@@ -43,19 +52,30 @@ test("TraceQL constants are values, not fields", () => {
 });
 
 test("every pipeline stage is suggested where it is valid", () => {
-  const after = (text) => suggestions(contextAt(text, text.length), { fields: [], values: [] }).map(({ label }) => functionOf(label)).sort();
-  const stages = (...kinds) => RULES.stages.filter(({ kind }) => kinds.includes(kind)).map(({ text }) => functionOf(text)).sort();
+  const after = (text) =>
+    suggestions(contextAt(text, text.length), { fields: [], values: [] })
+      .map(({ label }) => functionOf(label))
+      .sort();
+  const stages = (...kinds) =>
+    RULES.stages
+      .filter(({ kind }) => kinds.includes(kind))
+      .map(({ text }) => functionOf(text))
+      .sort();
   assert.deepEqual(after("{ } | "), stages("spans", "metrics"));
   assert.deepEqual(after("({ } | rate()) / ({ } | "), stages("spans", "metrics"));
   assert.deepEqual(after("{ } | rate() by (name) | "), stages("series"));
   assert.deepEqual(after("{ } | rate() | topk("), []);
-  for (const { text, kind } of RULES.stages) assert.equal(isMetrics(`{ } | ${text}`), kind === "metrics", text);
+  for (const { text, kind } of RULES.stages)
+    assert.equal(isMetrics(`{ } | ${text}`), kind === "metrics", text);
 });
 
 test("TraceQL tokens have the same kinds as on the server", () => {
   for (const { kind, texts } of RULES.tokens) {
     const found = significantTokens(`${texts.join(" /* a */ ")} // b`);
-    assert.deepEqual(found.map((token) => [token.kind, token.text]), texts.map((text) => [kind, text]));
+    assert.deepEqual(
+      found.map((token) => [token.kind, token.text]),
+      texts.map((text) => [kind, text]),
+    );
     for (const text of texts) assert.equal(isDuration(text), kind === "duration", text);
   }
 });
@@ -63,12 +83,17 @@ test("TraceQL tokens have the same kinds as on the server", () => {
 test("a log record has the badge of the severity by which it is filtered", () => {
   for (const { number, text, level } of RULES.severities) {
     const mark = level >= 17 ? "error" : level >= 13 ? "warn" : "quiet";
-    assert.equal(severity({ severityNumber: number, severityText: text }).mark, mark, `${number} ${text}`);
+    assert.equal(
+      severity({ severityNumber: number, severityText: text }).mark,
+      mark,
+      `${number} ${text}`,
+    );
   }
 });
 
 test("names are shown as on the server", () => {
-  for (const { recorded, shown = recorded } of RULES.names) assert.equal(readableName(recorded), shown);
+  for (const { recorded, shown = recorded } of RULES.names)
+    assert.equal(readableName(recorded), shown);
 });
 
 test("a trace id may start with 0x, as on the server", () => {
@@ -77,7 +102,11 @@ test("a trace id may start with 0x, as on the server", () => {
 
 test("self times are the same as on the server", () => {
   for (const { name, spans, selfNs: expected } of RULES.selfTimes) {
-    const nodes = spans.map(([, startNs, endNs]) => ({ offsetNs: startNs, durationNs: endNs - startNs, children: [] }));
+    const nodes = spans.map(([, startNs, endNs]) => ({
+      offsetNs: startNs,
+      durationNs: endNs - startNs,
+      children: [],
+    }));
     spans.forEach(([parent], index) => nodes[parent]?.children.push(nodes[index]));
     assert.deepEqual(nodes.map(selfNs), expected, name);
   }
@@ -85,19 +114,30 @@ test("self times are the same as on the server", () => {
 
 test("the frames that identify an error are shown as application frames", () => {
   for (const { text, isApplication } of RULES.frames) {
-    const kinds = stackParts(text).map(({ kind }) => kind).filter((kind) => kind !== "message");
+    const kinds = stackParts(text)
+      .map(({ kind }) => kind)
+      .filter((kind) => kind !== "message");
     assert.deepEqual(kinds, [isApplication ? "application" : "library"], text);
   }
 });
 
 test("error groups are filtered and sorted as on the server", () => {
   for (const { query, ids } of RULES.errorListings) {
-    assert.deepEqual(listed(RULES.errorGroups, readListing(new URLSearchParams(query))).map(({ id }) => id), ids, query);
+    assert.deepEqual(
+      listed(RULES.errorGroups, readListing(new URLSearchParams(query))).map(({ id }) => id),
+      ids,
+      query,
+    );
   }
 });
 
 test("the router has the views that the server serves", () => {
   // Importing the router would start the application.
-  const patterns = [...read("./static/app.js").matchAll(/^ {2}\[\/\^(.+?)\$\/, /gm)].map((match) => match[1]);
-  assert.deepEqual(patterns.map((pattern) => pattern.replace("[^/]*", "ID").replaceAll("\\/", "/")), RULES.views);
+  const patterns = [...read("./static/app.js").matchAll(/^ {2}\[\/\^(.+?)\$\/, /gm)].map(
+    (match) => match[1],
+  );
+  assert.deepEqual(
+    patterns.map((pattern) => pattern.replace("[^/]*", "ID").replaceAll("\\/", "/")),
+    RULES.views,
+  );
 });

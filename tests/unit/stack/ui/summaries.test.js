@@ -11,18 +11,39 @@ test("folds exclude failed spans, other statements and short runs", () => {
   const ids = Array.from({ length: 14 }, (_, at) => String(at + 1).padStart(16, "0"));
   const column = (value) => ids.map((_, at) => value(at));
   const trace = buildTrace({
-    startTimeUnixNano: "1", services: ["a"], names: ["SELECT"], spanIds: ids.join(""), storedIds: {}, clockOffset: {}, clocks: [],
-    parent: column((at) => (at ? 0 : -1)), service: column(() => 0), name: column(() => 0), kind: column(() => 3),
-    status: column((at) => (at === 8 ? 2 : 0)), start: column((at) => at * 10), duration: column(() => 5),
+    startTimeUnixNano: "1",
+    services: ["a"],
+    names: ["SELECT"],
+    spanIds: ids.join(""),
+    storedIds: {},
+    clockOffset: {},
+    clocks: [],
+    parent: column((at) => (at ? 0 : -1)),
+    service: column(() => 0),
+    name: column(() => 0),
+    kind: column(() => 3),
+    status: column((at) => (at === 8 ? 2 : 0)),
+    start: column((at) => at * 10),
+    duration: column(() => 5),
     templates: Object.fromEntries(ids.map((id, at) => [id, at === 1 || at === 13 ? 0 : 1])),
   });
-  assert.deepEqual(trace.folds.map(({ children, offsetNs, durationNs }) => [children.length, offsetNs, durationNs]), [[6, 20, 55]]);
+  assert.deepEqual(
+    trace.folds.map(({ children, offsetNs, durationNs }) => [
+      children.length,
+      offsetNs,
+      durationNs,
+    ]),
+    [[6, 20, 55]],
+  );
   assert.equal(rowsOf(trace.roots, new Set([trace.folds[0].key]), null, true).length, 9);
   assert.equal(rowsOf(trace.roots, new Set(), null, true).length, 15);
 });
 
 test("formatJson keeps large integers and strings intact", () => {
-  assert.equal(formatJson('{"a":[9007199254740993, {}],"b,":"\\" {"}'), '{\n  "a": [\n    9007199254740993,\n    {}\n  ],\n  "b,": "\\" {"\n}');
+  assert.equal(
+    formatJson('{"a":[9007199254740993, {}],"b,":"\\" {"}'),
+    '{\n  "a": [\n    9007199254740993,\n    {}\n  ],\n  "b,": "\\" {"\n}',
+  );
   assert.equal(formatJson('{"a": tru'), null);
 });
 
@@ -30,5 +51,8 @@ test("axes have round ticks in one unit", () => {
   assert.deepEqual(valueAxis([1.37e9], duration).labels, ["0", "0.5 s", "1 s", "1.5 s"]);
   assert.deepEqual(valueAxis([0.9], rate, rateUnit).labels, ["0", "20/min", "40/min", "60/min"]);
   assert.deepEqual(valueAxis([-3, 1], String).labels, ["-3", "-2", "-1", "0", "1"]);
-  assert.deepEqual(rulerTicks({ from: 0, to: 1 }, 1.93e9).ticks.map(({ label }) => label), ["0 s", "0.5 s", "1 s", "1.5 s"]);
+  assert.deepEqual(
+    rulerTicks({ from: 0, to: 1 }, 1.93e9).ticks.map(({ label }) => label),
+    ["0 s", "0.5 s", "1 s", "1.5 s"],
+  );
 });

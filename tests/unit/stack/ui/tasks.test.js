@@ -18,14 +18,37 @@ test("figureValue adds units and leaves non-numeric values unchanged", () => {
 
 test("splitFigures orders main fields and never collapses contradicted ones", () => {
   const figure = (name, judgement = "confirmed") => ({ name, judgement, claimed: [] });
-  const { main, others } = splitFigures([figure("task_id"), figure("outcome", "contradicts"), figure("price"), figure("wall_time_ns")]);
-  assert.deepEqual(main.map(({ name }) => name), ["wall_time_ns", "price", "outcome"]);
-  assert.deepEqual(others.map(({ name }) => name), ["task_id"]);
+  const { main, others } = splitFigures([
+    figure("task_id"),
+    figure("outcome", "contradicts"),
+    figure("price"),
+    figure("wall_time_ns"),
+  ]);
+  assert.deepEqual(
+    main.map(({ name }) => name),
+    ["wall_time_ns", "price", "outcome"],
+  );
+  assert.deepEqual(
+    others.map(({ name }) => name),
+    ["task_id"],
+  );
 });
 
 test("matches filters tasks by state, verdict and text", () => {
-  const peer = { peerId: "12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5", service: "fast-one" };
-  const task = { state: "failed", judgement: "confirmed", program: "sha256", traceId: "ab12", taskId: null, error: { type: "trap" }, executor: peer, requester: null };
+  const peer = {
+    peerId: "12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5",
+    service: "fast-one",
+  };
+  const task = {
+    state: "failed",
+    judgement: "confirmed",
+    program: "sha256",
+    traceId: "ab12",
+    taskId: null,
+    error: { type: "trap" },
+    executor: peer,
+    requester: null,
+  };
   const accepts = (more) => matches(task, { state: "", verdict: "", q: "", ...more });
   for (const q of ["", "SHA", "ab1", "trap", "Fast", "timQ5"]) assert.ok(accepts({ q }), q);
   assert.ok(!accepts({ q: "slow" }));

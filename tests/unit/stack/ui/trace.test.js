@@ -5,12 +5,28 @@ import test from "node:test";
 
 import { baselineCandidates, defaultBaseline, differencesOf } from "./static/trace/differences.js";
 import { sorted, spanStats } from "./static/trace/span_stats.js";
-import { filterParams, filterSpans, findByName, inTreeOrder, readFilter, withAncestors } from "./static/trace/filters.js";
+import {
+  filterParams,
+  filterSpans,
+  findByName,
+  inTreeOrder,
+  readFilter,
+  withAncestors,
+} from "./static/trace/filters.js";
 import { buildTrace, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
 import { readPath } from "./static/trace/critical_path.js";
 import { selfNs } from "./static/trace/self_time.js";
-import { FULL_VIEWPORT, byKey, clampViewport, formatViewport, moved, parseViewport, scaled, tickLabel } from "./static/trace/zoom.js";
+import {
+  FULL_VIEWPORT,
+  byKey,
+  clampViewport,
+  formatViewport,
+  moved,
+  parseViewport,
+  scaled,
+  tickLabel,
+} from "./static/trace/zoom.js";
 
 const START = 1_700_000_000_000_000_000n;
 
@@ -19,7 +35,16 @@ const full = (id) => id.padStart(16, "0");
 const short = (id) => id.replace(/^0+(?=.)/, "");
 
 function span(id, parent = "", from = 0, to = 10, more = {}) {
-  return { id: full(id), parent: parent && full(parent), from, to, name: `name-${id}`, service: "svc", status: 0, ...more };
+  return {
+    id: full(id),
+    parent: parent && full(parent),
+    from,
+    to,
+    name: `name-${id}`,
+    service: "svc",
+    status: 0,
+    ...more,
+  };
 }
 
 function outline(spans, more = {}) {
@@ -53,12 +78,19 @@ const at = (built, id) => built.bySpanId.get(full(id));
 
 function drawn(built, collapsed = [], kept = null) {
   return rowsOf(built.roots, new Set(collapsed), kept).map(({ node }) => {
-    return "  ".repeat(node.depth) + (node.type === "missing" ? "missing " : "") + short(node.spanId);
+    return (
+      "  ".repeat(node.depth) + (node.type === "missing" ? "missing " : "") + short(node.spanId)
+    );
   });
 }
 
 test("children are nested under their parent in start order", () => {
-  const built = trace(span("c", "a", 5), span("b", "a", 1, 4), span("a", "", 0, 20), span("d", "b", 2, 3));
+  const built = trace(
+    span("c", "a", 5),
+    span("b", "a", 1, 4),
+    span("a", "", 0, 20),
+    span("d", "b", 2, 3),
+  );
   assert.deepEqual(drawn(built), ["a", "  b", "    d", "  c"]);
   assert.equal(built.depth, 3);
   assert.equal(built.durationNs, 20);
@@ -75,7 +107,12 @@ test("orphans are grouped under one placeholder per missing parent", () => {
 });
 
 test("a collapsed node hides its descendants", () => {
-  const built = trace(span("a", "", 0, 9), span("b", "a", 1, 3), span("c", "b", 2, 3), span("d", "a", 4, 5));
+  const built = trace(
+    span("a", "", 0, 9),
+    span("b", "a", 1, 3),
+    span("c", "b", 2, 3),
+    span("d", "a", 4, 5),
+  );
   assert.deepEqual(drawn(built, [at(built, "b").key]), ["a", "  b", "  d"]);
 });
 
@@ -111,7 +148,10 @@ test("clock skew is adjusted unless raw timestamps are requested", () => {
   assert.deepEqual([a.offsetNs, b.offsetNs, corrected.startNs], [0, 25, START + 40n]);
   assert.equal(rawStartNs(corrected, b), START);
   const asSent = buildTrace(sent, { isUnadjusted: true });
-  assert.deepEqual([at(asSent, "a").offsetNs, at(asSent, "b").offsetNs, asSent.startNs], [40, 0, START]);
+  assert.deepEqual(
+    [at(asSent, "a").offsetNs, at(asSent, "b").offsetNs, asSent.startNs],
+    [40, 0, START],
+  );
   assert.equal(rawStartNs(asSent, at(asSent, "b")), START);
 });
 
@@ -120,7 +160,12 @@ test("a span that ends before it starts has zero duration", () => {
 });
 
 test("selfNs excludes time covered by children", () => {
-  const children = [span("b", "a", 10, 30), span("c", "a", 20, 40), span("d", "a", 25, 28), span("e", "a", 90, 200)];
+  const children = [
+    span("b", "a", 10, 30),
+    span("c", "a", 20, 40),
+    span("d", "a", 25, 28),
+    span("e", "a", 90, 200),
+  ];
   assert.equal(selfNs(at(trace(span("a", "", 0, 100), ...children), "a")), 100 - 30 - 10);
 });
 
@@ -132,25 +177,44 @@ test("filters keep matching spans and their ancestors", () => {
     span("d", "c", 21, 22, { service: "mail" }),
   );
   const path = new Map([[at(built, "d"), []]]);
-  const left = (query) => drawn(built, [], withAncestors(filterSpans(built, readFilter(new URLSearchParams(query)), path)));
+  const left = (query) =>
+    drawn(
+      built,
+      [],
+      withAncestors(filterSpans(built, readFilter(new URLSearchParams(query)), path)),
+    );
   assert.deepEqual(left("service=db"), ["a", "  b", "  c"]);
   assert.deepEqual(left("service=db&only=errors"), ["a", "  b"]);
   assert.deepEqual(left("only=critical-path"), ["a", "  c", "    d"]);
   assert.deepEqual(left("service=gone"), []);
   assert.equal(filterSpans(built, readFilter(new URLSearchParams()), path), null);
   const query = "service=db&service=mail&only=errors&only=critical-path";
-  assert.equal(new URLSearchParams(filterParams(readFilter(new URLSearchParams(query)))).toString(), query);
+  assert.equal(
+    new URLSearchParams(filterParams(readFilter(new URLSearchParams(query)))).toString(),
+    query,
+  );
 });
 
 test("findByName matches span and service names in tree order", () => {
-  const built = trace(span("a", "", 0, 99), span("b", "a", 5, 9, { name: "GET Stock" }), span("c", "a", 1, 2, { service: "stock" }));
+  const built = trace(
+    span("a", "", 0, 99),
+    span("b", "a", 5, 9, { name: "GET Stock" }),
+    span("c", "a", 1, 2, { service: "stock" }),
+  );
   const result = findByName(built, "STOCK");
-  assert.deepEqual(inTreeOrder(built, result).map((item) => short(item.spanId)), ["c", "b"]);
+  assert.deepEqual(
+    inTreeOrder(built, result).map((item) => short(item.spanId)),
+    ["c", "b"],
+  );
   assert.deepEqual(inTreeOrder(built, findByName(built, "nothing")), []);
 });
 
 test("readPath groups segments by span and skips unknown spans", () => {
-  const built = trace(span("a", "", 0, 100), span("b", "a", 10, 40, { name: "q" }), span("c", "a", 50, 90, { name: "q" }));
+  const built = trace(
+    span("a", "", 0, 100),
+    span("b", "a", 10, 40, { name: "q" }),
+    span("c", "a", 50, 90, { name: "q" }),
+  );
   const columns = {
     startTimeUnixNano: String(START),
     spanIds: ["a", "b", "c", "f"].map(full).join(""),
@@ -160,7 +224,10 @@ test("readPath groups segments by span and skips unknown spans", () => {
   };
   const path = readPath(built, columns);
   assert.deepEqual(path.get(at(built, "b")), [{ fromNs: 10, toNs: 40 }]);
-  assert.deepEqual([...path.values()].map(({ length }) => length), [3, 1, 1]);
+  assert.deepEqual(
+    [...path.values()].map(({ length }) => length),
+    [3, 1, 1],
+  );
 });
 
 test("operationsOf merges spans with the same call path", () => {
@@ -178,42 +245,106 @@ test("operationsOf merges spans with the same call path", () => {
   assert.deepEqual([queries.spanCount, queries.errorCount, queries.selfNs], [2, 1, 70]);
   assert.equal(queries.longest, at(built, "c"));
   const frames = framesOf(page, { minShare: 0.2, maxLevels: 9 });
-  assert.deepEqual(frames.map(({ operation, from, to }) => [operation.name, from, to]), [["", 0, 1], ["page", 0, 1], ["q", 0, 0.8]]);
+  assert.deepEqual(
+    frames.map(({ operation, from, to }) => [operation.name, from, to]),
+    [
+      ["", 0, 1],
+      ["page", 0, 1],
+      ["q", 0, 0.8],
+    ],
+  );
 });
 
 test("differencesOf classifies added, removed, slower and faster operations", () => {
-  const withChildren = (...more) => operationsOf(trace(span("a", "", 0, 100, { name: "page" }), ...more));
-  const current = withChildren(span("b", "a", 0, 50, { name: "q" }), span("c", "a", 50, 60, { name: "new" }), span("e", "a", 60, 90, { name: "same" }));
-  const baseline = withChildren(span("b", "a", 0, 10, { name: "q" }), span("d", "a", 10, 30, { name: "old" }), span("e", "a", 30, 61, { name: "same" }));
-  const result = differencesOf(current, baseline).map((each) => [each.name, each.depth, each.change, each.deltaNs]);
-  assert.deepEqual(result, [["page", 0, "alike", 0], ["q", 1, "slower", 40], ["old", 1, "gone", -20], ["new", 1, "new", 10], ["same", 1, "alike", -1]]);
+  const withChildren = (...more) =>
+    operationsOf(trace(span("a", "", 0, 100, { name: "page" }), ...more));
+  const current = withChildren(
+    span("b", "a", 0, 50, { name: "q" }),
+    span("c", "a", 50, 60, { name: "new" }),
+    span("e", "a", 60, 90, { name: "same" }),
+  );
+  const baseline = withChildren(
+    span("b", "a", 0, 10, { name: "q" }),
+    span("d", "a", 10, 30, { name: "old" }),
+    span("e", "a", 30, 61, { name: "same" }),
+  );
+  const result = differencesOf(current, baseline).map((each) => [
+    each.name,
+    each.depth,
+    each.change,
+    each.deltaNs,
+  ]);
+  assert.deepEqual(result, [
+    ["page", 0, "alike", 0],
+    ["q", 1, "slower", 40],
+    ["old", 1, "gone", -20],
+    ["new", 1, "new", 10],
+    ["same", 1, "alike", -1],
+  ]);
 });
 
 test("differencesOf uses span durations when children overlap", () => {
-  const current = operationsOf(trace(span("a", "", 0, 100), span("b", "a", 0, 90), span("c", "a", 0, 90)));
+  const current = operationsOf(
+    trace(span("a", "", 0, 100), span("b", "a", 0, 90), span("c", "a", 0, 90)),
+  );
   const [root] = differencesOf(current, operationsOf(trace(span("a", "", 0, 100))));
   assert.deepEqual([root.current.durationNs, root.deltaNs, root.change], [100, 0, "alike"]);
 });
 
 test("baselineCandidates returns traces with the same root, shortest first", () => {
   const summary = (traceId, ns, rootOperationName = "page") => {
-    return { traceId, rootServiceName: "web", rootOperationName, minStartTimeUnixNano: "0", maxEndTimeUnixNano: String(ns) };
+    return {
+      traceId,
+      rootServiceName: "web",
+      rootOperationName,
+      minStartTimeUnixNano: "0",
+      maxEndTimeUnixNano: String(ns),
+    };
   };
   const all = [summary("a", 5), summary("b", 9), summary("c", 7), summary("d", 1, "other")];
-  assert.deepEqual(baselineCandidates(all, { traceId: "a", service: "web", name: "page" }).map((each) => each.traceId), ["c", "b"]);
+  assert.deepEqual(
+    baselineCandidates(all, { traceId: "a", service: "web", name: "page" }).map(
+      (each) => each.traceId,
+    ),
+    ["c", "b"],
+  );
 });
 
 test("defaultBaseline prefers the median trace with the same services and no errors", () => {
-  const summary = (traceId, names, errorSpanCount = 0) => ({ traceId, errorSpanCount, services: [...names].map((name) => ({ name })) });
-  const all = [summary("a", "w"), summary("b", "wo", 1), summary("c", "wo"), summary("d", "wo"), summary("e", "w")];
-  const chosen = (names, among = all) => defaultBaseline(among, new Map([...names].map((name) => [name, 1])))?.traceId;
-  assert.deepEqual([chosen("ow"), chosen("w"), chosen("x"), chosen("ow", all.slice(0, 2)), chosen("w", [])], ["d", "e", "c", "b", undefined]);
+  const summary = (traceId, names, errorSpanCount = 0) => ({
+    traceId,
+    errorSpanCount,
+    services: [...names].map((name) => ({ name })),
+  });
+  const all = [
+    summary("a", "w"),
+    summary("b", "wo", 1),
+    summary("c", "wo"),
+    summary("d", "wo"),
+    summary("e", "w"),
+  ];
+  const chosen = (names, among = all) =>
+    defaultBaseline(among, new Map([...names].map((name) => [name, 1])))?.traceId;
+  assert.deepEqual(
+    [chosen("ow"), chosen("w"), chosen("x"), chosen("ow", all.slice(0, 2)), chosen("w", [])],
+    ["d", "e", "c", "b", undefined],
+  );
 });
 
 test("spanStats aggregates each group", () => {
-  const built = trace(span("a", "", 0, 40, { status: 2 }), span("b", "", 0, 10), span("c", "", 0, 20, { service: "db" }), span("d", "", 0, 30));
-  const [svc, db] = spanStats(built.spans, (item) => item.service).sort((x, y) => y.spanCount - x.spanCount);
-  assert.deepEqual([svc.spanCount, svc.errorCount, svc.minNs, svc.medianNs, svc.maxNs, svc.totalNs, svc.selfNs], [3, 1, 10, 30, 40, 80, 80]);
+  const built = trace(
+    span("a", "", 0, 40, { status: 2 }),
+    span("b", "", 0, 10),
+    span("c", "", 0, 20, { service: "db" }),
+    span("d", "", 0, 30),
+  );
+  const [svc, db] = spanStats(built.spans, (item) => item.service).sort(
+    (x, y) => y.spanCount - x.spanCount,
+  );
+  assert.deepEqual(
+    [svc.spanCount, svc.errorCount, svc.minNs, svc.medianNs, svc.maxNs, svc.totalNs, svc.selfNs],
+    [3, 1, 10, 30, 40, 80, 80],
+  );
   assert.equal(svc.longest, at(built, "a"));
   assert.deepEqual(sorted([svc, db], "maxNs", true), [db, svc]);
   assert.deepEqual(sorted([db, svc], "key", false), [svc, db]);
@@ -236,7 +367,8 @@ test("viewport round-trips through the URL", () => {
   const part = { from: 0.25, to: 0.75 };
   assert.deepEqual(parseViewport(formatViewport(part)), part);
   assert.equal(formatViewport(FULL_VIEWPORT), null);
-  for (const nonsense of [null, "", "0.5", "0.7-0.2", "0-7", "a-b"]) assert.deepEqual(parseViewport(nonsense), FULL_VIEWPORT);
+  for (const nonsense of [null, "", "0.5", "0.7-0.2", "0-7", "a-b"])
+    assert.deepEqual(parseViewport(nonsense), FULL_VIEWPORT);
   const tiny = parseViewport(formatViewport({ from: 0.123456789, to: 0.12345689 }));
   assert.ok(Math.abs(tiny.to - tiny.from - 1.01e-7) < 2e-9);
 });

@@ -193,7 +193,7 @@ def test_web_ui_recognises_the_same_libraries(pattern):
     script = (
         Path(zerostate.__file__).with_name("stack") / "ui/static/base/stack_frames.js"
     )
-    assert f"= /{pattern.pattern}/;" in script.read_text().replace("\\/", "/")
+    assert f" /{pattern.pattern}/;" in script.read_text().replace("\\/", "/")
 
 
 def java_location(kind, functions):

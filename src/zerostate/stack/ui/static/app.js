@@ -90,7 +90,8 @@ function navigate(target) {
 
 document.addEventListener("click", (event) => {
   const link = /** @type {Element} */ (event.target).closest("a[data-nav]");
-  const plain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
+  const plain =
+    event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
   if (!link || !plain || event.defaultPrevented) return;
   event.preventDefault();
   // Chart links are SVG elements, whose href property is not a string.

@@ -19,7 +19,9 @@
 
   root.dataset.theme = stored();
   // Canvases repaint on mutations of `data-theme`, which include assignments of the same value.
-  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => root.setAttribute("data-theme", root.dataset.theme ?? ""));
+  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () =>
+    root.setAttribute("data-theme", root.dataset.theme ?? ""),
+  );
   document.addEventListener("DOMContentLoaded", () => {
     const control = /** @type {HTMLSelectElement} */ (document.getElementById("theme"));
     control.value = root.dataset.theme ?? "";

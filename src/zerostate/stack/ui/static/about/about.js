@@ -17,11 +17,22 @@ const LOW_DISK_BYTES = 1e9;
 /** @param {Page} page */
 export function show(page) {
   setTitle("Status");
-  const responses = Promise.all([getJson("/api/zs/about", page.signal), getJson("/api/zs/ledger", page.signal), getJson("/api/zs/evaluation", page.signal)]);
+  const responses = Promise.all([
+    getJson("/api/zs/about", page.signal),
+    getJson("/api/zs/ledger", page.signal),
+    getJson("/api/zs/evaluation", page.signal),
+  ]);
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Status")),
-    asyncSection(page, responses, ([about, ledger, { storedBytes }]) => draw(about, ledger, storedBytes)),
-    asyncSection(page, getJson("/api/zs/dropped-spans", page.signal), ({ spans }) => droppedSpans(spans), "about-dropped"),
+    asyncSection(page, responses, ([about, ledger, { storedBytes }]) =>
+      draw(about, ledger, storedBytes),
+    ),
+    asyncSection(
+      page,
+      getJson("/api/zs/dropped-spans", page.signal),
+      ({ spans }) => droppedSpans(spans),
+      "about-dropped",
+    ),
   );
 }
 
@@ -32,7 +43,8 @@ export function show(page) {
  */
 function draw(about, ledger, derivedBytes) {
   const { settings, disk, problem } = about;
-  const storageError = problem && notice("error", "Storage unavailable", h("p", {}, untrustedText(problem)));
+  const storageError =
+    problem && notice("error", "Storage unavailable", h("p", {}, untrustedText(problem)));
   return [
     ...(storageError ? [storageError] : []),
     h(
@@ -40,21 +52,47 @@ function draw(about, ledger, derivedBytes) {
       { class: "cards about-cards" },
       infoCard("Server", [
         ["Version", about.version],
-        ["Started", `${dateMinute(BigInt(about.startedNs))}, ${ago(BigInt(about.startedNs), Date.now())}`],
-        ["OTLP/HTTP endpoint", about.otlpHttp ? copyable(externalUrl(about.otlpHttp, location.hostname)) : "disabled"],
-        ["OTLP/gRPC endpoint", about.otlpGrpc ? copyable(externalGrpcEndpoint(about.otlpGrpc, location.hostname)) : "disabled"],
+        [
+          "Started",
+          `${dateMinute(BigInt(about.startedNs))}, ${ago(BigInt(about.startedNs), Date.now())}`,
+        ],
+        [
+          "OTLP/HTTP endpoint",
+          about.otlpHttp ? copyable(externalUrl(about.otlpHttp, location.hostname)) : "disabled",
+        ],
+        [
+          "OTLP/gRPC endpoint",
+          about.otlpGrpc
+            ? copyable(externalGrpcEndpoint(about.otlpGrpc, location.hostname))
+            : "disabled",
+        ],
       ]),
       storageCard(about, ledger, derivedBytes),
       ingestionCard(ledger),
-      infoCard("Network access", about.ports.map((port) => [port.purpose, describeAccess(port)])),
+      infoCard(
+        "Network access",
+        about.ports.map((port) => [port.purpose, describeAccess(port)]),
+      ),
       infoCard("Configuration", [
         ["Data directory", setting("--data", settings.dataDirectory)],
         ["Database", setting("ZEROSTATE_STORE", settings.store)],
         ["Retention", setting("--keep", formatRetention(settings.keepSeconds))],
-        ["Incident retention", setting("--keep-incidents", formatRetention(settings.keepIncidentsSeconds))],
+        [
+          "Incident retention",
+          setting("--keep-incidents", formatRetention(settings.keepIncidentsSeconds)),
+        ],
         ["Disk limit", setting("--max-disk", settings.maxBytes && diskSize(settings.maxBytes))],
-        ["Log disk limit", setting("--max-log-disk", settings.maxLogBytes && diskSize(settings.maxLogBytes))],
-        ["Metric disk limit", setting("--max-metric-disk", settings.maxMetricBytes && diskSize(settings.maxMetricBytes))],
+        [
+          "Log disk limit",
+          setting("--max-log-disk", settings.maxLogBytes && diskSize(settings.maxLogBytes)),
+        ],
+        [
+          "Metric disk limit",
+          setting(
+            "--max-metric-disk",
+            settings.maxMetricBytes && diskSize(settings.maxMetricBytes),
+          ),
+        ],
         ["Span limit", setting("--max-spans", settings.maxSpans && number(settings.maxSpans))],
         ["Listen address", setting("--host", settings.host)],
         ["CORS origins", setting("--cors-origin", settings.corsOrigins.join(", "))],
@@ -63,7 +101,13 @@ function draw(about, ledger, derivedBytes) {
       ]),
     ),
     ...(disk && disk.freeBytes < LOW_DISK_BYTES
-      ? [h("p", { class: "alert-warning", role: "alert" }, `Low disk space: ${diskSize(disk.freeBytes)} free. Ingestion stops when the disk is full.`)]
+      ? [
+          h(
+            "p",
+            { class: "alert-warning", role: "alert" },
+            `Low disk space: ${diskSize(disk.freeBytes)} free. Ingestion stops when the disk is full.`,
+          ),
+        ]
       : []),
   ];
 }
@@ -77,14 +121,22 @@ function storageCard({ settings, disk }, { store }, derivedBytes) {
   /** @type {[string, string]} */
   const derived = ["Summaries and incidents", diskSize(derivedBytes)];
   if (settings.store) {
-    return infoCard("Storage", [["Backend", h("span", {}, "ClickHouse at ", untrustedText(settings.store))], derived]);
+    return infoCard("Storage", [
+      ["Backend", h("span", {}, "ClickHouse at ", untrustedText(settings.store))],
+      derived,
+    ]);
   }
   const used = disk && settings.maxBytes ? disk.usedBytes / settings.maxBytes : 0;
   return infoCard(
     "Storage",
     [
       ["Spans stored", number(store.spans)],
-      ["Oldest span", store.oldestNs ? `${dateMinute(BigInt(store.oldestNs))}, ${ago(BigInt(store.oldestNs), Date.now())}` : "none"],
+      [
+        "Oldest span",
+        store.oldestNs
+          ? `${dateMinute(BigInt(store.oldestNs))}, ${ago(BigInt(store.oldestNs), Date.now())}`
+          : "none",
+      ],
       ["Disk usage", disk && `${diskSize(disk.usedBytes)} (${percent(used)} of limit)`],
       derived,
       ["Free disk space", disk && `${diskSize(disk.freeBytes)} of ${diskSize(disk.totalBytes)}`],
@@ -119,8 +171,23 @@ function ingestionCard(ledger) {
       ["Spans queued", number(ledger.queuedSpans)],
     ],
     sent.length > 0 && h("h3", {}, "Exporters"),
-    sent.length > 0 && h("dl", {}, ...sent.map(([name, counts]) => h("div", {}, h("dt", {}, untrustedText(name)), h("dd", {}, counts)))),
-    lost.length ? h("h3", {}, "Dropped or rejected") : h("p", { class: "hint" }, "No data dropped or rejected. To check client-side sampling and drops, run ", h("code", {}, doctorCommand(location.origin)), " in the service's environment."),
+    sent.length > 0 &&
+      h(
+        "dl",
+        {},
+        ...sent.map(([name, counts]) =>
+          h("div", {}, h("dt", {}, untrustedText(name)), h("dd", {}, counts)),
+        ),
+      ),
+    lost.length
+      ? h("h3", {}, "Dropped or rejected")
+      : h(
+          "p",
+          { class: "hint" },
+          "No data dropped or rejected. To check client-side sampling and drops, run ",
+          h("code", {}, doctorCommand(location.origin)),
+          " in the service's environment.",
+        ),
     lost.length > 0 && h("ul", { class: "entries" }, ...rows),
   );
 }
@@ -138,7 +205,11 @@ function infoCard(title, rows, ...rest) {
     "section",
     { class: "card about-card" },
     h("h2", {}, title),
-    h("dl", {}, ...known.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
+    h(
+      "dl",
+      {},
+      ...known.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
+    ),
     ...rest,
   );
 }
@@ -148,7 +219,13 @@ function infoCard(title, rows, ...rest) {
  * @param {string | number | null} value
  */
 function setting(option, value) {
-  return h("span", {}, value ? untrustedText(String(value)) : h("span", { class: "nothing" }, "not set"), " ", h("code", { class: "option" }, option));
+  return h(
+    "span",
+    {},
+    value ? untrustedText(String(value)) : h("span", { class: "nothing" }, "not set"),
+    " ",
+    h("code", { class: "option" }, option),
+  );
 }
 
 /** @param {string} address */

@@ -33,7 +33,17 @@ export function droppedSpans(spans) {
         h(
           "table",
           { class: "data blocks" },
-          h("thead", {}, h("tr", {}, ...["Span", "Service", "Reason", "Time", "Trace"].map((name) => h("th", { scope: "col" }, name)))),
+          h(
+            "thead",
+            {},
+            h(
+              "tr",
+              {},
+              ...["Span", "Service", "Reason", "Time", "Trace"].map((name) =>
+                h("th", { scope: "col" }, name),
+              ),
+            ),
+          ),
           body,
         ),
       ),
@@ -52,6 +62,10 @@ function row(span) {
     h("td", { "data-label": "Reason" }, untrustedText(dropReason(span))),
     h("td", { "data-label": "Time" }, dateMinute(BigInt(span.timeNs))),
     // Other spans of the trace may still be stored.
-    h("td", { "data-label": "Trace" }, h("a", { href: `/trace/${span.traceId}`, "data-nav": true }, span.traceId.slice(0, 16))),
+    h(
+      "td",
+      { "data-label": "Trace" },
+      h("a", { href: `/trace/${span.traceId}`, "data-nav": true }, span.traceId.slice(0, 16)),
+    ),
   );
 }

@@ -11,7 +11,16 @@ import { asyncSection, setTitle } from "../base/page.js";
 import { PREFIX } from "../base/prefix.js";
 import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
 import { history, labelChips } from "./history.js";
-import { EXAMPLE, STATES, alertRange, condition, ownLabels, sortByUrgency, stateAge, valueFormat } from "./labels.js";
+import {
+  EXAMPLE,
+  STATES,
+  alertRange,
+  condition,
+  ownLabels,
+  sortByUrgency,
+  stateAge,
+  valueFormat,
+} from "./labels.js";
 import { silencesCard } from "./silences.js";
 
 /** @param {Page} page */
@@ -19,7 +28,16 @@ export function show(page) {
   setTitle("Alerts");
   /** @returns {Promise<AlertStatus>} */
   const load = () => getJson("/api/zs/alerts", page.signal);
-  const states = (/** @type {AlertStatus} */ { rules, notifications, warnings }) => JSON.stringify([notifications, warnings, rules.map(({ id, value, alerts }) => [id, value, alerts.map(({ state, silenced }) => [state, silenced])])]);
+  const states = (/** @type {AlertStatus} */ { rules, notifications, warnings }) =>
+    JSON.stringify([
+      notifications,
+      warnings,
+      rules.map(({ id, value, alerts }) => [
+        id,
+        value,
+        alerts.map(({ state, silenced }) => [state, silenced]),
+      ]),
+    ]);
   const head = h("div", { class: "view-head" }, h("h1", {}, "Alerts"));
   let shown = "";
   /** @type {{key: string, element: HTMLElement} | undefined} */
@@ -66,14 +84,24 @@ function draw(page, { file, problem, rules, notifications, warnings = [] }, hist
       `${plural(rules.length, "rule")} in `,
       h("code", {}, untrustedText(file)),
       notifications ? "." : ". No destination configured; notifications go to the server log only.",
-      notifications?.topics.length ? ` New ${notifications.topics.join(" and ")} are reported without rules.` : "",
+      notifications?.topics.length
+        ? ` New ${notifications.topics.join(" and ")} are reported without rules.`
+        : "",
     ),
     problem && warning("Invalid rule file; the previous rules remain active.", problem),
     ...warnings.map((text) => warning("Some notifications are not sent:", text)),
     linkedAlert(page),
-    notifications?.destinations && h("ul", { class: "card entries", "aria-label": "Destinations" }, ...notifications.destinations.map(destinationItem)),
-    notifications?.problem && warning("The check for incidents or errors failed.", notifications.problem),
-    ...sortByUrgency(rules).map((rule) => ruleCard(rule, rule.id === chosen ? historyOf(rule) : null, nowMs)),
+    notifications?.destinations &&
+      h(
+        "ul",
+        { class: "card entries", "aria-label": "Destinations" },
+        ...notifications.destinations.map(destinationItem),
+      ),
+    notifications?.problem &&
+      warning("The check for incidents or errors failed.", notifications.problem),
+    ...sortByUrgency(rules).map((rule) =>
+      ruleCard(rule, rule.id === chosen ? historyOf(rule) : null, nowMs),
+    ),
   ].filter((node) => node instanceof Node);
 }
 
@@ -82,8 +110,15 @@ function destinationItem({ name, environment, waiting, problem }) {
   return h(
     "li",
     { "data-testid": "destination" },
-    h("p", {}, h("span", {}, "Notifications go to ", untrustedText(name)), environment && h("span", {}, "only for ", untrustedText(environment)), !problem && waiting > 0 && h("span", {}, `${waiting} waiting`)),
-    problem && warning(`Delivery failed; ${plural(waiting, "notification")} queued for retry.`, problem),
+    h(
+      "p",
+      {},
+      h("span", {}, "Notifications go to ", untrustedText(name)),
+      environment && h("span", {}, "only for ", untrustedText(environment)),
+      !problem && waiting > 0 && h("span", {}, `${waiting} waiting`),
+    ),
+    problem &&
+      warning(`Delivery failed; ${plural(waiting, "notification")} queued for retry.`, problem),
   );
 }
 
@@ -95,9 +130,20 @@ function destinationItem({ name, environment, waiting, problem }) {
 function linkedAlert({ url: { searchParams } }) {
   const [range, traceql] = [readRange(searchParams, Date.now()), searchParams.get("traceql")];
   if (range.lookback || !traceql) return null;
-  const [start, end] = [range.startMs, range.endMs].map((timeMs) => dateTime(BigInt(timeMs) * 1_000_000n));
-  const traces = h("a", { href: buildUrl("/search", { traceql, ...rangeParams(range) }), "data-nav": true }, "View their traces");
-  return h("p", { class: "card", "data-testid": "linked-alert" }, `The notification was about the spans from ${start} to ${end}. `, traces);
+  const [start, end] = [range.startMs, range.endMs].map((timeMs) =>
+    dateTime(BigInt(timeMs) * 1_000_000n),
+  );
+  const traces = h(
+    "a",
+    { href: buildUrl("/search", { traceql, ...rangeParams(range) }), "data-nav": true },
+    "View their traces",
+  );
+  return h(
+    "p",
+    { class: "card", "data-testid": "linked-alert" },
+    `The notification was about the spans from ${start} to ${end}. `,
+    traces,
+  );
 }
 
 /**
@@ -105,7 +151,13 @@ function linkedAlert({ url: { searchParams } }) {
  * @param {string} detail
  */
 function warning(summary, detail) {
-  return h("div", { class: "alert-warning", role: "alert" }, h("strong", {}, summary), " ", untrustedText(detail));
+  return h(
+    "div",
+    { class: "alert-warning", role: "alert" },
+    h("strong", {}, summary),
+    " ",
+    untrustedText(detail),
+  );
 }
 
 /**
@@ -117,7 +169,12 @@ function ruleCard(rule, details, nowMs) {
   const isOpen = details !== null;
   const { mark, label, title } = STATES[rule.state];
   const format = valueFormat(rule);
-  const value = rule.value !== null ? format(rule.value) : rule.lastEvaluation ? "No data" : "Not evaluated yet";
+  const value =
+    rule.value !== null
+      ? format(rule.value)
+      : rule.lastEvaluation
+        ? "No data"
+        : "Not evaluated yet";
   const href = isOpen ? "/alerts" : buildUrl("/alerts", { rule: rule.id });
   return h(
     "section",
@@ -126,12 +183,27 @@ function ruleCard(rule, details, nowMs) {
       "div",
       { class: "rule-head" },
       h("span", { class: `mark ${mark}`, title }, label),
-      h("h2", {}, h("a", { href, "data-nav": true, "aria-expanded": String(isOpen) }, untrustedText(rule.alert))),
-      h("span", { class: "rule-value" }, rule.value !== null && "Value ", h("b", {}, value), ` · threshold ${condition(rule)}`),
+      h(
+        "h2",
+        {},
+        h(
+          "a",
+          { href, "data-nav": true, "aria-expanded": String(isOpen) },
+          untrustedText(rule.alert),
+        ),
+      ),
+      h(
+        "span",
+        { class: "rule-value" },
+        rule.value !== null && "Value ",
+        h("b", {}, value),
+        ` · threshold ${condition(rule)}`,
+      ),
       rule.since && h("small", {}, stateAge(rule.state, rule.since, nowMs)),
     ),
     rule.lastError && warning("Evaluation failed.", rule.lastError),
-    rule.alerts.length > 0 && h("ul", { class: "entries" }, ...rule.alerts.map((alert) => alertItem(rule, alert, nowMs))),
+    rule.alerts.length > 0 &&
+      h("ul", { class: "entries" }, ...rule.alerts.map((alert) => alertItem(rule, alert, nowMs))),
     details,
   );
 }
@@ -144,10 +216,17 @@ function ruleCard(rule, details, nowMs) {
 function alertItem(rule, alert, nowMs) {
   const { mark, label, title } = STATES[alert.state];
   const text = alert.annotations.summary ?? alert.annotations.description;
-  const dated = alert.state === "resolved" && alert.firedAt ? `When it fired ${stateAge("resolved", alert.firedAt, nowMs)}: ` : "";
-  const traces = rule.spans === "running" || rule.spans === "abandoned"
-    ? buildUrl("/running", { state: rule.spans, service: alert.labels["resource.service.name"] })
-    : buildUrl("/search", { traceql: alert.traceql, ...rangeParams(alertRange(rule, alert, nowMs)) });
+  const dated =
+    alert.state === "resolved" && alert.firedAt
+      ? `When it fired ${stateAge("resolved", alert.firedAt, nowMs)}: `
+      : "";
+  const traces =
+    rule.spans === "running" || rule.spans === "abandoned"
+      ? buildUrl("/running", { state: rule.spans, service: alert.labels["resource.service.name"] })
+      : buildUrl("/search", {
+          traceql: alert.traceql,
+          ...rangeParams(alertRange(rule, alert, nowMs)),
+        });
   return h(
     "li",
     {},
@@ -157,7 +236,11 @@ function alertItem(rule, alert, nowMs) {
       {},
       alert.state !== rule.state && h("span", { class: `mark ${mark}`, title }, label),
       ...labelChips(ownLabels(rule, alert.labels)),
-      h("span", {}, `${alert.state === "resolved" ? "Last value" : "Current value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`),
+      h(
+        "span",
+        {},
+        `${alert.state === "resolved" ? "Last value" : "Current value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`,
+      ),
       h("span", {}, stateAge(alert.state, alert.since, nowMs)),
       h("a", { href: traces, "data-nav": true }, "View traces"),
       alert.silenced && h("span", { class: "mark quiet" }, "Silenced"),
@@ -177,13 +260,33 @@ export function firingAlerts(rules) {
   const firing = rules.filter(({ state }) => state === "firing");
   const items = firing.slice(0, MAX_FIRING).flatMap((rule) => {
     const alerts = rule.alerts.filter(({ state }) => state === "firing");
-    const link = h("a", { href: buildUrl("/alerts", { rule: rule.id }), "data-nav": true }, untrustedText(rule.alert));
+    const link = h(
+      "a",
+      { href: buildUrl("/alerts", { rule: rule.id }), "data-nav": true },
+      untrustedText(rule.alert),
+    );
     return [
-      h("p", {}, h("span", { class: "mark error" }, alerts.length > 1 ? `${alerts.length} firing` : "Firing"), " ", link),
-      h("ul", { class: "entries" }, ...alerts.slice(0, MAX_FIRING).map((alert) => alertItem(rule, alert, Date.now()))),
+      h(
+        "p",
+        {},
+        h(
+          "span",
+          { class: "mark error" },
+          alerts.length > 1 ? `${alerts.length} firing` : "Firing",
+        ),
+        " ",
+        link,
+      ),
+      h(
+        "ul",
+        { class: "entries" },
+        ...alerts.slice(0, MAX_FIRING).map((alert) => alertItem(rule, alert, Date.now())),
+      ),
     ];
   });
-  return firing.length > MAX_FIRING ? [...items, h("p", { class: "hint" }, plural(firing.length - MAX_FIRING, "more firing rule"))] : items;
+  return firing.length > MAX_FIRING
+    ? [...items, h("p", { class: "hint" }, plural(firing.length - MAX_FIRING, "more firing rule"))]
+    : items;
 }
 
 function emptyState() {
@@ -191,11 +294,31 @@ function emptyState() {
   return notice(
     "empty",
     "No alert rules configured",
-    h("p", {}, "No destination is configured either, so no notifications are sent. With only a destination, the stack reports incidents and new errors. Rules add your own conditions. Save this example as ", h("code", {}, "alerts.yaml"), ":"),
-    h("div", { class: "command rules-example" }, h("pre", { tabindex: 0 }, EXAMPLE), copyButton(EXAMPLE, "rules")),
-    h("p", {}, "Test the rules against stored spans, then restart the stack with --alerts added to its options:"),
+    h(
+      "p",
+      {},
+      "No destination is configured either, so no notifications are sent. With only a destination, the stack reports incidents and new errors. Rules add your own conditions. Save this example as ",
+      h("code", {}, "alerts.yaml"),
+      ":",
+    ),
+    h(
+      "div",
+      { class: "command rules-example" },
+      h("pre", { tabindex: 0 }, EXAMPLE),
+      copyButton(EXAMPLE, "rules"),
+    ),
+    h(
+      "p",
+      {},
+      "Test the rules against stored spans, then restart the stack with --alerts added to its options:",
+    ),
     ...[check, "zerostate up --alerts alerts.yaml"].map((command) =>
-      h("div", { class: "command" }, h("pre", { tabindex: 0 }, command), copyButton(command, "command")),
+      h(
+        "div",
+        { class: "command" },
+        h("pre", { tabindex: 0 }, command),
+        copyButton(command, "command"),
+      ),
     ),
   );
 }

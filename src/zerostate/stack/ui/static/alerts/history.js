@@ -20,16 +20,34 @@ const MAX_EPISODES = 20;
  */
 export function history(page, rule) {
   if (rule.spans === "running" || rule.spans === "abandoned") {
-    const note = h("p", { class: "hint" }, "Group: ", untrustedText(rule.group), ` · Measures ${rule.spans} spans, which have no history`);
+    const note = h(
+      "p",
+      { class: "hint" },
+      "Group: ",
+      untrustedText(rule.group),
+      ` · Measures ${rule.spans} spans, which have no history`,
+    );
     return h("div", { class: "rule-history" }, note, h("pre", { tabindex: 0 }, rule.expr.trim()));
   }
-  const response = getJson(`/api/zs/alerts/history?${new URLSearchParams({ rule: rule.id })}`, page.signal);
+  const response = getJson(
+    `/api/zs/alerts/history?${new URLSearchParams({ rule: rule.id })}`,
+    page.signal,
+  );
   return h(
     "div",
     { class: "rule-history" },
-    h("p", { class: "hint" }, "Group: ", untrustedText(rule.group), ` · Evaluation window: ${duration(rule.rangeSeconds * 1e9)}`),
+    h(
+      "p",
+      { class: "hint" },
+      "Group: ",
+      untrustedText(rule.group),
+      ` · Evaluation window: ${duration(rule.rangeSeconds * 1e9)}`,
+    ),
     h("pre", { tabindex: 0 }, rule.expr.trim()),
-    asyncSection(page, response, ({ points, fired, error }) => [chart(page, rule, points), episodes(rule, fired, error)]),
+    asyncSection(page, response, ({ points, fired, error }) => [
+      chart(page, rule, points),
+      episodes(rule, fired, error),
+    ]),
   );
 }
 
@@ -39,7 +57,12 @@ export function history(page, rule) {
  * @param {[number, number | null][]} points Pairs of timestamp (ns) and value.
  */
 function chart(page, rule, points) {
-  if (!points.length) return h("p", { class: "hint" }, `The chart appears once the stored spans cover ${duration(rule.rangeSeconds * 1e9)}.`);
+  if (!points.length)
+    return h(
+      "p",
+      { class: "hint" },
+      `The chart appears once the stored spans cover ${duration(rule.rangeSeconds * 1e9)}.`,
+    );
   return timeChart({
     title: "Last 24 hours",
     timesS: points.map(([ns]) => ns / 1e9),
@@ -62,7 +85,10 @@ function chart(page, rule, points) {
  * @param {number} toMs
  */
 function tracesBefore({ traceql, rangeSeconds }, fromMs, toMs) {
-  return buildUrl("/search", { traceql, ...rangeParams({ startMs: fromMs - rangeSeconds * 1000, endMs: toMs, lookback: "" }) });
+  return buildUrl("/search", {
+    traceql,
+    ...rangeParams({ startMs: fromMs - rangeSeconds * 1000, endMs: toMs, lookback: "" }),
+  });
 }
 
 /**
@@ -72,7 +98,8 @@ function tracesBefore({ traceql, rangeSeconds }, fromMs, toMs) {
  */
 function episodes(rule, fired, error) {
   if (error) return h("p", { class: "absent" }, untrustedText(error));
-  if (!fired.length) return h("p", { class: "nothing" }, "This rule would not have fired in the last 24 hours.");
+  if (!fired.length)
+    return h("p", { class: "nothing" }, "This rule would not have fired in the last 24 hours.");
   const format = valueFormat(rule);
   const rows = fired
     .slice(-MAX_EPISODES)
@@ -81,17 +108,48 @@ function episodes(rule, fired, error) {
       return h(
         "tr",
         {},
-        h("th", { scope: "row" }, h("a", { href: tracesBefore(rule, Date.parse(startsAt), endsAt ? Date.parse(endsAt) : Date.now()), "data-nav": true }, dateMinute(BigInt(Date.parse(startsAt)) * 1_000_000n))),
-        h("td", {}, endsAt ? duration((Date.parse(endsAt) - Date.parse(startsAt)) * 1e6) : "ongoing"),
+        h(
+          "th",
+          { scope: "row" },
+          h(
+            "a",
+            {
+              href: tracesBefore(
+                rule,
+                Date.parse(startsAt),
+                endsAt ? Date.parse(endsAt) : Date.now(),
+              ),
+              "data-nav": true,
+            },
+            dateMinute(BigInt(Date.parse(startsAt)) * 1_000_000n),
+          ),
+        ),
+        h(
+          "td",
+          {},
+          endsAt ? duration((Date.parse(endsAt) - Date.parse(startsAt)) * 1e6) : "ongoing",
+        ),
         h("td", { class: "n" }, format(value)),
         h("td", {}, h("div", { class: "chips" }, ...labelChips(ownLabels(rule, labels)))),
       );
     });
-  const head = h("tr", {}, ...["Fired at", "Duration", "Value", "Labels"].map((name) => h("th", { scope: "col", class: name === "Value" && "n" }, name)));
-  return h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)));
+  const head = h(
+    "tr",
+    {},
+    ...["Fired at", "Duration", "Value", "Labels"].map((name) =>
+      h("th", { scope: "col", class: name === "Value" && "n" }, name),
+    ),
+  );
+  return h(
+    "div",
+    { class: "scroll", tabindex: 0 },
+    h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)),
+  );
 }
 
 /** @param {[string, string][]} labels */
 export function labelChips(labels) {
-  return labels.map(([name, value]) => h("span", { class: "chip" }, h("b", {}, untrustedText(name)), untrustedText(value)));
+  return labels.map(([name, value]) =>
+    h("span", { class: "chip" }, h("b", {}, untrustedText(name)), untrustedText(value)),
+  );
 }

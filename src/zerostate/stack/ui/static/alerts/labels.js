@@ -11,7 +11,11 @@ import { ago, duration } from "../base/format.js";
 /** @type {Record<State, {label: string, mark: string, title: string}>} */
 export const STATES = {
   firing: { label: "Firing", mark: "error", title: "Condition met for the full pending period" },
-  pending: { label: "Pending", mark: "warn", title: "Condition met; pending period not yet elapsed" },
+  pending: {
+    label: "Pending",
+    mark: "warn",
+    title: "Condition met; pending period not yet elapsed",
+  },
   resolved: { label: "Resolved", mark: "quiet", title: "Fired in the last 24 hours" },
   inactive: { label: "OK", mark: "good", title: "Condition not met" },
 };
@@ -27,9 +31,11 @@ const COMPARISONS = { ">=": "≥", "<=": "≤", "!=": "≠" };
  * @returns {(value: number) => string}
  */
 export function valueFormat({ expr }) {
-  const digits = (/** @type {number} */ value) => Number(value.toPrecision(3)).toLocaleString("en-US", { maximumSignificantDigits: 3 });
+  const digits = (/** @type {number} */ value) =>
+    Number(value.toPrecision(3)).toLocaleString("en-US", { maximumSignificantDigits: 3 });
   if (/\)\s*\/\s*\(/.test(expr)) return (value) => `${digits(value * 100)}%`;
-  if (/_over_time\(\s*(span:|trace:|trace)?duration\b/i.test(expr)) return (value) => duration(value * 1e9);
+  if (/_over_time\(\s*(span:|trace:|trace)?duration\b/i.test(expr))
+    return (value) => duration(value * 1e9);
   return digits;
 }
 
@@ -78,7 +84,8 @@ const ORDER = /** @type {State[]} */ (["firing", "pending", "resolved", "inactiv
  * @param {RuleStatus[]} rules
  */
 export function sortByUrgency(rules) {
-  const rank = (/** @type {RuleStatus} */ rule) => (rule.lastError && rule.state === "inactive" ? 0.5 : ORDER.indexOf(rule.state));
+  const rank = (/** @type {RuleStatus} */ rule) =>
+    rule.lastError && rule.state === "inactive" ? 0.5 : ORDER.indexOf(rule.state);
   return [...rules].sort((a, b) => rank(a) - rank(b));
 }
 
@@ -102,10 +109,16 @@ export function alertRange({ rangeSeconds, forSeconds }, { state, since, firedAt
  * @returns {Record<string, string>}
  */
 export function parseMatchers(text) {
-  const pair = /[\s,]*("(?:[^"\\]|\\.)*"|[^\s,="!]+)\s*=\s*("(?:[^"\\]|\\.)*"|[^\s,"~][^\s,"]*)[\s,]*/gy;
-  const pairs = [...text.matchAll(pair)].map((match) => match.slice(1).map((part) => (part.startsWith('"') ? JSON.parse(part) : part)));
+  const pair =
+    /[\s,]*("(?:[^"\\]|\\.)*"|[^\s,="!]+)\s*=\s*("(?:[^"\\]|\\.)*"|[^\s,"~][^\s,"]*)[\s,]*/gy;
+  const pairs = [...text.matchAll(pair)].map((match) =>
+    match.slice(1).map((part) => (part.startsWith('"') ? JSON.parse(part) : part)),
+  );
   const labels = Object.fromEntries(pairs);
-  if (text.replace(pair, "") || Object.keys(labels).length < pairs.length) throw new Error('Expected different labels with exact values, such as service=shop name="GET /cart".');
+  if (text.replace(pair, "") || Object.keys(labels).length < pairs.length)
+    throw new Error(
+      'Expected different labels with exact values, such as service=shop name="GET /cart".',
+    );
   return labels;
 }
 

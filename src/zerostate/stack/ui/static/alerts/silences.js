@@ -21,9 +21,12 @@ const PATH = "/api/zs/triage/silences";
 export function silencesCard(page, onChange) {
   const list = h("ul", { class: "entries" });
   const message = h("p", { class: "field-error", role: "alert" });
-  const [labels, start, duration, comment] = [{ placeholder: "service=shop", required: true }, { type: "datetime-local" }, { value: "2h", required: true }, {}].map(
-    (props) => /** @type {HTMLInputElement} */ (h("input", { type: "text", ...props })),
-  );
+  const [labels, start, duration, comment] = [
+    { placeholder: "service=shop", required: true },
+    { type: "datetime-local" },
+    { value: "2h", required: true },
+    {},
+  ].map((props) => /** @type {HTMLInputElement} */ (h("input", { type: "text", ...props })));
   const refresh = async () => {
     /** @type {SilenceList} */
     const { silences: active, pending = [] } = await getJson(PATH, page.signal);
@@ -44,12 +47,28 @@ export function silencesCard(page, onChange) {
   /** @param {Silence} silence */
   const item = (silence) => {
     const expire = h("button", { type: "button", class: "link" }, "Expire");
-    expire.addEventListener("click", () => attempt(() => postJson(`${PATH}/${silence.id}/expire`, page.signal).then(onChange)));
+    expire.addEventListener("click", () =>
+      attempt(() => postJson(`${PATH}/${silence.id}/expire`, page.signal).then(onChange)),
+    );
     const chips = labelChips(Object.entries(silence.labels));
-    const [from, to] = [silence.startsAt, silence.endsAt].map((time) => dateMinute(BigInt(Date.parse(time)) * 1_000_000n));
+    const [from, to] = [silence.startsAt, silence.endsAt].map((time) =>
+      dateMinute(BigInt(Date.parse(time)) * 1_000_000n),
+    );
     const isPending = silence.state === "pending";
     const until = h("span", {}, isPending ? `from ${from} until ${to}` : `until ${to}`);
-    return h("li", {}, silence.comment && h("p", { class: "main" }, untrustedText(silence.comment)), h("p", {}, isPending && h("span", { class: "mark quiet" }, "Pending"), ...(chips.length ? chips : ["Labels erased by a deletion"]), until, expire));
+    return h(
+      "li",
+      {},
+      silence.comment && h("p", { class: "main" }, untrustedText(silence.comment)),
+      h(
+        "p",
+        {},
+        isPending && h("span", { class: "mark quiet" }, "Pending"),
+        ...(chips.length ? chips : ["Labels erased by a deletion"]),
+        until,
+        expire,
+      ),
+    );
   };
   const form = h(
     "form",
@@ -63,13 +82,33 @@ export function silencesCard(page, onChange) {
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     void attempt(async () => {
-      const params = { labels: JSON.stringify(parseMatchers(labels.value)), start: start.value && new Date(start.value).toISOString(), duration: duration.value.trim(), comment: comment.value };
+      const params = {
+        labels: JSON.stringify(parseMatchers(labels.value)),
+        start: start.value && new Date(start.value).toISOString(),
+        duration: duration.value.trim(),
+        comment: comment.value,
+      };
       await postJson(buildUrl(`${PATH}/add`, params), page.signal);
       labels.value = start.value = comment.value = "";
       await onChange();
     });
   });
   void attempt(refresh);
-  const hint = h("p", { class: "hint" }, "A silence mutes the notifications that have all of its labels, from its start until it expires.");
-  return { element: h("section", { class: "card rule", "data-testid": "silences" }, h("h2", {}, "Silences"), hint, list, form, message), refresh };
+  const hint = h(
+    "p",
+    { class: "hint" },
+    "A silence mutes the notifications that have all of its labels, from its start until it expires.",
+  );
+  return {
+    element: h(
+      "section",
+      { class: "card rule", "data-testid": "silences" },
+      h("h2", {}, "Silences"),
+      hint,
+      list,
+      form,
+      message,
+    ),
+    refresh,
+  };
 }

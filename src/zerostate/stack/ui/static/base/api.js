@@ -113,7 +113,10 @@ async function requestJson(method, path, signal, onHeaders) {
   let response;
   let text;
   try {
-    response = await fetch(withPrefix(path), { method, signal: AbortSignal.any([signal, timeout]) });
+    response = await fetch(withPrefix(path), {
+      method,
+      signal: AbortSignal.any([signal, timeout]),
+    });
     text = await response.text();
   } catch (error) {
     if (signal.aborted) throw error;
@@ -124,7 +127,12 @@ async function requestJson(method, path, signal, onHeaders) {
   // The session has expired or was revoked. Reloading shows the sign-in page.
   if (response.status === 401) location.reload();
   else if (response.redirected || response.status === 403) void reloadIfSignedOut();
-  if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status), errorFields(text, response));
+  if (!response.ok)
+    throw new ApiError(
+      response.status,
+      errorMessage(text, response.status),
+      errorFields(text, response),
+    );
   const omission = response.headers.get("ZeroState-Partial");
   if (omission) onPartial(omission);
   onHeaders?.(response.headers);
@@ -142,7 +150,11 @@ async function requestJson(method, path, signal, onHeaders) {
 async function reloadIfSignedOut() {
   const headers = { Accept: "application/json" };
   const signal = AbortSignal.timeout(TIMEOUT_MS);
-  const probe = await fetch(withPrefix("/api/zs/about"), { redirect: "manual", headers, signal }).catch(() => null);
+  const probe = await fetch(withPrefix("/api/zs/about"), {
+    redirect: "manual",
+    headers,
+    signal,
+  }).catch(() => null);
   if (probe?.type === "opaqueredirect" || probe?.status === 401) location.reload();
 }
 
@@ -208,7 +220,11 @@ export async function getOldest(signal) {
 export async function getOperations(service, signal) {
   const query = new URLSearchParams({ service });
   let isTruncated = false;
-  const body = await getJson(`/api/v3/operations?${query}`, signal, (headers) => (isTruncated = headers.has("ZeroState-Truncated")));
+  const body = await getJson(
+    `/api/v3/operations?${query}`,
+    signal,
+    (headers) => (isTruncated = headers.has("ZeroState-Truncated")),
+  );
   const names = (body.operations ?? []).map((/** @type {{name: string}} */ o) => o.name);
   return { items: [...new Set(names)].sort(), isTruncated };
 }

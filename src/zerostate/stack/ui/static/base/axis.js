@@ -16,7 +16,11 @@ export function roundStep(minimum) {
  * @returns {Unit}
  */
 export function rateUnit(perSecond) {
-  return perSecond >= 1 ? { size: 1, suffix: "/s" } : perSecond >= 1 / 60 ? { size: 1 / 60, suffix: "/min" } : { size: 1 / 3600, suffix: "/h" };
+  return perSecond >= 1
+    ? { size: 1, suffix: "/s" }
+    : perSecond >= 1 / 60
+      ? { size: 1 / 60, suffix: "/min" }
+      : { size: 1 / 3600, suffix: "/h" };
 }
 
 /**
@@ -24,7 +28,11 @@ export function rateUnit(perSecond) {
  * @returns {Unit}
  */
 export function microsUnit(us) {
-  return us >= 1e6 ? { size: 1e6, suffix: " s" } : us >= 1e3 ? { size: 1e3, suffix: " ms" } : { size: 1, suffix: " µs" };
+  return us >= 1e6
+    ? { size: 1e6, suffix: " s" }
+    : us >= 1e3
+      ? { size: 1e3, suffix: " ms" }
+      : { size: 1, suffix: " µs" };
 }
 
 /**
@@ -36,16 +44,24 @@ export function microsUnit(us) {
  */
 export function valueAxis(values, format, unitOf) {
   const finite = values.filter(Number.isFinite);
-  const [low, max] = [finite.reduce((a, b) => Math.min(a, b), 0), finite.reduce((a, b) => Math.max(a, b), 0)];
+  const [low, max] = [
+    finite.reduce((a, b) => Math.min(a, b), 0),
+    finite.reduce((a, b) => Math.max(a, b), 0),
+  ];
   const high = low < max ? max : 1;
   const given = unitOf?.(Math.max(high, -low));
   const size = given?.size ?? 1;
   const step = roundStep((high - low) / size / 4) * size;
   const first = Math.floor(low / step);
-  const ticks = Array.from({ length: Math.ceil(high / step - 1e-9) - first + 1 }, (_, at) => (first + at) * step);
+  const ticks = Array.from(
+    { length: Math.ceil(high / step - 1e-9) - first + 1 },
+    (_, at) => (first + at) * step,
+  );
   const unit = given ?? decimalUnit(Math.max(...ticks.map(Math.abs)), format);
   const label = (/** @type {number} */ tick) =>
-    unit ? `${(tick / unit.size).toLocaleString("en-US", { maximumSignificantDigits: 6 })}${unit.suffix}` : format(tick);
+    unit
+      ? `${(tick / unit.size).toLocaleString("en-US", { maximumSignificantDigits: 6 })}${unit.suffix}`
+      : format(tick);
   return { ticks, labels: ticks.map((tick) => (tick ? label(tick) : "0")) };
 }
 

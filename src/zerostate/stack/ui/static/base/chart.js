@@ -16,7 +16,14 @@ const MAX_MARKER_FACTOR = 2;
 /** Upper bound for the width of a character in an axis label. */
 const LABEL_CHAR_PX = 7.5;
 
-const TICKS_S = [1, 5, 15, 30, ...[1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((min) => min * 60), ...[1, 2, 5, 10, 30, 90, 365].map((days) => days * DAY_S)];
+const TICKS_S = [
+  1,
+  5,
+  15,
+  30,
+  ...[1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((min) => min * 60),
+  ...[1, 2, 5, 10, 30, 90, 365].map((days) => days * DAY_S),
+];
 
 /** The width of the value axis of lanes, which must align. */
 const LANE_AXIS_PX = 62;
@@ -65,7 +72,24 @@ const TIME_FORMATS = [
  */
 
 /** @param {ChartOptions} options */
-export function timeChart({ title, scope = "", showsLatest = false, timesS, series, format, heightPx = 180, isBars = false, markers = [], unit, deployments, periods, lane, minTop = 0, endS, onSelect }) {
+export function timeChart({
+  title,
+  scope = "",
+  showsLatest = false,
+  timesS,
+  series,
+  format,
+  heightPx = 180,
+  isBars = false,
+  markers = [],
+  unit,
+  deployments,
+  periods,
+  lane,
+  minTop = 0,
+  endS,
+  onSelect,
+}) {
   const holder = h("div", { class: "chart-canvas" });
   // A refresh measures the layout before the chart is drawn.
   holder.style.minHeight = `${heightPx}px`;
@@ -73,15 +97,19 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
   /** @type {uPlot | null} */
   let plot = null;
   let downAt = 0;
-  const links = markers.map(({ href, label }) => h("a", { class: "chart-marker", href, title: label, "aria-label": label, "data-nav": true }));
+  const links = markers.map(({ href, label }) =>
+    h("a", { class: "chart-marker", href, title: label, "aria-label": label, "data-nav": true }),
+  );
   /** @type {(self: uPlot, marker: {series?: number}) => boolean} */
-  const isShown = (self, marker) => marker.series === undefined || self.series[marker.series + 1].show !== false;
+  const isShown = (self, marker) =>
+    marker.series === undefined || self.series[marker.series + 1].show !== false;
   /** @param {uPlot} self */
   const placeMarkers = (self) => {
     for (const [index, { timeS, value }] of markers.entries()) {
       links[index].hidden = !isShown(self, markers[index]);
       // A marker in the last step lies beyond the end of the axis.
-      links[index].style.left = `${self.valToPos(Math.min(timeS, self.scales.x.max ?? timeS), "x")}px`;
+      links[index].style.left =
+        `${self.valToPos(Math.min(timeS, self.scales.x.max ?? timeS), "x")}px`;
       const topPx = self.valToPos(value, "y");
       links[index].style.top = `${Math.max(0, topPx)}px`;
       links[index].classList.toggle("beyond", topPx < -1);
@@ -95,7 +123,8 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
   /** @param {uPlot} self */
   const placeEvents = (self) => {
     const widthPx = self.over.clientWidth;
-    const position = (/** @type {number} */ timeS) => Math.max(0, Math.min(self.valToPos(timeS, "x"), widthPx));
+    const position = (/** @type {number} */ timeS) =>
+      Math.max(0, Math.min(self.valToPos(timeS, "x"), widthPx));
     for (const { startMs, endMs, element } of bands) {
       element.style.left = `${position(startMs / 1000)}px`;
       element.style.width = `${position(endMs / 1000) - position(startMs / 1000)}px`;
@@ -104,7 +133,10 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
     // A label may extend to the next line. The last one takes the side with more room.
     const lefts = lines.map(({ timeS }) => position(timeS));
     for (const [at, { element }] of lines.entries()) {
-      const [beforePx, afterPx] = [(lefts[at] - (lefts[at - 1] ?? -lefts[at])) / 2, (lefts[at + 1] ?? widthPx) - lefts[at]];
+      const [beforePx, afterPx] = [
+        (lefts[at] - (lefts[at - 1] ?? -lefts[at])) / 2,
+        (lefts[at + 1] ?? widthPx) - lefts[at],
+      ];
       const isFlipped = at === lines.length - 1 && afterPx < Math.min(beforePx, widthPx / 3);
       element.style.left = `${lefts[at]}px`;
       element.style.maxWidth = `${isFlipped ? beforePx : afterPx}px`;
@@ -116,49 +148,115 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
   const isLabelled = !lane || lane === "first";
   void Promise.all([deployments, periods]).then(([found = [], shaded = []]) => {
     lines = found.map(({ timeS, label }) => {
-      const text = h("bdi", { title: displayName(label) }, h("span", { class: "visually-hidden" }, "Deployment: "), displayName(label));
+      const text = h(
+        "bdi",
+        { title: displayName(label) },
+        h("span", { class: "visually-hidden" }, "Deployment: "),
+        displayName(label),
+      );
       return { timeS, element: h("span", { class: "chart-deployment" }, isLabelled && text) };
     });
     // Shorter periods come last, so that longer ones do not cover their links.
-    bands = shaded.toSorted((a, b) => b.endMs - b.startMs - (a.endMs - a.startMs)).map((period) => {
-      const { className, href, label } = period;
-      // Lists link to the same pages, with larger targets.
-      const link = isLabelled && href && h("a", { href, title: label, "data-nav": true, tabindex: -1, "aria-hidden": "true" });
-      return { ...period, element: h("span", { class: `chart-period ${className}` }, link) };
-    });
+    bands = shaded
+      .toSorted((a, b) => b.endMs - b.startMs - (a.endMs - a.startMs))
+      .map((period) => {
+        const { className, href, label } = period;
+        // Lists link to the same pages, with larger targets.
+        const link =
+          isLabelled &&
+          href &&
+          h("a", { href, title: label, "data-nav": true, tabindex: -1, "aria-hidden": "true" });
+        return { ...period, element: h("span", { class: `chart-period ${className}` }, link) };
+      });
     if (plot) placeEvents(plot);
   });
   let yAxis = valueAxis([], format, unit);
   /** @type {(plot: uPlot, min: number, max: number) => uPlot.Range.MinMax} */
   const range = (_plot, min, max) => {
-    const near = markers.map(({ value }) => value).filter((value) => !max || value <= Math.abs(max) * MAX_MARKER_FACTOR);
+    const near = markers
+      .map(({ value }) => value)
+      .filter((value) => !max || value <= Math.abs(max) * MAX_MARKER_FACTOR);
     yAxis = valueAxis([min ?? 0, max ?? 0, minTop, ...near], format, unit);
-    if (lane) yAxis = { ticks: [0, Number(yAxis.ticks.at(-1))], labels: ["0", String(yAxis.labels.at(-1))] };
+    if (lane)
+      yAxis = {
+        ticks: [0, Number(yAxis.ticks.at(-1))],
+        labels: ["0", String(yAxis.labels.at(-1))],
+      };
     return [yAxis.ticks[0], yAxis.ticks[yAxis.ticks.length - 1]];
   };
-  const latest = timesS.findLastIndex((_, at) => series.some(({ values }) => (values[at] ?? null) !== null));
+  const latest = timesS.findLastIndex((_, at) =>
+    series.some(({ values }) => (values[at] ?? null) !== null),
+  );
 
   const draw = () => {
     plot?.destroy();
     const [text, line] = [canvasColour("--muted"), canvasColour("--line")];
-    const axis = { stroke: text, grid: { stroke: line, width: 1 }, ticks: { stroke: line, width: 1 } };
+    const axis = {
+      stroke: text,
+      grid: { stroke: line, width: 1 },
+      ticks: { stroke: line, width: 1 },
+    };
     const bars = isBars && uPlot.paths.bars ? { paths: uPlot.paths.bars({ size: [0.9, 60] }) } : {};
-    const stepped = endS && uPlot.paths.stepped ? { paths: uPlot.paths.stepped({ align: 1, alignGaps: 1 }), points: { show: false } } : {};
+    const stepped =
+      endS && uPlot.paths.stepped
+        ? { paths: uPlot.paths.stepped({ align: 1, alignGaps: 1 }), points: { show: false } }
+        : {};
     plot = new uPlot(
       {
         width: holder.clientWidth || 300,
         height: heightPx,
-        cursor: { drag: { x: Boolean(onSelect), y: false, setScale: false }, y: false, ...(lane && { sync: { key: "lanes", filters: { pub: (type) => type.startsWith("mousem") || type === "mouseleave" } } }) },
+        cursor: {
+          drag: { x: Boolean(onSelect), y: false, setScale: false },
+          y: false,
+          ...(lane && {
+            sync: {
+              key: "lanes",
+              filters: { pub: (type) => type.startsWith("mousem") || type === "mouseleave" },
+            },
+          }),
+        },
         // Deployments are labelled above the plot, where they hide no values.
-        padding: lane ? [lane === "first" ? 24 : 8, 16, lane === "last" ? 0 : 8, 0] : [deployments ? 18 : null, null, null, null],
-        legend: { live: true, markers: { width: 0, fill: (_plot, at) => (at ? canvasColour(series[at - 1].colour ?? "--accent", series[at - 1].className) : "") } },
+        padding: lane
+          ? [lane === "first" ? 24 : 8, 16, lane === "last" ? 0 : 8, 0]
+          : [deployments ? 18 : null, null, null, null],
+        legend: {
+          live: true,
+          markers: {
+            width: 0,
+            fill: (_plot, at) =>
+              at ? canvasColour(series[at - 1].colour ?? "--accent", series[at - 1].className) : "",
+          },
+        },
         scales: { y: { range } },
         axes: [
-          { ...axis, values: TIME_FORMATS, incrs: TICKS_S, space: 62, ...(lane && (lane === "last" ? { size: 48 } : { size: 0, values: () => [], ticks: { show: false } })) },
-          { ...axis, splits: () => yAxis.ticks, values: () => yAxis.labels, size: () => (lane ? LANE_AXIS_PX : 20 + LABEL_CHAR_PX * Math.max(...yAxis.labels.map(({ length }) => length))) },
+          {
+            ...axis,
+            values: TIME_FORMATS,
+            incrs: TICKS_S,
+            space: 62,
+            ...(lane &&
+              (lane === "last"
+                ? { size: 48 }
+                : { size: 0, values: () => [], ticks: { show: false } })),
+          },
+          {
+            ...axis,
+            splits: () => yAxis.ticks,
+            values: () => yAxis.labels,
+            size: () =>
+              lane
+                ? LANE_AXIS_PX
+                : 20 + LABEL_CHAR_PX * Math.max(...yAxis.labels.map(({ length }) => length)),
+          },
         ],
         series: [
-          { label: "Time", value: (_plot, atS) => (timesS.length && (atS || showsLatest) ? dateMinute(BigInt(Math.round((atS ?? timesS.at(latest)) * 1000)) * 1_000_000n) : scope) },
+          {
+            label: "Time",
+            value: (_plot, atS) =>
+              timesS.length && (atS || showsLatest)
+                ? dateMinute(BigInt(Math.round((atS ?? timesS.at(latest)) * 1000)) * 1_000_000n)
+                : scope,
+          },
           ...series.map(({ label, values, overall, colour = "--accent", className }) => {
             const stroke = canvasColour(colour, className);
             const fill = isBars ? stroke : undefined;
@@ -168,7 +266,16 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
               const shown = values[Math.min(at ?? latest, values.length - 1)] ?? null;
               return shown === null ? "–" : format(shown);
             };
-            return { label, stroke, fill, width: 1.5, value, points: { show: false, filter: isBars ? null : isolated }, ...bars, ...stepped };
+            return {
+              label,
+              stroke,
+              fill,
+              width: 1.5,
+              value,
+              points: { show: false, filter: isBars ? null : isolated },
+              ...bars,
+              ...stepped,
+            };
           }),
         ],
         hooks: {
@@ -182,7 +289,11 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
           ],
         },
       },
-      /** @type {uPlot.AlignedData} */ (endS ? [[...timesS, endS], ...series.map(({ values }) => closed(values))] : [timesS, ...series.map(({ values }) => values)]),
+      /** @type {uPlot.AlignedData} */ (
+        endS
+          ? [[...timesS, endS], ...series.map(({ values }) => closed(values))]
+          : [timesS, ...series.map(({ values }) => values)]
+      ),
       holder,
     );
     // The legend is a table only for its layout.
@@ -193,7 +304,12 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
     over.addEventListener("click", (event) => {
       // A value that is drawn across its step belongs to the preceding time, not to the nearest.
       const atS = plot?.posToVal(plot.cursor.left ?? 0, "x") ?? 0;
-      const at = endS ? Math.max(0, timesS.findLastIndex((timeS) => timeS <= atS)) : plot?.cursor.idx;
+      const at = endS
+        ? Math.max(
+            0,
+            timesS.findLastIndex((timeS) => timeS <= atS),
+          )
+        : plot?.cursor.idx;
       if (event.target instanceof HTMLAnchorElement) return;
       if (Math.abs(event.clientX - downAt) > 2 || at === null || at === undefined) return;
       onSelect(timesS[at] * 1000, (timesS[at] + stepS) * 1000);
@@ -202,13 +318,20 @@ export function timeChart({ title, scope = "", showsLatest = false, timesS, seri
 
   keepDrawn(
     holder,
-    (isRestyled) => (plot && !isRestyled ? plot.setSize({ width: holder.clientWidth, height: heightPx }) : draw()),
+    (isRestyled) =>
+      plot && !isRestyled ? plot.setSize({ width: holder.clientWidth, height: heightPx }) : draw(),
     () => {
       plot?.destroy();
       plot = null;
     },
   );
-  return h("figure", { class: lane ? "chart lane" : "chart" }, h("figcaption", {}, title), holder, valuesTable(title, timesS, series, format));
+  return h(
+    "figure",
+    { class: lane ? "chart lane" : "chart" },
+    h("figcaption", {}, title),
+    holder,
+    valuesTable(title, timesS, series, format),
+  );
 }
 
 /** @param {(number | null)[]} values The last one is repeated at the end of its step, up to which its line extends. */
@@ -226,7 +349,12 @@ function closed(values) {
  */
 function isolated(plot, series) {
   const values = plot.data[series];
-  return [...values.keys()].filter((at) => (values[at] ?? null) !== null && (values[at - 1] ?? null) === null && (values[at + 1] ?? null) === null);
+  return [...values.keys()].filter(
+    (at) =>
+      (values[at] ?? null) !== null &&
+      (values[at - 1] ?? null) === null &&
+      (values[at + 1] ?? null) === null,
+  );
 }
 
 /**
@@ -238,15 +366,41 @@ function isolated(plot, series) {
  * @param {(value: number) => string} format
  */
 function valuesTable(title, timesS, series, format) {
-  const details = h("details", { class: "chart-values" }, h("summary", {}, "Data table", h("span", { class: "visually-hidden" }, ` for ${title}`)));
+  const details = h(
+    "details",
+    { class: "chart-values" },
+    h("summary", {}, "Data table", h("span", { class: "visually-hidden" }, ` for ${title}`)),
+  );
   details.addEventListener("toggle", () => {
     if (!details.open || details.childElementCount > 1) return;
-    const head = h("tr", {}, h("th", { scope: "col" }, "Time"), ...series.map(({ label }) => h("th", { scope: "col" }, label)));
+    const head = h(
+      "tr",
+      {},
+      h("th", { scope: "col" }, "Time"),
+      ...series.map(({ label }) => h("th", { scope: "col" }, label)),
+    );
     const rows = timesS.map((atS, index) => {
-      const cells = series.map(({ values }) => h("td", {}, values[index] === null ? "–" : format(Number(values[index]))));
-      return h("tr", {}, h("th", { scope: "row" }, dateTime(BigInt(Math.round(atS * 1000)) * 1_000_000n).replace(".000", "")), ...cells);
+      const cells = series.map(({ values }) =>
+        h("td", {}, values[index] === null ? "–" : format(Number(values[index]))),
+      );
+      return h(
+        "tr",
+        {},
+        h(
+          "th",
+          { scope: "row" },
+          dateTime(BigInt(Math.round(atS * 1000)) * 1_000_000n).replace(".000", ""),
+        ),
+        ...cells,
+      );
     });
-    details.append(h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows))));
+    details.append(
+      h(
+        "div",
+        { class: "scroll", tabindex: 0 },
+        h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)),
+      ),
+    );
   });
   return details;
 }
@@ -277,7 +431,13 @@ export function sparkline(values, label, className = "", minTop = 0) {
   }
   return svg(
     "svg",
-    { class: `sparkline ${className}`, viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": label, preserveAspectRatio: "none" },
+    {
+      class: `sparkline ${className}`,
+      viewBox: `0 0 ${width} ${height}`,
+      role: "img",
+      "aria-label": label,
+      preserveAspectRatio: "none",
+    },
     svg("path", { d: path, "vector-effect": "non-scaling-stroke" }),
   );
 }

@@ -14,7 +14,8 @@ export function serviceColours(services) {
   const order = [...new Set(services)].sort();
   const classes = new Map(order.map((name, index) => [name, `svc-${index % PALETTE_SIZE}`]));
   // A name qualified as `namespace/name` falls back to the colour of the plain name.
-  return (service) => classes.get(service) ?? classes.get(service.slice(service.indexOf("/") + 1)) ?? "svc-none";
+  return (service) =>
+    classes.get(service) ?? classes.get(service.slice(service.indexOf("/") + 1)) ?? "svc-none";
 }
 
 /**

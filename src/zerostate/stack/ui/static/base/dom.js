@@ -32,7 +32,9 @@ export function h(tag, props = {}, ...children) {
  * @returns {SVGElement}
  */
 export function svg(tag, props = {}, ...children) {
-  return /** @type {SVGElement} */ (populate(document.createElementNS("http://www.w3.org/2000/svg", tag), props, children));
+  return /** @type {SVGElement} */ (
+    populate(document.createElementNS("http://www.w3.org/2000/svg", tag), props, children)
+  );
 }
 
 /**
@@ -106,11 +108,16 @@ export function displayName(text) {
  * @param {string} description Description of the text, for screen readers.
  */
 export function copyButton(text, description, label = "Copy") {
-  const button = h("button", { type: "button", class: "copy", "aria-label": `Copy ${description}` }, label);
+  const button = h(
+    "button",
+    { type: "button", class: "copy", "aria-label": `Copy ${description}` },
+    label,
+  );
   button.addEventListener("click", async (event) => {
     event.stopPropagation();
     const done = await writeClipboard(typeof text === "string" ? text : text());
-    if (!done && button.previousElementSibling) getSelection()?.selectAllChildren(button.previousElementSibling);
+    if (!done && button.previousElementSibling)
+      getSelection()?.selectAllChildren(button.previousElementSibling);
     button.textContent = done ? "Copied" : "Press Ctrl+C";
     setTimeout(() => (button.textContent = label), 1500);
   });

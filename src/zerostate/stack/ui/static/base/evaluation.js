@@ -14,8 +14,10 @@ const STALE_S = 45;
 
 /** @param {EvaluationState} state */
 export function stateText({ progress, ageSeconds }) {
-  if (progress !== undefined) return `Evaluating the stored telemetry: ${Math.floor(progress * 100)}% done. Incidents may be missing until then.`;
-  const age = ageSeconds < 120 ? `${Math.round(ageSeconds)} s` : `${Math.round(ageSeconds / 60)} min`;
+  if (progress !== undefined)
+    return `Evaluating the stored telemetry: ${Math.floor(progress * 100)}% done. Incidents may be missing until then.`;
+  const age =
+    ageSeconds < 120 ? `${Math.round(ageSeconds)} s` : `${Math.round(ageSeconds / 60)} min`;
   return ageSeconds > STALE_S ? `Incidents and error groups are ${age} old.` : "";
 }
 
@@ -24,7 +26,8 @@ export function stateText({ progress, ageSeconds }) {
  *
  * @param {{state?: string, incidents?: {id: string}[], groups?: {id: string}[]}} body
  */
-const outlineOf = ({ state, incidents, groups }) => String([state, (incidents ?? groups ?? []).map(({ id }) => id).sort()]);
+const outlineOf = ({ state, incidents, groups }) =>
+  String([state, (incidents ?? groups ?? []).map(({ id }) => id).sort()]);
 
 /**
  * Return the function through which a view reads stored results.
@@ -51,7 +54,7 @@ export function storedReader(view, signal, reload) {
   let hasRefreshed = false;
   /** @type {(load: () => Promise<any>, shown: string, askedMs: number) => Promise<void>} */
   const follow = async (load, shown, askedMs) => {
-    for (let isBehind = true; isBehind; ) {
+    for (let isBehind = true; isBehind;) {
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
       // A live view updates itself.
       const state = hasRefreshed ? null : await check();
@@ -69,7 +72,8 @@ export function storedReader(view, signal, reload) {
     // The state comes first, because a round may end between the two requests.
     const [state, askedMs] = [await check(), performance.now()];
     const body = await load();
-    if (state && !state.current && (body.incidents ?? body.groups)) follow(load, outlineOf(body), askedMs).catch(() => {});
+    if (state && !state.current && (body.incidents ?? body.groups))
+      follow(load, outlineOf(body), askedMs).catch(() => {});
     return body;
   };
 }

@@ -39,7 +39,9 @@ export function signedDuration(ns) {
 /** @param {number} count */
 export function number(count) {
   // The first toLocaleString call takes longer than rendering a list of results.
-  return Number.isSafeInteger(count) ? String(count).replace(/\B(?=(\d{3})+$)/g, ",") : count.toLocaleString("en-US");
+  return Number.isSafeInteger(count)
+    ? String(count).replace(/\B(?=(\d{3})+$)/g, ",")
+    : count.toLocaleString("en-US");
 }
 
 /** @param {number} count */
@@ -62,7 +64,12 @@ export function percent(share) {
  * @param {number} perSecond
  */
 export function rate(perSecond) {
-  const [value, unit] = perSecond >= 1 ? [perSecond, "s"] : perSecond >= 1 / 60 ? [perSecond * 60, "min"] : [perSecond * 3600, "h"];
+  const [value, unit] =
+    perSecond >= 1
+      ? [perSecond, "s"]
+      : perSecond >= 1 / 60
+        ? [perSecond * 60, "min"]
+        : [perSecond * 3600, "h"];
   return `${value < 100 ? Number(value.toPrecision(value < 1 ? 1 : 2)) : number(Math.round(value))}/${unit}`;
 }
 
@@ -150,7 +157,9 @@ const NAMED_ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
  * @param {string} text
  */
 export function escapeName(text) {
-  return text.replace(INVISIBLE_CHARS, escapeChar).replace(/^\s+|\s+$/gu, (spaces) => "␣".repeat(spaces.length));
+  return text
+    .replace(INVISIBLE_CHARS, escapeChar)
+    .replace(/^\s+|\s+$/gu, (spaces) => "␣".repeat(spaces.length));
 }
 
 /**
@@ -160,7 +169,9 @@ export function escapeName(text) {
  */
 export function escapeValue(text) {
   if (!text.trim()) return escapeName(text);
-  return text.replace(INVISIBLE_CHARS, (char) => (char === "\n" || char === "\t" ? char : escapeChar(char)));
+  return text.replace(INVISIBLE_CHARS, (char) =>
+    char === "\n" || char === "\t" ? char : escapeChar(char),
+  );
 }
 
 /** @param {string} char */
@@ -190,7 +201,10 @@ export function truncate(text, maxChars) {
  * @returns {{traceId: string, spanId: string | null} | null} null if the text is invalid.
  */
 export function parseTraceId(text) {
-  const line = text.trim().toLowerCase().replace(/(^|\/trace\/)0x/, "$1");
+  const line = text
+    .trim()
+    .toLowerCase()
+    .replace(/(^|\/trace\/)0x/, "$1");
   const parent = /^[0-9a-f]{2}-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}$/.exec(line);
   if (parent) return { traceId: parent[1], spanId: parent[2] };
   const page = /\/trace\/([0-9a-f]{1,32})(?:[?#].*)?$/.exec(line);

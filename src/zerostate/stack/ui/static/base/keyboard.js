@@ -39,7 +39,8 @@ export function listenForKeys({ navigate, searchField, viewKeys }) {
   document.addEventListener("keydown", (event) => {
     const isPlain = !event.ctrlKey && !event.metaKey && !event.altKey && !event.defaultPrevented;
     if (!isPlain || isTyping(event.target) || document.querySelector("dialog[open]")) return;
-    const destination = event.timeStamp - prefixAtMs < SEQUENCE_MS ? DESTINATIONS[event.key] : undefined;
+    const destination =
+      event.timeStamp - prefixAtMs < SEQUENCE_MS ? DESTINATIONS[event.key] : undefined;
     prefixAtMs = event.key === "g" ? event.timeStamp : -Infinity;
     if (destination) navigate(destination[0]);
     else if (event.key === "/") searchField()?.focus();
@@ -53,7 +54,10 @@ export function listenForKeys({ navigate, searchField, viewKeys }) {
 
 /** @param {EventTarget | null} target */
 function isTyping(target) {
-  return target instanceof HTMLElement && (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName));
+  return (
+    target instanceof HTMLElement &&
+    (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName))
+  );
 }
 
 /** @param {Key[]} viewKeys */

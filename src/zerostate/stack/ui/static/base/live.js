@@ -34,13 +34,25 @@ export function liveControl(page, load) {
     // The button keeps its space, so that the layout never shifts.
     showHeld.classList.toggle("idle", !held);
   };
-  const showHeld = h("button", { type: "button", class: "link idle", onclick: () => apply(true) }, "Show updates");
+  const showHeld = h(
+    "button",
+    { type: "button", class: "link idle", onclick: () => apply(true) },
+    "Show updates",
+  );
   const age = h("small", { class: "hint" });
-  const toggle = h("button", { type: "button", class: "live-toggle", onclick: () => ((isPaused = !isPaused), label()) });
+  const toggle = h("button", {
+    type: "button",
+    class: "live-toggle",
+    onclick: () => ((isPaused = !isPaused), label()),
+  });
   const label = (/** @type {Error | null} */ error = null) => {
     age.textContent = isPaused || error ? `As of ${loadedAt.toTimeString().slice(0, 8)}` : "";
     toggle.textContent = isPaused ? "Paused" : error ? "Retrying" : "Live";
-    toggle.title = isPaused ? "Resume automatic refresh" : error ? `Refresh failed: ${error.message}` : "Pause automatic refresh";
+    toggle.title = isPaused
+      ? "Resume automatic refresh"
+      : error
+        ? `Refresh failed: ${error.message}`
+        : "Pause automatic refresh";
     toggle.dataset.state = toggle.textContent.toLowerCase();
   };
   const signal = sharingSignal(page.signal, INTERVAL_MS / 1000);
@@ -63,7 +75,12 @@ export function liveControl(page, load) {
  * @param {Element} element
  */
 function isBeingRead(element) {
-  return scrollY > 0 || element.matches(":hover") || isInUse(element) || element.querySelector("details[open]") !== null;
+  return (
+    scrollY > 0 ||
+    element.matches(":hover") ||
+    isInUse(element) ||
+    element.querySelector("details[open]") !== null
+  );
 }
 
 /**
@@ -91,9 +108,14 @@ export function contentUpdate(element, hasChanged, draw) {
  */
 export function cardUpdate(cards, next) {
   return (isForced) => {
-    const isUsed = (/** @type {Element} */ card) => card.matches(":hover, :has(details[open])") || isInUse(card);
+    const isUsed = (/** @type {Element} */ card) =>
+      card.matches(":hover, :has(details[open])") || isInUse(card);
     // After scrolling, the cards that start on the screen must stay in place, too.
-    const anchors = isForced ? [] : cards.filter((card) => isUsed(card) || (scrollY > 0 && card.getBoundingClientRect().top >= 0));
+    const anchors = isForced
+      ? []
+      : cards.filter(
+          (card) => isUsed(card) || (scrollY > 0 && card.getBoundingClientRect().top >= 0),
+        );
     const positions = () => String(anchors.map((card) => card.getBoundingClientRect().top));
     let isComplete = true;
     for (const [at, card] of cards.entries()) {

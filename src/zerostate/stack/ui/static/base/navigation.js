@@ -14,7 +14,15 @@ const ALERTS_INTERVAL_MS = 10_000;
 /** Span attributes that only peers of the task network record. */
 const PEER_ATTRIBUTES = ["peer.id", "guild.id"];
 
-const VIEWS_WITH_ENVIRONMENT = ["/", "/errors", "/queries", "/services", "/service", "/service-metrics", "/logs"];
+const VIEWS_WITH_ENVIRONMENT = [
+  "/",
+  "/errors",
+  "/queries",
+  "/services",
+  "/service",
+  "/service-metrics",
+  "/logs",
+];
 const VIEWS_WITH_RANGE = [...VIEWS_WITH_ENVIRONMENT, "/search", "/tasks", "/network"];
 
 /** The latest choices. They outlast the views that have no such filter, such as a trace. */
@@ -28,9 +36,12 @@ const chosen = { range: /** @type {Record<string, string>} */ ({}), environment:
  */
 export function updateLinks(path, params) {
   const range = readRange(params, Date.now());
-  if (VIEWS_WITH_RANGE.includes(path)) chosen.range = range.lookback === DEFAULT_LOOKBACK ? {} : rangeParams(range);
+  if (VIEWS_WITH_RANGE.includes(path))
+    chosen.range = range.lookback === DEFAULT_LOOKBACK ? {} : rangeParams(range);
   if (VIEWS_WITH_ENVIRONMENT.includes(path)) chosen.environment = params.get("environment") ?? "";
-  for (const link of /** @type {NodeListOf<HTMLAnchorElement>} */ (document.querySelectorAll(".top nav a, .top .brand"))) {
+  for (const link of /** @type {NodeListOf<HTMLAnchorElement>} */ (
+    document.querySelectorAll(".top nav a, .top .brand")
+  )) {
     const target = routePath(new URL(link.href));
     link.href = withPrefix(viewUrl(target));
     link.ariaCurrent = target === path || path.startsWith(`${target}/`) ? "page" : null;
@@ -45,8 +56,12 @@ export function updateLinks(path, params) {
  */
 export function viewUrl(path) {
   const { range, environment } = chosen;
-  if (path === "/search" && environment) return buildUrl(path, { traceql: spanFilter(ofEnvironment(environment)), ...range });
-  return buildUrl(path, { ...(VIEWS_WITH_RANGE.includes(path) && range), environment: VIEWS_WITH_ENVIRONMENT.includes(path) ? environment : "" });
+  if (path === "/search" && environment)
+    return buildUrl(path, { traceql: spanFilter(ofEnvironment(environment)), ...range });
+  return buildUrl(path, {
+    ...(VIEWS_WITH_RANGE.includes(path) && range),
+    environment: VIEWS_WITH_ENVIRONMENT.includes(path) ? environment : "",
+  });
 }
 
 /**
@@ -58,14 +73,28 @@ export function updateNavigation(signal) {
   const refresh = async () => {
     /** @type {{file: string | null, rules: RuleStatus[]}} */
     const { file, rules } = await getJson("/api/zs/alerts", signal);
-    const count = rules.flatMap(({ alerts }) => alerts).filter(({ state }) => state === "firing").length;
+    const count = rules
+      .flatMap(({ alerts }) => alerts)
+      .filter(({ state }) => state === "firing").length;
     const link = document.querySelector('.top nav a[href$="/alerts"]');
     link?.querySelector(".mark")?.remove();
-    if (count) link?.append(h("span", { class: "mark error" }, count, h("span", { class: "visually-hidden" }, " firing")));
+    if (count)
+      link?.append(
+        h(
+          "span",
+          { class: "mark error" },
+          count,
+          h("span", { class: "visually-hidden" }, " firing"),
+        ),
+      );
     return file !== null;
   };
   // The views report an unreachable stack.
-  refresh().catch(() => true).then((hasRules) => (hasRules ? poll(signal, refresh, () => {}, ALERTS_INTERVAL_MS) : undefined));
+  refresh()
+    .catch(() => true)
+    .then((hasRules) =>
+      hasRules ? poll(signal, refresh, () => {}, ALERTS_INTERVAL_MS) : undefined,
+    );
   if (!document.body.classList.contains("has-peers")) detectPeers(signal).catch(() => {});
 }
 
@@ -79,7 +108,9 @@ function revealCurrentLink() {
 async function detectPeers(signal) {
   const { scopes, metrics } = await getJson("/tempo/api/v2/search/tags?scope=span", signal);
   const isTruncated = metrics.completedJobs < metrics.totalJobs;
-  const hasPeers = scopes.some((/** @type {{tags: string[]}} */ { tags }) => PEER_ATTRIBUTES.some((key) => tags.includes(key)));
+  const hasPeers = scopes.some((/** @type {{tags: string[]}} */ { tags }) =>
+    PEER_ATTRIBUTES.some((key) => tags.includes(key)),
+  );
   document.body.classList.toggle("has-peers", hasPeers || isTruncated);
   if (hasPeers || isTruncated) revealCurrentLink();
 }

@@ -63,7 +63,9 @@ export function displayValue(value) {
 function toJsonValue(value) {
   if (value?.arrayValue) return (value.arrayValue.values ?? []).map(toJsonValue);
   if (value?.kvlistValue) {
-    return Object.fromEntries((value.kvlistValue.values ?? []).map((kv) => [kv.key, toJsonValue(kv.value)]));
+    return Object.fromEntries(
+      (value.kvlistValue.values ?? []).map((kv) => [kv.key, toJsonValue(kv.value)]),
+    );
   }
   if (value?.boolValue !== undefined) return value.boolValue;
   const { type, text } = displayValue(value);

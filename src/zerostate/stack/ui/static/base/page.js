@@ -24,7 +24,12 @@ export function setTitle(name) {
  * @param {...import("./dom.js").Child} content
  */
 export function card(title, link, ...content) {
-  return h("section", { class: "card" }, h("div", { class: "card-head" }, h("h2", {}, title), link), ...content);
+  return h(
+    "section",
+    { class: "card" },
+    h("div", { class: "card-head" }, h("h2", {}, title), link),
+    ...content,
+  );
 }
 
 /**
@@ -41,7 +46,8 @@ export function errorNotice(error, page, title = "Request failed") {
     "error",
     title,
     h("p", {}, message),
-    isUnreachable && h("p", {}, "If the stack has stopped, start it with ", h("code", {}, "zerostate up"), "."),
+    isUnreachable &&
+      h("p", {}, "If the stack has stopped, start it with ", h("code", {}, "zerostate up"), "."),
     h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Retry"),
   );
 }
@@ -56,8 +62,14 @@ export function errorNotice(error, page, title = "Request failed") {
  * @param {string} [className]
  */
 export function asyncSection(page, data, draw, className = "") {
-  const element = h("div", { class: className, "aria-busy": "true" }, h("p", { class: "loading" }, "Loading…"));
-  const drawn = data.then((value) => page.signal.aborted || element.replaceChildren(...draw(value)));
+  const element = h(
+    "div",
+    { class: className, "aria-busy": "true" },
+    h("p", { class: "loading" }, "Loading…"),
+  );
+  const drawn = data.then(
+    (value) => page.signal.aborted || element.replaceChildren(...draw(value)),
+  );
   page.pending?.push(drawn);
   drawn
     .catch((error) => {

@@ -17,7 +17,7 @@ const PAUSE_FACTOR = 5;
  */
 export async function poll(signal, refresh, onOutcome, intervalMs = INTERVAL_MS) {
   let pauseMs = intervalMs;
-  for (let isLive = true; isLive; ) {
+  for (let isLive = true; isLive;) {
     await new Promise((resolve) => setTimeout(resolve, pauseMs));
     if (signal.aborted) return;
     if (document.hidden) continue;
@@ -39,7 +39,8 @@ export async function poll(signal, refresh, onOutcome, intervalMs = INTERVAL_MS)
  */
 export function isInUse(element) {
   const selection = getSelection();
-  const hasSelection = selection !== null && !selection.isCollapsed && selection.containsNode(element, true);
+  const hasSelection =
+    selection !== null && !selection.isCollapsed && selection.containsNode(element, true);
   return hasSelection || element.contains(document.activeElement);
 }
 
@@ -50,5 +51,6 @@ export function isInUse(element) {
  * @param {Element} next
  */
 export function refreshElement(element, next) {
-  if (element && element.textContent !== next.textContent && !isInUse(element)) element.replaceWith(next);
+  if (element && element.textContent !== next.textContent && !isInUse(element))
+    element.replaceWith(next);
 }

@@ -14,7 +14,9 @@ const hasPrefix = (url) => url.startsWith(PREFIX) && /^(?:[/?#]|$)/.test(url.sli
  * @param {string} url
  */
 export function withPrefix(url) {
-  return PREFIX && url.startsWith("/") && !url.startsWith("//") && !hasPrefix(url) ? PREFIX + url : url;
+  return PREFIX && url.startsWith("/") && !url.startsWith("//") && !hasPrefix(url)
+    ? PREFIX + url
+    : url;
 }
 
 /**

@@ -23,9 +23,12 @@ export function ofService(service, environment) {
   const named = (/** @type {string} */ name) => `resource.service.name = ${quoted(name)}`;
   // Either part may itself contain slashes.
   const qualified = [...service.matchAll(/\//g)].map(
-    ({ index = 0 }) => `resource.service.namespace = ${index ? quoted(service.slice(0, index)) : "nil"} && ${named(service.slice(index + 1))}`,
+    ({ index = 0 }) =>
+      `resource.service.namespace = ${index ? quoted(service.slice(0, index)) : "nil"} && ${named(service.slice(index + 1))}`,
   );
-  const condition = qualified.length ? `(${[...qualified, named(service)].join(" || ")})` : named(service);
+  const condition = qualified.length
+    ? `(${[...qualified, named(service)].join(" || ")})`
+    : named(service);
   return environment ? `${condition} && ${ofEnvironment(environment)}` : condition;
 }
 

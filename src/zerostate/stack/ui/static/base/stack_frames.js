@@ -9,8 +9,10 @@
  */
 
 // Copies of the patterns in trace_analysis/error_groups/fingerprint.py, which a test compares.
-const LIBRARY_FILE = /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$|^[A-Za-z]:.*\/Lib\/.*\.py$/;
-const LIBRARY_FUNCTION = /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#/;
+const LIBRARY_FILE =
+  /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$|^[A-Za-z]:.*\/Lib\/.*\.py$/;
+const LIBRARY_FUNCTION =
+  /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#/;
 
 /** The first line of a frame in Python, V8, .NET, the JVM, PHP, Ruby, Firefox and Safari. */
 const FRAMES = [
@@ -27,7 +29,8 @@ const FRAMES = [
 /** The second line of a frame in Go. */
 const GO_LOCATION = /^\s+(?<path>\S+\.(?:go|s)):\d+/;
 
-const INSTALLATION = /^.*\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*)\//;
+const INSTALLATION =
+  /^.*\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*)\//;
 
 /** Longer lines are never frames, which limits the time that the patterns take. */
 const MAX_FRAME_CHARS = 1000;
@@ -43,17 +46,33 @@ export function stackParts(text) {
   for (let index = 0; index < lines.length; index += 1) {
     const line = lines[index];
     const location = GO_LOCATION.exec(lines[index + 1] ?? "");
-    const frame = line.length > MAX_FRAME_CHARS ? undefined : FRAMES.map((pattern) => pattern.exec(line)).find(Boolean)?.groups;
+    const frame =
+      line.length > MAX_FRAME_CHARS
+        ? undefined
+        : FRAMES.map((pattern) => pattern.exec(line)).find(Boolean)?.groups;
     if (location?.groups) {
       const name = line.replace(/^created by |\([^()]*\)$/g, "");
       // Arguments and offsets are addresses.
-      parts.push(framePart([line.replace(/\([^()]*\)$/, ""), location[0]], location.groups.path, name === "panic" ? "runtime.panic" : name));
+      parts.push(
+        framePart(
+          [line.replace(/\([^()]*\)$/, ""), location[0]],
+          location.groups.path,
+          name === "panic" ? "runtime.panic" : name,
+        ),
+      );
       index += 1;
     } else if (frame) {
       const own = [line];
       // Python follows a frame with its source, and with markers of the failing expression.
-      while (/^[ |]*File "/.test(line) && indent(lines[index + 1] ?? "") > indent(line)) own.push(lines[(index += 1)]);
-      parts.push(framePart(own.filter((each) => !/^[ |]*[~^]+$/.test(each)), frame.path ?? "", frame.name ?? ""));
+      while (/^[ |]*File "/.test(line) && indent(lines[index + 1] ?? "") > indent(line))
+        own.push(lines[(index += 1)]);
+      parts.push(
+        framePart(
+          own.filter((each) => !/^[ |]*[~^]+$/.test(each)),
+          frame.path ?? "",
+          frame.name ?? "",
+        ),
+      );
     } else if (!/^[ |]*$/.test(line)) {
       parts.push({ kind: "message", text: line.replace(/^[ |]+(?:\+ )?/, "") });
     }
@@ -74,9 +93,18 @@ function indent(line) {
  */
 function framePart(lines, path, name) {
   const unix = path.replaceAll("\\", "/");
-  const isLibrary = LIBRARY_FILE.test(unix) || LIBRARY_FUNCTION.test(name) || /^(?:index \d+|native)$/.test(path);
+  const isLibrary =
+    LIBRARY_FILE.test(unix) || LIBRARY_FUNCTION.test(name) || /^(?:index \d+|native)$/.test(path);
   // The last directory is kept, unless it has a digit, as that of a release does.
-  const short = INSTALLATION.test(unix) ? unix.replace(INSTALLATION, "") : (/(?:(?<=^|\/)[^/\d]+\/)?[^/]*$/.exec(unix)?.[0] ?? unix);
-  const text = lines.map((line) => line.replace(/^[\s|]+/, "").replace(/^File "([^"]+)", line (\d+),/, "$1:$2")).join("\n");
-  return { kind: isLibrary ? "library" : "application", text: text.replace(path, () => short), path };
+  const short = INSTALLATION.test(unix)
+    ? unix.replace(INSTALLATION, "")
+    : (/(?:(?<=^|\/)[^/\d]+\/)?[^/]*$/.exec(unix)?.[0] ?? unix);
+  const text = lines
+    .map((line) => line.replace(/^[\s|]+/, "").replace(/^File "([^"]+)", line (\d+),/, "$1:$2"))
+    .join("\n");
+  return {
+    kind: isLibrary ? "library" : "application",
+    text: text.replace(path, () => short),
+    path,
+  };
 }

@@ -21,7 +21,11 @@ export function stackTrace(text) {
   const element = h("div", { class: "stack-trace", "data-testid": "stack-trace" }, tools, original);
   if (parts.some(({ kind }) => kind !== "message")) {
     const frames = h("div", { class: "stack-frames", tabindex: 0 }, ...collapsed(parts));
-    const toggle = h("button", { type: "button", class: "link", "aria-pressed": "false" }, "Original text");
+    const toggle = h(
+      "button",
+      { type: "button", class: "link", "aria-pressed": "false" },
+      "Original text",
+    );
     toggle.addEventListener("click", () => {
       [frames.hidden, original.hidden] = [original.hidden, frames.hidden];
       toggle.setAttribute("aria-pressed", String(frames.hidden));
@@ -48,14 +52,23 @@ function collapsed(parts) {
     if (run?.[0].kind === part.kind) run.push(part);
     else runs.push([part]);
   }
-  return runs.flatMap(/** @returns {HTMLElement[]} */ (run) => {
-    if (run[0].kind !== "library" || !hasApplication) return run.map(line);
-    return [h("details", {}, h("summary", {}, plural(run.length, "library frame")), ...run.map(line))];
-  });
+  return runs.flatMap(
+    /** @returns {HTMLElement[]} */ (run) => {
+      if (run[0].kind !== "library" || !hasApplication) return run.map(line);
+      return [
+        h("details", {}, h("summary", {}, plural(run.length, "library frame")), ...run.map(line)),
+      ];
+    },
+  );
 }
 
 /** @param {StackPart} part */
 function line({ kind, text, path }) {
   const [first, ...rest] = escapeValue(text).split("\n");
-  return h("div", { class: `stack-${kind}`, title: path ? escapeValue(path) : undefined }, h("bdi", {}, first), ...rest.map((each) => h("bdi", { class: "stack-detail" }, each)));
+  return h(
+    "div",
+    { class: `stack-${kind}`, title: path ? escapeValue(path) : undefined },
+    h("bdi", {}, first),
+    ...rest.map((each) => h("bdi", { class: "stack-detail" }, each)),
+  );
 }

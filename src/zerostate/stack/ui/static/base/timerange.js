@@ -32,7 +32,9 @@ export function readRange(params, nowMs) {
   const [startMs, endMs] = ["start", "end"].map((name) => Date.parse(params.get(name) ?? ""));
   if (startMs < endMs) return { startMs, endMs, lookback: "" };
   const requested = params.get("lookback");
-  const known = LOOKBACKS.find(([key]) => key === requested) ?? LOOKBACKS.find(([key]) => key === DEFAULT_LOOKBACK);
+  const known =
+    LOOKBACKS.find(([key]) => key === requested) ??
+    LOOKBACKS.find(([key]) => key === DEFAULT_LOOKBACK);
   const [lookback, , lengthS] = /** @type {typeof LOOKBACKS[number]} */ (known);
   return { startMs: nowMs - lengthS * 1000, endMs: nowMs, lookback };
 }
@@ -72,14 +74,17 @@ export function rangePicker(page, range) {
     if (page.signal.aborted) return;
     const url = new URL(page.url);
     for (const name of ["start", "end", "lookback"]) url.searchParams.delete(name);
-    for (const [name, value] of Object.entries(rangeParams(next))) url.searchParams.set(name, value);
+    for (const [name, value] of Object.entries(rangeParams(next)))
+      url.searchParams.set(name, value);
     page.navigate(url.href);
   };
   const fixed = !range.lookback;
   const lookback = h(
     "select",
     { "aria-label": "Time range" },
-    ...LOOKBACKS.map(([key, label]) => h("option", { value: key, selected: key === range.lookback }, `Last ${label}`)),
+    ...LOOKBACKS.map(([key, label]) =>
+      h("option", { value: key, selected: key === range.lookback }, `Last ${label}`),
+    ),
     h("option", { value: "", selected: fixed }, "Custom range"),
   );
   // Date inputs and the time zone name load the browser's locale data, which takes as long as
@@ -105,7 +110,12 @@ export function rangePicker(page, range) {
  */
 function endFields(range, go) {
   const ends = [range.startMs, range.endMs].map((atMs, index) =>
-    h("input", { type: "datetime-local", step: "1", value: localTime(atMs), "aria-label": index ? "To" : "From" }),
+    h("input", {
+      type: "datetime-local",
+      step: "1",
+      value: localTime(atMs),
+      "aria-label": index ? "To" : "From",
+    }),
   );
   // Every digit fires a change event, so typed input is applied on Enter or on leaving the fields.
   let isTyping = false;
@@ -115,7 +125,8 @@ function endFields(range, go) {
     isEdited = false;
     const [startMs, endMs] = ends.map((input) => new Date(input.value).getTime());
     const isOrdered = startMs < endMs;
-    for (const input of ends) input.setCustomValidity(isOrdered ? "" : "Start time must be before end time.");
+    for (const input of ends)
+      input.setCustomValidity(isOrdered ? "" : "Start time must be before end time.");
     if (isOrdered) go({ startMs, endMs, lookback: "" });
     else end.reportValidity();
   };
@@ -131,7 +142,10 @@ function endFields(range, go) {
       isEdited = true;
       if (!isTyping) apply(end);
     });
-    end.addEventListener("blur", ({ relatedTarget }) => ends.some((input) => input === relatedTarget) || apply(end));
+    end.addEventListener(
+      "blur",
+      ({ relatedTarget }) => ends.some((input) => input === relatedTarget) || apply(end),
+    );
   }
   return [ends[0], " to ", ends[1]];
 }

@@ -18,7 +18,10 @@ export const hasFailed = (summary) => summary.title?.failed ?? summary.errorSpan
  * @param {Title | undefined} title
  * @param {string} rootService
  */
-export const titleService = (title, rootService) => (title?.service && title.service !== rootService ? `${title.service} via ${rootService}` : rootService);
+export const titleService = (title, rootService) =>
+  title?.service && title.service !== rootService
+    ? `${title.service} via ${rootService}`
+    : rootService;
 
 /** @param {Title | undefined} title */
 export function statusMark(title) {

@@ -39,10 +39,16 @@ export function attributeTable(attributes) {
   const body = h("tbody");
   const row = (/** @type {KeyValue} */ kv) => {
     const { type, text } = displayValue(kv.value);
-    if (kv.key === "exception.stacktrace" && text) return h("tr", {}, h("td", { colspan: 2 }, stackTrace(text)));
+    if (kv.key === "exception.stacktrace" && text)
+      return h("tr", {}, h("td", { colspan: 2 }, stackTrace(text)));
     const size = type === "bytes" ? `${plural(text.length / 2, "byte")} ` : "";
     const json = type === "string" && formatJson(text);
-    const value = h("td", { class: `value ${type}` }, size && h("small", {}, size), json ? longText(json, "", MAX_JSON_CHARS) : longText(text));
+    const value = h(
+      "td",
+      { class: `value ${type}` },
+      size && h("small", {}, size),
+      json ? longText(json, "", MAX_JSON_CHARS) : longText(text),
+    );
     return h("tr", {}, h("th", { scope: "row" }, keyOf(kv.key)), value);
   };
   appendInBatches(body, sorted, row);
@@ -53,7 +59,12 @@ export function attributeTable(attributes) {
 /** @param {string} key Wraps after dots and underscores instead of mid-word. */
 function keyOf(key) {
   const element = untrustedText(key, "", "empty key");
-  if (key) element.replaceChildren(...displayName(key).split(/(?<=[._])/).flatMap((part) => [part, h("wbr")]));
+  if (key)
+    element.replaceChildren(
+      ...displayName(key)
+        .split(/(?<=[._])/)
+        .flatMap((part) => [part, h("wbr")]),
+    );
   return element;
 }
 
@@ -79,7 +90,10 @@ function appendInBatches(parent, items, draw) {
   const rest = items.slice(MAX_ITEMS);
   if (!rest.length) return;
   const button = h("button", { type: "button", class: "link" }, `Show ${rest.length} more`);
-  const holder = parent instanceof HTMLUListElement ? h("li", {}, button) : h("tr", {}, h("td", { colspan: 2 }, button));
+  const holder =
+    parent instanceof HTMLUListElement
+      ? h("li", {}, button)
+      : h("tr", {}, h("td", { colspan: 2 }, button));
   button.addEventListener("click", () => {
     holder.remove();
     appendInBatches(parent, rest, draw);
@@ -97,7 +111,11 @@ export function longText(text, placeholder = "empty", maxChars = MAX_VALUE_CHARS
   const shown = escapeValue(text);
   if (text.length <= maxChars) return h("bdi", { class: "text" }, shown);
   const short = h("bdi", { class: "text" }, truncate(shown, maxChars));
-  const button = h("button", { type: "button", class: "link" }, `Show all ${plural(text.length, "character")}`);
+  const button = h(
+    "button",
+    { type: "button", class: "link" },
+    `Show all ${plural(text.length, "character")}`,
+  );
   button.addEventListener("click", () => {
     short.textContent = shown;
     button.remove();

@@ -37,22 +37,61 @@ export function groupDetails(page, range, group, onStatus) {
   const isLogged = group.impact === "logged";
   const attributes = group.exceptionType && `exception.type="${group.exceptionType}"`;
   const search = isLogged
-    ? link(buildUrl("/logs", { service: group.service, attributes, ...rangeParams(range) }), "Search for similar log records")
+    ? link(
+        buildUrl("/logs", { service: group.service, attributes, ...rangeParams(range) }),
+        "Search for similar log records",
+      )
     : link(buildUrl("/search", { traceql, ...rangeParams(range) }), "Search for similar traces");
   const traces = samples.map(({ traceId, spanId, startTimeUnixNano }) =>
-    h("li", {}, h("a", { class: "mono", href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, shortId(traceId)), ` ${dateTime(BigInt(startTimeUnixNano))}`),
+    h(
+      "li",
+      {},
+      h(
+        "a",
+        { class: "mono", href: `/trace/${traceId}?span=${spanId}`, "data-nav": true },
+        shortId(traceId),
+      ),
+      ` ${dateTime(BigInt(startTimeUnixNano))}`,
+    ),
   );
-  const affected = endpoints.map(({ service, name, count }) => h("li", {}, untrustedName(name), h("small", {}, untrustedText(service), ` · ${PREFIXES[group.precision]}${number(count)}`)));
+  const affected = endpoints.map(({ service, name, count }) =>
+    h(
+      "li",
+      {},
+      untrustedName(name),
+      h("small", {}, untrustedText(service), ` · ${PREFIXES[group.precision]}${number(count)}`),
+    ),
+  );
   const example = getJson(buildUrl("/api/zs/errors", { ...scope, group: group.id }), page.signal);
   return h(
     "div",
     { class: "error-body" },
     actions(page, scope, group, onStatus),
-    asyncSection(page, example, (/** @type {ErrorGroups} */ { groups }) => (groups[0].stackTrace ? [stackTrace(groups[0].stackTrace)] : []), "error-stack"),
-    group.frames.length > 1 && section("Application frames", h("ul", {}, ...group.frames.map((frame) => h("li", {}, untrustedText(frame, "mono"))))),
-    group.history && group.history.environments.length > 0 && section("History", historyList(group.history)),
+    asyncSection(
+      page,
+      example,
+      (/** @type {ErrorGroups} */ { groups }) =>
+        groups[0].stackTrace ? [stackTrace(groups[0].stackTrace)] : [],
+      "error-stack",
+    ),
+    group.frames.length > 1 &&
+      section(
+        "Application frames",
+        h("ul", {}, ...group.frames.map((frame) => h("li", {}, untrustedText(frame, "mono")))),
+      ),
+    group.history &&
+      group.history.environments.length > 0 &&
+      section("History", historyList(group.history)),
     affected.length > 0 && section("Affected endpoints", h("ul", {}, ...affected)),
-    !isLogged && section("Distinguishing attributes", asyncSection(page, getJson(buildUrl("/api/zs/compare", { selection: traceql, ...times }), page.signal), drawAttributes)),
+    !isLogged &&
+      section(
+        "Distinguishing attributes",
+        asyncSection(
+          page,
+          getJson(buildUrl("/api/zs/compare", { selection: traceql, ...times }), page.signal),
+          drawAttributes,
+        ),
+      ),
     section(traces.length ? "Sample traces" : "Log records", h("ul", {}, ...traces), search),
   );
 }
@@ -71,18 +110,30 @@ const link = (href, label) => h("a", { href, "data-nav": true }, label);
  */
 function actions(page, scope, group, onStatus) {
   const message = h("span", { role: "status" });
-  const buttons = ACTIONS.map(([status, label, title]) => h("button", { type: "button", title, onclick: () => void change(status) }, label));
+  const buttons = ACTIONS.map(([status, label, title]) =>
+    h("button", { type: "button", title, onclick: () => void change(status) }, label),
+  );
   const draw = () => {
     const isUnresolved = group.status === "open" || group.status === "regressed";
-    buttons.forEach((button, index) => (button.hidden = (ACTIONS[index][0] === "open") === isUnresolved));
+    buttons.forEach(
+      (button, index) => (button.hidden = (ACTIONS[index][0] === "open") === isUnresolved),
+    );
     const since = group.statusSinceUnixNano && dateTime(BigInt(group.statusSinceUnixNano));
     message.className = "hint";
-    message.textContent = { open: "", resolved: `Resolved at ${since}`, ignored: `Ignored since ${since}`, regressed: `Was resolved, and occurred again at ${since}` }[group.status ?? "open"];
+    message.textContent = {
+      open: "",
+      resolved: `Resolved at ${since}`,
+      ignored: `Ignored since ${since}`,
+      regressed: `Was resolved, and occurred again at ${since}`,
+    }[group.status ?? "open"];
   };
   /** @param {ErrorGroup["status"]} status */
   const change = async (status) => {
     try {
-      await postJson(buildUrl(`/api/zs/triage/errors/${group.id}`, { ...scope, status }), page.signal);
+      await postJson(
+        buildUrl(`/api/zs/triage/errors/${group.id}`, { ...scope, status }),
+        page.signal,
+      );
     } catch (error) {
       message.className = "field-error";
       message.textContent = error instanceof Error ? error.message : String(error);
@@ -94,17 +145,37 @@ function actions(page, scope, group, onStatus) {
     onStatus();
   };
   draw();
-  return h("div", { class: "error-actions" }, ...buttons, message, h("small", { class: "mono", title: "The id for zerostate errors" }, group.id));
+  return h(
+    "div",
+    { class: "error-actions" },
+    ...buttons,
+    message,
+    h("small", { class: "mono", title: "The id for zerostate errors" }, group.id),
+  );
 }
 
 /** @param {Comparison} comparison */
 function drawAttributes({ attributes, estimated }) {
   const items = attributes
-    .filter(({ restatesSelection, values: [top] }) => !restatesSelection && top.selection.share - top.baseline.share >= MIN_DIFFERENCE)
+    .filter(
+      ({ restatesSelection, values: [top] }) =>
+        !restatesSelection && top.selection.share - top.baseline.share >= MIN_DIFFERENCE,
+    )
     .slice(0, MAX_ATTRIBUTES)
     .map(({ attribute, values: [top] }) =>
-      h("li", {}, untrustedText(`${attribute} = ${top.value}`, "mono"), h("small", {}, `${percent(top.selection.share)} of these spans, ${percent(top.baseline.share)} of the others`)),
+      h(
+        "li",
+        {},
+        untrustedText(`${attribute} = ${top.value}`, "mono"),
+        h(
+          "small",
+          {},
+          `${percent(top.selection.share)} of these spans, ${percent(top.baseline.share)} of the others`,
+        ),
+      ),
     );
-  const hints = estimated ? [h("p", { class: "hint" }, "Estimated from a sample of the spans.")] : [];
+  const hints = estimated
+    ? [h("p", { class: "hint" }, "Estimated from a sample of the spans.")]
+    : [];
   return [items.length ? h("ul", {}, ...items) : h("p", { class: "nothing" }, "None."), ...hints];
 }

@@ -14,14 +14,23 @@ import { getAnalysis } from "../findings/refine.js";
 import { environmentPicker } from "../services/environment.js";
 import { readView, withParams } from "../services/urls.js";
 import { groupDetails } from "./details.js";
-import { countText, impactMark, incompleteNotice, PREFIXES, sourceLine, statusMark, usersMark } from "./groups.js";
+import {
+  countText,
+  impactMark,
+  incompleteNotice,
+  PREFIXES,
+  sourceLine,
+  statusMark,
+  usersMark,
+} from "./groups.js";
 import { missingGroup } from "./history.js";
 import { FILTERS, listed, ORDERS, readListing } from "./listing.js";
 
 const currentListing = () => readListing(new URL(location.href).searchParams);
 
 /** @param {Record<string, string>} params */
-const setParams = (params) => history.replaceState(null, "", withParams(new URL(location.href), params));
+const setParams = (params) =>
+  history.replaceState(null, "", withParams(new URL(location.href), params));
 
 /** @param {Page} page */
 export function show(page) {
@@ -30,15 +39,39 @@ export function show(page) {
   const service = page.url.searchParams.get("service") ?? "";
   const filters = rangePicker(page, range);
   filters.prepend(...environmentPicker(page, []));
-  const filter = service && h("p", {}, "Service ", untrustedText(service), " · ", h("a", { href: withParams(page.url, { service: "" }), "data-nav": true }, "Show all services"));
-  const summarise = (/** @type {ErrorGroup[]} */ groups) => String(groups.map(({ id, count, status }) => [id, count, status]));
+  const filter =
+    service &&
+    h(
+      "p",
+      {},
+      "Service ",
+      untrustedText(service),
+      " · ",
+      h(
+        "a",
+        { href: withParams(page.url, { service: "" }), "data-nav": true },
+        "Show all services",
+      ),
+    );
+  const summarise = (/** @type {ErrorGroup[]} */ groups) =>
+    String(groups.map(({ id, count, status }) => [id, count, status]));
   /** @type {ErrorGroup[]} */
   let shown = [];
   const list = h("div");
   const drawList = () => {
     const listing = currentListing();
-    const entries = listed(shown, listing).map((group) => entry(page, range, group, group.id === listing.group, () => tools.update(shown)));
-    list.replaceChildren(entries.length ? h("div", { class: "card error-groups" }, ...entries) : notice("empty", "No matching error groups", h("p", {}, "Change the filter, or select All.")));
+    const entries = listed(shown, listing).map((group) =>
+      entry(page, range, group, group.id === listing.group, () => tools.update(shown)),
+    );
+    list.replaceChildren(
+      entries.length
+        ? h("div", { class: "card error-groups" }, ...entries)
+        : notice(
+            "empty",
+            "No matching error groups",
+            h("p", {}, "Change the filter, or select All."),
+          ),
+    );
     tools.update(shown);
   };
   const tools = toolbar(drawList);
@@ -50,10 +83,20 @@ export function show(page) {
     if (successor && !shown.some(({ id }) => id === wanted)) setParams({ group: successor.id });
     drawList();
     const linked = currentListing().group;
-    if (linked && !shown.some(({ id }) => id === linked)) return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
-    if (!shown.length) return [notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")), ...incompleteNotice(result)];
+    if (linked && !shown.some(({ id }) => id === linked))
+      return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
+    if (!shown.length)
+      return [
+        notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")),
+        ...incompleteNotice(result),
+      ];
     const isEstimated = shown.some(({ precision }) => precision === "estimated");
-    const hint = h("p", { class: "hint" }, "Each failed trace counts once, at the origin of its error. Counts refer to this time range; the first and last occurrence do not.", isEstimated && " ≈ marks an estimate.");
+    const hint = h(
+      "p",
+      { class: "hint" },
+      "Each failed trace counts once, at the origin of its error. Counts refer to this time range; the first and last occurrence do not.",
+      isEstimated && " ≈ marks an estimate.",
+    );
     return [list, hint, ...incompleteNotice(result)];
   };
   const content = asyncSection(page, getAnalysis("errors", range, page.signal, service), draw);
@@ -66,7 +109,18 @@ export function show(page) {
       return draw(result);
     });
   };
-  page.view.replaceChildren(h("div", { class: "view-head" }, h("h1", {}, "Errors"), range.lookback && liveControl(page, reload), filters, filter), tools.element, content);
+  page.view.replaceChildren(
+    h(
+      "div",
+      { class: "view-head" },
+      h("h1", {}, "Errors"),
+      range.lookback && liveControl(page, reload),
+      filters,
+      filter,
+    ),
+    tools.element,
+    content,
+  );
 }
 
 /**
@@ -81,18 +135,41 @@ function toolbar(onChange) {
     onChange();
   };
   const { sort, words } = currentListing();
-  const tabs = Object.entries(FILTERS).map(([status, { label }]) => h("button", { type: "button", onclick: () => change({ status }) }, label, h("small")));
-  const input = h("input", { type: "search", value: words, placeholder: "Filter groups", title: "Words in the type, message, frames or endpoints", "aria-label": "Filter error groups", oninput: () => change({ words: input.value }) });
-  const options = Object.entries(ORDERS).map(([value, { label }]) => h("option", { value, selected: value === sort }, label));
-  const select = h("select", { "aria-label": "Order", onchange: () => change({ sort: select.value }) }, ...options);
-  const element = h("div", { class: "error-tools", hidden: true }, h("div", { class: "error-tabs", role: "group", "aria-label": "Status" }, ...tabs), input, select);
+  const tabs = Object.entries(FILTERS).map(([status, { label }]) =>
+    h("button", { type: "button", onclick: () => change({ status }) }, label, h("small")),
+  );
+  const input = h("input", {
+    type: "search",
+    value: words,
+    placeholder: "Filter groups",
+    title: "Words in the type, message, frames or endpoints",
+    "aria-label": "Filter error groups",
+    oninput: () => change({ words: input.value }),
+  });
+  const options = Object.entries(ORDERS).map(([value, { label }]) =>
+    h("option", { value, selected: value === sort }, label),
+  );
+  const select = h(
+    "select",
+    { "aria-label": "Order", onchange: () => change({ sort: select.value }) },
+    ...options,
+  );
+  const element = h(
+    "div",
+    { class: "error-tools", hidden: true },
+    h("div", { class: "error-tabs", role: "group", "aria-label": "Status" }, ...tabs),
+    input,
+    select,
+  );
   /** @param {ErrorGroup[]} groups */
   const update = (groups) => {
     const listing = currentListing();
     element.hidden = !groups.length;
     Object.keys(FILTERS).forEach((status, index) => {
       tabs[index].setAttribute("aria-pressed", String(status === listing.status));
-      tabs[index].lastElementChild?.replaceChildren(` ${number(listed(groups, { ...listing, status, group: "" }).length)}`);
+      tabs[index].lastElementChild?.replaceChildren(
+        ` ${number(listed(groups, { ...listing, status, group: "" }).length)}`,
+      );
     });
   };
   return { element, update };
@@ -108,18 +185,53 @@ function toolbar(onChange) {
 function entry(page, range, group, isOpen, onStatus) {
   const [firstNs, lastNs] = [group.firstSeenUnixNano, group.lastSeenUnixNano].map(BigInt);
   /** @type {(term: string, value: Node | string, title?: string) => HTMLElement} */
-  const fact = (term, value, title) => h("span", { class: "error-fact", title }, h("small", {}, term), value);
+  const fact = (term, value, title) =>
+    h("span", { class: "error-fact", title }, h("small", {}, term), value);
   const status = h("span", {}, statusMark(group));
-  const evidence = [group.operation && untrustedName(group.operation), group.operation && group.message && " – ", group.message && untrustedText(group.message)];
+  const evidence = [
+    group.operation && untrustedName(group.operation),
+    group.operation && group.message && " – ",
+    group.message && untrustedText(group.message),
+  ];
   const summary = h(
     "summary",
     {},
-    h("span", { class: "error-name" }, h("b", {}, untrustedText(group.title)), " ", status, " ", impactMark(group), " ", usersMark(group), h("span", { class: "evidence clamped" }, ...evidence), sourceLine(group)),
+    h(
+      "span",
+      { class: "error-name" },
+      h("b", {}, untrustedText(group.title)),
+      " ",
+      status,
+      " ",
+      impactMark(group),
+      " ",
+      usersMark(group),
+      h("span", { class: "evidence clamped" }, ...evidence),
+      sourceLine(group),
+    ),
     fact(group.impact === "logged" ? "Records" : "Traces", countText(group)),
-    sparkline(group.trend, `Trend: peak ${number(Math.round(Math.max(...group.trend)))}`, group.impact === "request" || group.impact === "job" ? "bad" : "quiet"),
-    fact("First seen", (group.history?.complete === false ? PREFIXES.lower_bound : PREFIXES[group.precision]) + ago(firstNs, Date.now()), dateTime(firstNs)),
+    sparkline(
+      group.trend,
+      `Trend: peak ${number(Math.round(Math.max(...group.trend)))}`,
+      group.impact === "request" || group.impact === "job" ? "bad" : "quiet",
+    ),
+    fact(
+      "First seen",
+      (group.history?.complete === false ? PREFIXES.lower_bound : PREFIXES[group.precision]) +
+        ago(firstNs, Date.now()),
+      dateTime(firstNs),
+    ),
     fact("Last seen", ago(lastNs, Date.now()), dateTime(lastNs)),
-    fact("First version", untrustedText(group.firstVersion && group.reportedBy !== group.service ? `${group.reportedBy} ${group.firstVersion}` : group.firstVersion, "", "unknown")),
+    fact(
+      "First version",
+      untrustedText(
+        group.firstVersion && group.reportedBy !== group.service
+          ? `${group.reportedBy} ${group.firstVersion}`
+          : group.firstVersion,
+        "",
+        "unknown",
+      ),
+    ),
   );
   // The entry stays in the list, so that the change can be undone.
   const showStatus = () => {
@@ -129,7 +241,8 @@ function entry(page, range, group, isOpen, onStatus) {
   const details = h("details", { "data-testid": "error-group", open: isOpen }, summary);
   details.addEventListener("toggle", () => {
     if (page.signal.aborted) return;
-    if (details.open || currentListing().group === group.id) setParams({ group: details.open ? group.id : "" });
+    if (details.open || currentListing().group === group.id)
+      setParams({ group: details.open ? group.id : "" });
     if (!details.open) return;
     if (details.children.length === 1) details.append(groupDetails(page, range, group, showStatus));
     details.scrollIntoView({ block: "nearest" });

@@ -18,7 +18,11 @@ const IMPACTS = {
   handled: "The root span succeeded or rejected the request.",
   background: "A client span outside any request, such as a worker's polling.",
 };
-const STATUS_MARKS = { regressed: ["warn", "regression"], resolved: ["good", "resolved"], ignored: ["quiet", "ignored"] };
+const STATUS_MARKS = {
+  regressed: ["warn", "regression"],
+  resolved: ["good", "resolved"],
+  ignored: ["quiet", "ignored"],
+};
 
 /** @param {ErrorGroup} group */
 export function countText({ count, precision }) {
@@ -27,7 +31,14 @@ export function countText({ count, precision }) {
 
 /** @param {ErrorGroup} group */
 export function usersMark({ users }) {
-  return users && h("span", { class: "mark quiet", title: "Affected users in this time range" }, PREFIXES[users.precision] + plural(users.count, "user"));
+  return (
+    users &&
+    h(
+      "span",
+      { class: "mark quiet", title: "Affected users in this time range" },
+      PREFIXES[users.precision] + plural(users.count, "user"),
+    )
+  );
 }
 
 /**
@@ -36,17 +47,35 @@ export function usersMark({ users }) {
  * @param {ErrorGroup} group
  */
 export function sourceLine({ frames }) {
-  return frames.length > 0 && h("span", { class: "evidence clamped", "data-testid": "error-line" }, "at ", untrustedText(frames[0], "mono"));
+  return (
+    frames.length > 0 &&
+    h(
+      "span",
+      { class: "evidence clamped", "data-testid": "error-line" },
+      "at ",
+      untrustedText(frames[0], "mono"),
+    )
+  );
 }
 
 /** @param {ErrorGroup} group */
 export function impactMark({ impact }) {
-  return impact !== "request" && h("span", { class: `mark ${impact === "job" ? "error" : "quiet"}`, title: IMPACTS[impact] }, impact === "job" ? "failed job" : impact);
+  return (
+    impact !== "request" &&
+    h(
+      "span",
+      { class: `mark ${impact === "job" ? "error" : "quiet"}`, title: IMPACTS[impact] },
+      impact === "job" ? "failed job" : impact,
+    )
+  );
 }
 
 /** @param {ErrorGroup} group */
 export function statusMark({ status = "open" }) {
-  return status !== "open" && h("span", { class: `mark ${STATUS_MARKS[status][0]}` }, STATUS_MARKS[status][1]);
+  return (
+    status !== "open" &&
+    h("span", { class: `mark ${STATUS_MARKS[status][0]}` }, STATUS_MARKS[status][1])
+  );
 }
 
 /**
@@ -54,7 +83,15 @@ export function statusMark({ status = "open" }) {
  * @returns {HTMLElement[]} A notice if the search for groups reached its limits.
  */
 export function incompleteNotice({ complete, analysedTraces }) {
-  return complete ? [] : [h("p", { class: "hint" }, `The search stopped after ${plural(analysedTraces, "trace")}; older errors may be missing. Narrow the time range.`)];
+  return complete
+    ? []
+    : [
+        h(
+          "p",
+          { class: "hint" },
+          `The search stopped after ${plural(analysedTraces, "trace")}; older errors may be missing. Narrow the time range.`,
+        ),
+      ];
 }
 
 /**
@@ -64,8 +101,18 @@ export function incompleteNotice({ complete, analysedTraces }) {
  * @param {TimeRange} range
  */
 export function drawErrorSummary(result, range) {
-  const groups = result.groups.filter(({ status = "open" }) => FILTERS.unresolved.statuses.includes(status));
-  if (!groups.length) return [h("p", { class: "nothing" }, `No ${result.groups.length ? "unresolved " : ""}errors in this time range.`), ...incompleteNotice(result)];
+  const groups = result.groups.filter(({ status = "open" }) =>
+    FILTERS.unresolved.statuses.includes(status),
+  );
+  if (!groups.length)
+    return [
+      h(
+        "p",
+        { class: "nothing" },
+        `No ${result.groups.length ? "unresolved " : ""}errors in this time range.`,
+      ),
+      ...incompleteNotice(result),
+    ];
   const own = groups.filter((group) => !isSymptom(group, result.incidents ?? []));
   const foreground = own.filter(({ impact }) => impact !== "background");
   const listed = (foreground.length ? foreground : own).slice(0, MAX_LISTED);
@@ -73,7 +120,11 @@ export function drawErrorSummary(result, range) {
     h(
       "li",
       { "data-testid": "error-group" },
-      h("a", { href: buildUrl("/errors", { group: group.id, ...viewParams(range) }), "data-nav": true }, untrustedText(group.title, "main")),
+      h(
+        "a",
+        { href: buildUrl("/errors", { group: group.id, ...viewParams(range) }), "data-nav": true },
+        untrustedText(group.title, "main"),
+      ),
       group.message && h("div", { class: "evidence clamped" }, untrustedText(group.message)),
       sourceLine(group),
       h(
@@ -82,7 +133,11 @@ export function drawErrorSummary(result, range) {
         impactMark(group) || h("span", { class: "mark error" }, "failed"),
         statusMark(group),
         usersMark(group),
-        h("span", {}, `${countText(group)} ${group.impact === "logged" ? "record" : "trace"}${group.count === 1 ? "" : "s"}`),
+        h(
+          "span",
+          {},
+          `${countText(group)} ${group.impact === "logged" ? "record" : "trace"}${group.count === 1 ? "" : "s"}`,
+        ),
         group.operation && untrustedName(group.operation),
         h("span", {}, ago(BigInt(group.lastInRangeUnixNano ?? group.lastSeenUnixNano), Date.now())),
       ),
@@ -90,6 +145,14 @@ export function drawErrorSummary(result, range) {
   );
   const rest = groups.length - listed.length;
   const label = `${plural(rest, listed.length ? "more error group" : "error group")}${own.length < groups.length ? `, ${number(groups.length - own.length)} explained by incidents` : ""}`;
-  const more = h("p", { class: "hint" }, h("a", { href: buildUrl("/errors", viewParams(range)), "data-nav": true }, label));
-  return [h("ul", { class: "entries" }, ...items), ...(rest ? [more] : []), ...incompleteNotice(result)];
+  const more = h(
+    "p",
+    { class: "hint" },
+    h("a", { href: buildUrl("/errors", viewParams(range)), "data-nav": true }, label),
+  );
+  return [
+    h("ul", { class: "entries" }, ...items),
+    ...(rest ? [more] : []),
+    ...incompleteNotice(result),
+  ];
 }

@@ -27,8 +27,15 @@ export const ORDERS = {
  * @returns {Listing}
  */
 export function readListing(params) {
-  const [status, sort, words, group] = ["status", "sort", "words", "group"].map((name) => params.get(name) ?? "");
-  return { status: Object.hasOwn(FILTERS, status) ? status : "unresolved", sort: Object.hasOwn(ORDERS, sort) ? sort : "impact", words, group };
+  const [status, sort, words, group] = ["status", "sort", "words", "group"].map(
+    (name) => params.get(name) ?? "",
+  );
+  return {
+    status: Object.hasOwn(FILTERS, status) ? status : "unresolved",
+    sort: Object.hasOwn(ORDERS, sort) ? sort : "impact",
+    words,
+    group,
+  };
 }
 
 /** Fold the case as Python does, so that "ß" matches "ss". */
@@ -45,8 +52,13 @@ export function listed(groups, { status, sort, words, group: linked }) {
   const { key } = ORDERS[sort];
   return groups
     .filter(({ id, title, operation, message, frames, endpoints = [], status: own = "open" }) => {
-      const text = folded([title, operation, message, ...frames, ...endpoints.map(({ name }) => name)].join("\n"));
-      return (id === linked || FILTERS[status].statuses.includes(own)) && terms.every((term) => text.includes(term));
+      const text = folded(
+        [title, operation, message, ...frames, ...endpoints.map(({ name }) => name)].join("\n"),
+      );
+      return (
+        (id === linked || FILTERS[status].statuses.includes(own)) &&
+        terms.every((term) => text.includes(term))
+      );
     })
     .sort((a, b) => key(a) - key(b));
 }

@@ -29,13 +29,30 @@ export function rankedFindings(page, range, service) {
   const draw = ({ findings, analysedTraces }) => {
     const sample = `a sample of ${plural(analysedTraces, "trace")}`;
     const own = findings.filter(({ incidentId }) => !incidentId);
-    if (!own.length) return [h("p", { class: "nothing" }, `No findings${findings.length ? " besides those of the incidents," : ""} in ${sample}.`)];
-    return [...findingList(own, MAX_RANKED), h("p", { class: "hint" }, `Ranked by estimated total time, from ${sample}.`)];
+    if (!own.length)
+      return [
+        h(
+          "p",
+          { class: "nothing" },
+          `No findings${findings.length ? " besides those of the incidents," : ""} in ${sample}.`,
+        ),
+      ];
+    return [
+      ...findingList(own, MAX_RANKED),
+      h("p", { class: "hint" }, `Ranked by estimated total time, from ${sample}.`),
+    ];
   };
-  const load = (/** @type {boolean} */ allowsPreview) => getAnalysis("findings", range, page.signal, service, allowsPreview);
+  const load = (/** @type {boolean} */ allowsPreview) =>
+    getAnalysis("findings", range, page.signal, service, allowsPreview);
   const first = load(!page.pending);
   const result = first.then((body) => (body.preview ? load(false) : body));
-  return { element: refinedSection(page, (isPreview) => (isPreview ? first : result), draw), all: result.then(({ findings }) => findings, () => []) };
+  return {
+    element: refinedSection(page, (isPreview) => (isPreview ? first : result), draw),
+    all: result.then(
+      ({ findings }) => findings,
+      () => [],
+    ),
+  };
 }
 
 /**
@@ -48,12 +65,25 @@ export function traceFindings(traceId, signal) {
   afterPaint()
     .then(() => getJson(`/api/zs/traces/${traceId}/findings`, signal))
     .then(({ findings, analysed, jobSummary }) => {
-      if (jobSummary) section.append(h("p", {}, jobSummary, " ", h("a", { href: `/job/${traceId}`, "data-nav": true }, "View job")));
-      if (!analysed) section.append(h("p", { class: "hint" }, "This trace is too large to analyse for findings."));
+      if (jobSummary)
+        section.append(
+          h(
+            "p",
+            {},
+            jobSummary,
+            " ",
+            h("a", { href: `/job/${traceId}`, "data-nav": true }, "View job"),
+          ),
+        );
+      if (!analysed)
+        section.append(
+          h("p", { class: "hint" }, "This trace is too large to analyse for findings."),
+        );
       else if (findings.length) section.append(...findingList(findings, MAX_IN_TRACE));
     })
     .catch((error) => {
-      if (!signal.aborted) section.append(h("p", { class: "hint" }, `Failed to load findings: ${error.message}`));
+      if (!signal.aborted)
+        section.append(h("p", { class: "hint" }, `Failed to load findings: ${error.message}`));
     });
   return section;
 }
@@ -63,19 +93,44 @@ export function traceFindings(traceId, signal) {
  * @param {number} maxShown
  */
 export function findingList(findings, maxShown) {
-  const entries = (/** @type {Finding[]} */ part) => h("ul", { class: "entries findings" }, ...part.map(entry));
+  const entries = (/** @type {Finding[]} */ part) =>
+    h("ul", { class: "entries findings" }, ...part.map(entry));
   const rest = findings.slice(maxShown);
-  return [entries(findings.slice(0, maxShown)), ...(rest.length ? [h("details", {}, h("summary", {}, plural(rest.length, "more finding")), entries(rest))] : [])];
+  return [
+    entries(findings.slice(0, maxShown)),
+    ...(rest.length
+      ? [h("details", {}, h("summary", {}, plural(rest.length, "more finding")), entries(rest))]
+      : []),
+  ];
 }
 
 /** @param {Finding & Partial<RankedFinding>} finding */
-function entry({ kind, title, service, operation, subject, evidence, criticalPathNano, traceId, spanIds, affected, analysed = 0, count, precision = "exact" }) {
+function entry({
+  kind,
+  title,
+  service,
+  operation,
+  subject,
+  evidence,
+  criticalPathNano,
+  traceId,
+  spanIds,
+  affected,
+  analysed = 0,
+  count,
+  precision = "exact",
+}) {
   const addedNs = Number(criticalPathNano);
   const href = buildUrl(`/trace/${traceId}`, { span: spanIds[0] });
   return h(
     "li",
     { "data-testid": "finding", "data-kind": kind },
-    h("div", { class: "finding-head" }, h("span", { class: "mark warn" }, title), h("a", { href, "data-nav": true }, untrustedName(subject, "main mono"))),
+    h(
+      "div",
+      { class: "finding-head" },
+      h("span", { class: "mark warn" }, title),
+      h("a", { href, "data-nav": true }, untrustedName(subject, "main mono")),
+    ),
     h("div", { class: "evidence" }, h("bdi", {}, escapeName(evidence))),
     h(
       "p",
@@ -84,7 +139,8 @@ function entry({ kind, title, service, operation, subject, evidence, criticalPat
       untrustedName(operation),
       addedNs > 0 && h("span", {}, `+${duration(addedNs)} on the critical path`),
       count !== undefined && h("span", {}, PREFIXES[precision] + plural(count, "request")),
-      affected !== undefined && h("span", {}, `${number(affected)} of ${number(analysed)} analysed`),
+      affected !== undefined &&
+        h("span", {}, `${number(affected)} of ${number(analysed)} analysed`),
     ),
   );
 }

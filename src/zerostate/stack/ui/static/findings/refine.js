@@ -19,19 +19,32 @@ import { buildUrl } from "../base/timerange.js";
  */
 export function refinedSection(page, load, draw) {
   // A refresh must not replace a complete result with a preview.
-  if (page.pending) return asyncSection(page, load(true).then((first) => (first.preview ? load(false) : first)), draw);
+  if (page.pending)
+    return asyncSection(
+      page,
+      load(true).then((first) => (first.preview ? load(false) : first)),
+      draw,
+    );
   return asyncSection(page, load(true), (first) => {
     if (!first.preview) return draw(first);
-    const status = h("p", { class: "hint", role: "status" }, "Preliminary result; analysing the whole range…");
+    const status = h(
+      "p",
+      { class: "hint", role: "status" },
+      "Preliminary result; analysing the whole range…",
+    );
     const content = h("div", {}, ...draw(first), status);
     load(false).then(
       (result) => {
         const show = () => content.replaceChildren(...draw(result));
         // Do not move what the user is reading or about to click.
         if (!isInUse(content) && !content.matches(":hover")) show();
-        else status.replaceChildren(h("button", { type: "button", onclick: show }, "Show complete results"));
+        else
+          status.replaceChildren(
+            h("button", { type: "button", onclick: show }, "Show complete results"),
+          );
       },
-      (error) => (status.textContent = `Preliminary result; failed to analyse the whole range: ${error.message}`),
+      (error) =>
+        (status.textContent = `Preliminary result; failed to analyse the whole range: ${error.message}`),
     );
     return [content];
   });
@@ -45,7 +58,20 @@ export function refinedSection(page, load, draw) {
  * @param {boolean} [allowsPreview]
  * @returns {Promise<any>}
  */
-export function getAnalysis(analysis, { startMs, endMs, environment }, signal, service, allowsPreview = false) {
-  const params = { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, service, incidents: analysis === "findings" ? "true" : "", preview: allowsPreview ? "true" : "" };
+export function getAnalysis(
+  analysis,
+  { startMs, endMs, environment },
+  signal,
+  service,
+  allowsPreview = false,
+) {
+  const params = {
+    start: Math.floor(startMs) * 1000,
+    end: Math.ceil(endMs) * 1000,
+    environment,
+    service,
+    incidents: analysis === "findings" ? "true" : "",
+    preview: allowsPreview ? "true" : "",
+  };
   return getJson(buildUrl(`/api/zs/${analysis}`, params), signal);
 }

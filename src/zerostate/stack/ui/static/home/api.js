@@ -40,7 +40,15 @@ export async function getServiceMetrics(range, signal) {
   const { endMs, environment } = range;
   const [whole, current] = await Promise.all([
     requestFitted("services", stepsOf(range, POINTS), {}, signal),
-    range.lookback && getJson(buildUrl("/api/zs/services", { start: (Math.floor(endMs) - CURRENT_MIN * 60_000) * 1000, end: Math.ceil(endMs) * 1000, environment }), signal),
+    range.lookback &&
+      getJson(
+        buildUrl("/api/zs/services", {
+          start: (Math.floor(endMs) - CURRENT_MIN * 60_000) * 1000,
+          end: Math.ceil(endMs) * 1000,
+          environment,
+        }),
+        signal,
+      ),
   ]);
   return { ...whole, current: current ? current.services : null };
 }
@@ -63,7 +71,10 @@ export function newestLoader(range, minGroups, signal, recent) {
   const known = new Map();
   /** @param {string} query */
   const round = async (query, startMs = range.startMs) => {
-    const summaries = await getSummaries(searchParams({ ...range, startMs }, query, NEWEST_TRACES), signal);
+    const summaries = await getSummaries(
+      searchParams({ ...range, startMs }, query, NEWEST_TRACES),
+      signal,
+    );
     for (const summary of summaries) known.set(summary.traceId, summary);
     const kinds = groupByRoot([...known.values()]);
     return { kinds, preview: summaries.length === NEWEST_TRACES && kinds.length < minGroups };
@@ -71,20 +82,30 @@ export function newestLoader(range, minGroups, signal, recent) {
   return async (preview) => {
     if (preview) {
       const first = await round(spanFilter("kind != client", inEnvironment));
-      return first.kinds.length ? first : { ...(await round(spanFilter(inEnvironment))), preview: false };
+      return first.kinds.length
+        ? first
+        : { ...(await round(spanFilter(inEnvironment))), preview: false };
     }
     let result = { kinds: groupByRoot([...known.values()]), preview: true };
     const { searchedMs = -Infinity } = recent;
     if (range.endMs - searchedMs >= RARE_INTERVAL_MS) {
       const startMs = Math.max(range.startMs, searchedMs - RARE_INTERVAL_MS);
-      for (let count = 1; count < ROUNDS && result.preview; count += 1) result = await round(excludeFrequentQuery(result.kinds, inEnvironment), startMs);
+      for (let count = 1; count < ROUNDS && result.preview; count += 1)
+        result = await round(excludeFrequentQuery(result.kinds, inEnvironment), startMs);
       recent.searchedMs = range.endMs;
     }
     const found = new Set(result.kinds.map(({ operation }) => operation));
     const earlier = recent.kinds
       .filter(({ operation }) => !found.has(operation))
-      .flatMap(({ traces }) => traces.filter(({ traceId, maxEndTimeUnixNano }) => !known.has(traceId) && Number(maxEndTimeUnixNano) / 1e6 >= range.startMs));
-    const summaries = [...known.values(), ...earlier].sort((a, b) => Number(b.minStartTimeUnixNano) - Number(a.minStartTimeUnixNano));
+      .flatMap(({ traces }) =>
+        traces.filter(
+          ({ traceId, maxEndTimeUnixNano }) =>
+            !known.has(traceId) && Number(maxEndTimeUnixNano) / 1e6 >= range.startMs,
+        ),
+      );
+    const summaries = [...known.values(), ...earlier].sort(
+      (a, b) => Number(b.minStartTimeUnixNano) - Number(a.minStartTimeUnixNano),
+    );
     recent.kinds = groupByRoot(summaries).slice(0, minGroups);
     return { kinds: recent.kinds, preview: false };
   };

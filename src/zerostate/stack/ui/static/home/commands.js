@@ -84,8 +84,12 @@ export function commands(address, nowMs, needsToken = false, isWindows = false) 
   };
   const resource = { attributes: [{ key: "service.name", value: { stringValue: "shell" } }] };
   const body = JSON.stringify({ resourceSpans: [{ resource, scopeSpans: [{ spans: [span] }] }] });
-  const tokenHint = needsToken ? "Create TOKEN by running `zerostate token add NAME --write` on the server. " : "";
-  const header = isWindows ? " -Headers @{Authorization='Bearer TOKEN'}" : " -H 'Authorization: Bearer TOKEN'";
+  const tokenHint = needsToken
+    ? "Create TOKEN by running `zerostate token add NAME --write` on the server. "
+    : "";
+  const header = isWindows
+    ? " -Headers @{Authorization='Bearer TOKEN'}"
+    : " -H 'Authorization: Bearer TOKEN'";
   const authHeader = needsToken ? header : "";
   const variables = [
     ["OTEL_SERVICE_NAME", "my-service"],
@@ -107,7 +111,8 @@ export function commands(address, nowMs, needsToken = false, isWindows = false) 
     {
       title: "OpenTelemetry SDK (any language)",
       text: variables.join("\n"),
-      hint: tokenHint + "Then start your application. Spans are exported within 5 seconds of ending.",
+      hint:
+        tokenHint + "Then start your application. Spans are exported within 5 seconds of ending.",
     },
     {
       title: "Python",
@@ -147,7 +152,9 @@ export function commands(address, nowMs, needsToken = false, isWindows = false) 
         ...variables,
         'java "-javaagent:opentelemetry-javaagent.jar" -jar app.jar',
       ].join("\n"),
-      hint: tokenHint + "Without Maven, download the agent from the releases of opentelemetry-java-instrumentation.",
+      hint:
+        tokenHint +
+        "Without Maven, download the agent from the releases of opentelemetry-java-instrumentation.",
     },
     {
       title: "Go",

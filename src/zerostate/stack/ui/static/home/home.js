@@ -47,7 +47,9 @@ export async function show(page) {
   const filters = rangePicker(page, range);
   /** @type {Recent} */
   const recent = { kinds: [] };
-  const [top, left, right] = columns(page, services, recent, (environments) => filters.prepend(...environmentPicker(page, environments)));
+  const [top, left, right] = columns(page, services, recent, (environments) =>
+    filters.prepend(...environmentPicker(page, environments)),
+  );
   const cards = [...top, ...left, ...right];
   /** @param {Page} refreshing */
   const load = async (refreshing) => {
@@ -60,17 +62,38 @@ export async function show(page) {
     const next = await load(refreshing).catch((error) => {
       // The other cards may keep their last figures, but the verdict is a claim about the present.
       const notice = `The overview cannot be refreshed, so incidents may be missing. ${error.message}`;
-      cards[0].querySelector(".home-verdict")?.replaceWith(drawVerdict(page, { tone: "warn", title: "The current state is unknown", detail: "", notice }, false));
+      cards[0]
+        .querySelector(".home-verdict")
+        ?.replaceWith(
+          drawVerdict(
+            page,
+            { tone: "warn", title: "The current state is unknown", detail: "", notice },
+            false,
+          ),
+        );
       throw error;
     });
     // A new state must appear even if the pointer rests on the page.
-    const state = (/** @type {Element[]} */ [status]) => `${status.querySelector(".home-verdict")?.className} ${status.querySelectorAll("time").length} ${status.querySelectorAll(".incident-notice").length}`;
+    const state = (/** @type {Element[]} */ [status]) =>
+      `${status.querySelector(".home-verdict")?.className} ${status.querySelectorAll("time").length} ${status.querySelectorAll(".incident-notice").length}`;
     const update = cardUpdate(cards, next);
     return (/** @type {boolean} */ isForced) => update(isForced || state(cards) !== state(next));
   };
   page.view.replaceChildren(
-    h("div", { class: "view-head" }, h("h1", {}, "Overview"), range.lookback && liveControl(page, reload), filters),
-    h("div", { class: "home" }, h("div", { class: "home-top" }, ...top), h("div", {}, ...left), h("div", {}, ...right)),
+    h(
+      "div",
+      { class: "view-head" },
+      h("h1", {}, "Overview"),
+      range.lookback && liveControl(page, reload),
+      filters,
+    ),
+    h(
+      "div",
+      { class: "home" },
+      h("div", { class: "home-top" }, ...top),
+      h("div", {}, ...left),
+      h("div", {}, ...right),
+    ),
   );
 }
 
@@ -88,53 +111,116 @@ function columns(page, services, recent, onEnvironments) {
   const { signal } = page;
   const [start, end] = [range.startMs, range.endMs].map((ms) => new Date(ms).toISOString());
   const tasks = getTasks(new URLSearchParams({ start, end, limit: String(MAX_TASKS) }), signal);
-  const taskCard = card("Recent tasks", allLink(buildUrl("/tasks", rangeParams(range))), asyncSection(page, tasks, (result) => drawTasks(result.tasks, context)));
+  const taskCard = card(
+    "Recent tasks",
+    allLink(buildUrl("/tasks", rangeParams(range))),
+    asyncSection(page, tasks, (result) => drawTasks(result.tasks, context)),
+  );
   // Hidden unless there are tasks; most users only trace their own services.
   taskCard.hidden = true;
-  void tasks.then((result) => (taskCard.hidden = !result.tasks.length)).catch(() => (taskCard.hidden = false));
-  const alertCard = card("Alerts", allLink("/alerts"), asyncSection(page, getJson("/api/zs/alerts", signal), ({ rules }) => {
-    const items = firingAlerts(rules);
-    alertCard.toggleAttribute("hidden", !items.length);
-    return items;
-  }));
+  void tasks
+    .then((result) => (taskCard.hidden = !result.tasks.length))
+    .catch(() => (taskCard.hidden = false));
+  const alertCard = card(
+    "Alerts",
+    allLink("/alerts"),
+    asyncSection(page, getJson("/api/zs/alerts", signal), ({ rules }) => {
+      const items = firingAlerts(rules);
+      alertCard.toggleAttribute("hidden", !items.length);
+      return items;
+    }),
+  );
   alertCard.hidden = true;
   const metrics = getServiceMetrics(range, signal);
   const found = getIncidents(range, signal);
   // Only the first card reports a failure of the incident analysis.
   const events = found.catch(() => null);
   const findings = rankedFindings(page, range);
-  const errors = getAnalysis("errors", range, signal).then(async (result) => ({ ...result, incidents: (await events)?.incidents }));
-  const hasEnvironment = (/** @type {ServiceMetrics} */ { environments = [] }) => !range.environment && environments.length > 1;
+  const errors = getAnalysis("errors", range, signal).then(async (result) => ({
+    ...result,
+    incidents: (await events)?.incidents,
+  }));
+  const hasEnvironment = (/** @type {ServiceMetrics} */ { environments = [] }) =>
+    !range.environment && environments.length > 1;
   /** @type {(result: Incidents, metrics: ServiceMetrics, isOngoing: boolean) => Node[]} */
   const list = ({ incidents }, figures, isOngoing) =>
-    incidentList(incidents.filter(({ status }) => (status === "ongoing") === isOngoing), findings.all, hasEnvironment(figures));
-  const statusCard = asyncSection(page, Promise.all([found, metrics, checkHealth(signal)]), ([result, figures, warnings]) => [drawVerdict(page, verdictOf(result, figures.current, warnings), !range.lookback), ...list(result, figures, true), ...holdSummary(result.holds ?? [], hasEnvironment(figures))], "card home-status");
-  const timeline = asyncSection(page, metrics, (result) => {
-    onEnvironments?.(result.environments ?? []);
-    timeline.hidden = !result.services.length;
-    return result.services.length ? drawTimeline(page, result, events) : [];
-  }, "card home-timeline");
-  const pastCard = card("Past incidents", allLink("/incidents"), asyncSection(page, Promise.all([events, metrics]), ([result, figures]) => {
-    pastCard.toggleAttribute("hidden", !result?.incidents.some(({ status }) => status !== "ongoing"));
-    return result ? list(result, figures, false) : [];
-  }));
+    incidentList(
+      incidents.filter(({ status }) => (status === "ongoing") === isOngoing),
+      findings.all,
+      hasEnvironment(figures),
+    );
+  const statusCard = asyncSection(
+    page,
+    Promise.all([found, metrics, checkHealth(signal)]),
+    ([result, figures, warnings]) => [
+      drawVerdict(page, verdictOf(result, figures.current, warnings), !range.lookback),
+      ...list(result, figures, true),
+      ...holdSummary(result.holds ?? [], hasEnvironment(figures)),
+    ],
+    "card home-status",
+  );
+  const timeline = asyncSection(
+    page,
+    metrics,
+    (result) => {
+      onEnvironments?.(result.environments ?? []);
+      timeline.hidden = !result.services.length;
+      return result.services.length ? drawTimeline(page, result, events) : [];
+    },
+    "card home-timeline",
+  );
+  const pastCard = card(
+    "Past incidents",
+    allLink("/incidents"),
+    asyncSection(page, Promise.all([events, metrics]), ([result, figures]) => {
+      pastCard.toggleAttribute(
+        "hidden",
+        !result?.incidents.some(({ status }) => status !== "ongoing"),
+      );
+      return result ? list(result, figures, false) : [];
+    }),
+  );
   pastCard.hidden = true;
   // The first view of the table does not wait for the incidents, which take longer.
-  const serviceTable = asyncSection(page, Promise.all([metrics, page.pending ? events : null]), ([figures, known]) => {
-    const draw = (/** @type {Incidents | null} */ result) => drawServices(figures, stoppedServices(result?.incidents ?? [], figures.current), context);
-    const table = h("div", {}, ...draw(known));
-    if (!page.pending) void events.then((result) => stoppedServices(result?.incidents ?? [], figures.current).size && table.replaceChildren(...draw(result)));
-    return [table, samplingNotice(signal)];
-  });
+  const serviceTable = asyncSection(
+    page,
+    Promise.all([metrics, page.pending ? events : null]),
+    ([figures, known]) => {
+      const draw = (/** @type {Incidents | null} */ result) =>
+        drawServices(figures, stoppedServices(result?.incidents ?? [], figures.current), context);
+      const table = h("div", {}, ...draw(known));
+      if (!page.pending)
+        void events.then(
+          (result) =>
+            stoppedServices(result?.incidents ?? [], figures.current).size &&
+            table.replaceChildren(...draw(result)),
+        );
+      return [table, samplingNotice(signal)];
+    },
+  );
   return [
     [statusCard, alertCard, timeline, pastCard],
-    [card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable), card("Findings", null, findings.element), taskCard],
     [
-      card("Errors", allLink(buildUrl("/errors", viewParams(range))), asyncSection(page, errors, (result) => drawErrorSummary(result, range))),
+      card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable),
+      card("Findings", null, findings.element),
+      taskCard,
+    ],
+    [
+      card(
+        "Errors",
+        allLink(buildUrl("/errors", viewParams(range))),
+        asyncSection(page, errors, (result) => drawErrorSummary(result, range)),
+      ),
       card(
         "Recent traces",
-        allLink(inEnvironment ? tracesWith(range, inEnvironment) : buildUrl("/search", rangeParams(range))),
-        refinedSection(page, newestLoader(range, MAX_TRACE_GROUPS, signal, recent), ({ kinds }) => drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context)),
+        allLink(
+          inEnvironment
+            ? tracesWith(range, inEnvironment)
+            : buildUrl("/search", rangeParams(range)),
+        ),
+        refinedSection(page, newestLoader(range, MAX_TRACE_GROUPS, signal, recent), ({ kinds }) =>
+          drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context),
+        ),
       ),
     ],
   ];

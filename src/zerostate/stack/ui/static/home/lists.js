@@ -33,9 +33,14 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
     const others = new Set(traces.map(entryService)).size - 1;
     const failed = traces.filter(hasFailed).length;
     // Behind a proxy, all routes have the same root operation.
-    const route = newest.title?.service ? ` && (name = ${quoted(newest.title.name)} || span.http.route = ${quoted(newest.title.name.replace(/^\S+ /, ""))})` : "";
+    const route = newest.title?.service
+      ? ` && (name = ${quoted(newest.title.name)} || span.http.route = ${quoted(newest.title.name.replace(/^\S+ /, ""))})`
+      : "";
     const title = titleName(newest);
-    const name = title === undefined ? h("span", { class: "absent main" }, "Root span missing") : untrustedName(title, "main");
+    const name =
+      title === undefined
+        ? h("span", { class: "absent main" }, "Root span missing")
+        : untrustedName(title, "main");
     return h(
       "li",
       {},
@@ -44,11 +49,26 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
         "p",
         {},
         service !== undefined && h("i", { class: `dot ${colour(service)}` }),
-        service !== undefined && h("span", {}, untrustedText(service), others > 0 && ` and ${plural(others, "other")}`),
+        service !== undefined &&
+          h("span", {}, untrustedText(service), others > 0 && ` and ${plural(others, "other")}`),
         h("span", {}, traceDuration(newest)),
         h("span", {}, ago(nanos(newest.minStartTimeUnixNano), nowMs)),
-        failed > 0 && h("span", { class: "mark error" }, traces.length > 1 ? `${failed} of last ${traces.length} failed` : "failed"),
-        traces.length > 1 && operation !== undefined && link(tracesWith(range, `rootName = ${quoted(operation)}${route}`, ofEnvironment(range.environment)), "Similar traces"),
+        failed > 0 &&
+          h(
+            "span",
+            { class: "mark error" },
+            traces.length > 1 ? `${failed} of last ${traces.length} failed` : "failed",
+          ),
+        traces.length > 1 &&
+          operation !== undefined &&
+          link(
+            tracesWith(
+              range,
+              `rootName = ${quoted(operation)}${route}`,
+              ofEnvironment(range.environment),
+            ),
+            "Similar traces",
+          ),
       ),
     );
   });
@@ -61,7 +81,8 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
  */
 export function drawTasks(tasks, { nowMs }) {
   const items = tasks.map((task) => {
-    const { program, state, error, startTimeUnixNano, durationNano, executor, judgement, why } = task;
+    const { program, state, error, startTimeUnixNano, durationNano, executor, judgement, why } =
+      task;
     const { mark, label, title } = STATES[state];
     const verdict = JUDGEMENTS[judgement];
     return h(
@@ -72,7 +93,8 @@ export function drawTasks(tasks, { nowMs }) {
         "p",
         {},
         h("span", { class: `mark ${mark}`, title }, label),
-        judgement === "contradicts" && h("span", { class: `mark ${verdict.mark}`, title: why }, verdict.label),
+        judgement === "contradicts" &&
+          h("span", { class: `mark ${verdict.mark}`, title: why }, verdict.label),
         error && untrustedText(error.message || error.type),
         executor && h("span", {}, "on ", peerName(executor)),
         durationNano !== null && h("span", {}, duration(Number(durationNano))),

@@ -20,9 +20,15 @@ const HIGH_ERROR_RATIO = 0.05;
  * @param {RedMetrics[]} parts
  */
 export function totalOf(parts) {
-  const sum = (/** @type {"calls" | "errors" | "callsPerSecond"} */ key) => parts.reduce((total, part) => total + part[key], 0);
+  const sum = (/** @type {"calls" | "errors" | "callsPerSecond"} */ key) =>
+    parts.reduce((total, part) => total + part[key], 0);
   const calls = sum("calls");
-  return { calls, callsPerSecond: sum("callsPerSecond"), errorRatio: calls && sum("errors") / calls, p95: parts.reduce((max, { p95 }) => Math.max(max, p95), 0) };
+  return {
+    calls,
+    callsPerSecond: sum("callsPerSecond"),
+    errorRatio: calls && sum("errors") / calls,
+    p95: parts.reduce((max, { p95 }) => Math.max(max, p95), 0),
+  };
 }
 
 /**
@@ -32,7 +38,9 @@ export function totalOf(parts) {
  * @param {{services: ServiceRow[], current: ServiceRow[] | null}} metrics
  */
 export function figuresOf({ services, current }) {
-  return current?.length ? { rows: current, scope: `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes` } : { rows: services, scope: "the whole range" };
+  return current?.length
+    ? { rows: current, scope: `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes` }
+    : { rows: services, scope: "the whole range" };
 }
 
 /**
@@ -42,14 +50,29 @@ export function figuresOf({ services, current }) {
  * @param {ServiceRow[] | null} current
  */
 export function stoppedServices(incidents, current) {
-  const stops = incidents.filter(({ status, effect, symptom, mechanism }) => status !== "recovered" && symptom !== "traffic_loss" && (effect === "silent" || mechanism?.kind === "stopped"));
+  const stops = incidents.filter(
+    ({ status, effect, symptom, mechanism }) =>
+      status !== "recovered" &&
+      symptom !== "traffic_loss" &&
+      (effect === "silent" || mechanism?.kind === "stopped"),
+  );
   // An incident that is no longer followed does not notice that its service has returned.
-  const isStopped = (/** @type {string} */ name, /** @type {string} */ status) => status === "ongoing" || !current?.some(({ service }) => service === name);
-  return new Set(stops.flatMap(({ causes, status }) => causes.filter(({ name, kind }) => kind === "service" && isStopped(name, status)).map(({ name }) => name)));
+  const isStopped = (/** @type {string} */ name, /** @type {string} */ status) =>
+    status === "ongoing" || !current?.some(({ service }) => service === name);
+  return new Set(
+    stops.flatMap(({ causes, status }) =>
+      causes
+        .filter(({ name, kind }) => kind === "service" && isStopped(name, status))
+        .map(({ name }) => name),
+    ),
+  );
 }
 
 /** @type {Record<string, string>} */
-const IMPAIRED = { failed: "Incident detection has failed", lagging: "Incident detection is behind" };
+const IMPAIRED = {
+  failed: "Incident detection has failed",
+  lagging: "Incident detection is behind",
+};
 
 /** @typedef {{tone: "error" | "warn" | "good" | "quiet", title: string, detail: string, notice: string}} Verdict */
 
@@ -61,25 +84,51 @@ const IMPAIRED = { failed: "Incident detection has failed", lagging: "Incident d
  * @param {string[]} [warnings] Those of the stack's health check.
  * @returns {Verdict}
  */
-export function verdictOf({ incidents, holds = [], state = "", complete, notice }, current, warnings = []) {
+export function verdictOf(
+  { incidents, holds = [], state = "", complete, notice },
+  current,
+  warnings = [],
+) {
   const ongoing = incidents.filter(({ status }) => status === "ongoing");
   const total = totalOf((current ?? []).map((service) => service.spans ?? service));
-  const figures = total.calls ? `Now: ${rate(total.callsPerSecond)} across ${plural(current?.length ?? 0, "service")}, ${formatRatio(total.errorRatio)} failed.` : "";
+  const figures = total.calls
+    ? `Now: ${rate(total.callsPerSecond)} across ${plural(current?.length ?? 0, "service")}, ${formatRatio(total.errorRatio)} failed.`
+    : "";
   /** @type {(tone: Verdict["tone"], title: string, detail?: string) => Verdict} */
   const verdict = (tone, title, detail = figures) => ({ tone, title, detail, notice });
-  if (ongoing.length) return verdict(ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn", plural(ongoing.length, "ongoing incident"));
-  if (total.errorRatio >= HIGH_ERROR_RATIO) return verdict("error", `${formatRatio(total.errorRatio)} of requests are failing`);
+  if (ongoing.length)
+    return verdict(
+      ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn",
+      plural(ongoing.length, "ongoing incident"),
+    );
+  if (total.errorRatio >= HIGH_ERROR_RATIO)
+    return verdict("error", `${formatRatio(total.errorRatio)} of requests are failing`);
   if (IMPAIRED[state]) return verdict("warn", IMPAIRED[state]);
   if (state === "current" && complete === false) return verdict("warn", "Incidents may be missing");
-  if (warnings.length) return verdict("warn", `The stack reports ${plural(warnings.length, "problem")} of its own`);
+  if (warnings.length)
+    return verdict("warn", `The stack reports ${plural(warnings.length, "problem")} of its own`);
   const held = holds.filter(({ active }) => active).length;
   const onHold = held ? `, ${plural(held, "change")} on hold` : "";
-  if (!current && incidents.length) return verdict("quiet", `${plural(incidents.length, "incident")} in the selected range`);
-  if (!current) return verdict("quiet", state === "current" ? `No incidents in the selected range${onHold}` : "The selected range cannot be judged");
-  if (!total.calls) return verdict("quiet", `No spans in the last ${CURRENT_MIN} minutes`, notice ? "" : "The current state is unknown.");
+  if (!current && incidents.length)
+    return verdict("quiet", `${plural(incidents.length, "incident")} in the selected range`);
+  if (!current)
+    return verdict(
+      "quiet",
+      state === "current"
+        ? `No incidents in the selected range${onHold}`
+        : "The selected range cannot be judged",
+    );
+  if (!total.calls)
+    return verdict(
+      "quiet",
+      `No spans in the last ${CURRENT_MIN} minutes`,
+      notice ? "" : "The current state is unknown.",
+    );
   const unresolved = incidents.filter(({ status }) => status !== "recovered").length;
   if (unresolved) return verdict("warn", `${plural(unresolved, "incident")} without a recovery`);
-  return state === "current" ? verdict(held ? "quiet" : "good", `No ongoing incidents${onHold}`) : verdict("quiet", "Receiving spans");
+  return state === "current"
+    ? verdict(held ? "quiet" : "good", `No ongoing incidents${onHold}`)
+    : verdict("quiet", "Receiving spans");
 }
 
 /**
@@ -89,7 +138,9 @@ export function verdictOf({ incidents, holds = [], state = "", complete, notice 
  */
 export function byUrgency(services) {
   const metrics = (/** @type {ServiceRow} */ service) => service.spans ?? service;
-  return [...services].sort((a, b) => metrics(b).errors - metrics(a).errors || metrics(b).calls - metrics(a).calls);
+  return [...services].sort(
+    (a, b) => metrics(b).errors - metrics(a).errors || metrics(b).calls - metrics(a).calls,
+  );
 }
 
 /**
@@ -127,7 +178,9 @@ const MAX_QUERY_CHARS = 2000;
  * @param {string} [condition]
  */
 export function excludeFrequentQuery(kinds, condition) {
-  const frequent = kinds.filter(({ operation, traces }) => operation !== undefined && traces.length > 1);
+  const frequent = kinds.filter(
+    ({ operation, traces }) => operation !== undefined && traces.length > 1,
+  );
   frequent.sort((a, b) => b.traces.length - a.traces.length);
   let query = 'span:parentID = "" && kind != client';
   for (const { operation = "" } of frequent) {

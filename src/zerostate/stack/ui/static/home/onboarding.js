@@ -20,19 +20,49 @@ export function onboarding(page) {
     h("h1", {}, "Send your first trace"),
     h("p", { role: "status" }, "No traces yet. This page refreshes when the first trace arrives."),
     asyncSection(page, about, ({ otlpHttp, otlpGrpc, sendingNeedsToken }) => {
-      if (!otlpHttp) return [h("p", {}, "Send OTLP over gRPC to ", h("code", {}, externalGrpcEndpoint(otlpGrpc, location.hostname)), ".")];
+      if (!otlpHttp)
+        return [
+          h(
+            "p",
+            {},
+            "Send OTLP over gRPC to ",
+            h("code", {}, externalGrpcEndpoint(otlpGrpc, location.hostname)),
+            ".",
+          ),
+        ];
       const isWindows = navigator.userAgent.includes("Windows");
-      return commands(externalUrl(otlpHttp, location.hostname), Date.now(), sendingNeedsToken, isWindows).map(({ title, text, hint }) =>
+      return commands(
+        externalUrl(otlpHttp, location.hostname),
+        Date.now(),
+        sendingNeedsToken,
+        isWindows,
+      ).map(({ title, text, hint }) =>
         h(
           "section",
           { class: "card" },
           h("h2", {}, title),
-          h("div", { class: "command" }, h("pre", { tabindex: 0 }, text), copyButton(text, "snippet")),
-          hint && h("p", { class: "hint" }, ...hint.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part))),
+          h(
+            "div",
+            { class: "command" },
+            h("pre", { tabindex: 0 }, text),
+            copyButton(text, "snippet"),
+          ),
+          hint &&
+            h(
+              "p",
+              { class: "hint" },
+              ...hint.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part)),
+            ),
         ),
       );
     }),
-    h("p", {}, "No traces arriving? Run ", h("code", {}, doctorCommand(location.origin)), " to diagnose the problem."),
+    h(
+      "p",
+      {},
+      "No traces arriving? Run ",
+      h("code", {}, doctorCommand(location.origin)),
+      " to diagnose the problem.",
+    ),
   );
 }
 

@@ -9,7 +9,14 @@ import { h, untrustedText } from "../base/dom.js";
 import { plural, rate } from "../base/format.js";
 import { tracesWith } from "../base/queries.js";
 import { clockTime } from "../incidents/model.js";
-import { ESTIMATE_HINT, RED_RATIO, failureClass, formatMicros, formatRate, formatRatio } from "../services/format.js";
+import {
+  ESTIMATE_HINT,
+  RED_RATIO,
+  failureClass,
+  formatMicros,
+  formatRate,
+  formatRatio,
+} from "../services/format.js";
 import { conditionsOf } from "../services/queries.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
@@ -25,21 +32,52 @@ const MAX_SERVICES = 12;
  * @param {RenderContext} context
  */
 export function drawServices({ steps, services, current }, stopped, context) {
-  if (!services.length) return [h("p", { class: "nothing" }, "No spans in this time range. Try a wider range.")];
-  const head = ["Service", "Rate", "Errors", "p95"].map((name) => h("th", { scope: "col" }, h("span", {}, name)));
+  if (!services.length)
+    return [h("p", { class: "nothing" }, "No spans in this time range. Try a wider range.")];
+  const head = ["Service", "Rate", "Errors", "p95"].map((name) =>
+    h("th", { scope: "col" }, h("span", {}, name)),
+  );
   const { rows: figures, scope } = figuresOf({ services, current });
-  const shown = new Map(byUrgency(figures).map((service, rank) => [service.service, { service, rank }]));
-  const rankOf = (/** @type {ServiceRow} */ { service }) => (stopped.has(service) ? -1 : (shown.get(service)?.rank ?? shown.size));
-  const { timesS } = fillGaps(steps, services.flatMap(({ points = [] }) => points));
+  const shown = new Map(
+    byUrgency(figures).map((service, rank) => [service.service, { service, rank }]),
+  );
+  const rankOf = (/** @type {ServiceRow} */ { service }) =>
+    stopped.has(service) ? -1 : (shown.get(service)?.rank ?? shown.size);
+  const { timesS } = fillGaps(
+    steps,
+    services.flatMap(({ points = [] }) => points),
+  );
   const rows = services
     .toSorted((a, b) => rankOf(a) - rankOf(b))
     .slice(0, MAX_SERVICES)
-    .map((service) => row(service, shown.get(service.service)?.service, { timesS, stepMin: steps.stepMin, isStopped: stopped.has(service.service) }, context));
+    .map((service) =>
+      row(
+        service,
+        shown.get(service.service)?.service,
+        { timesS, stepMin: steps.stepMin, isStopped: stopped.has(service.service) },
+        context,
+      ),
+    );
   const rest = services.length - rows.length;
   return [
-    h("div", { class: "scroll" }, h("table", { class: "data home-services" }, h("thead", {}, h("tr", {}, ...head)), h("tbody", {}, ...rows))),
-    h("p", { class: "hint" }, `Figures cover ${scope}. Trends start at ${clockTime(steps.startMs)}, like the timeline.`),
-    ...(services.some((service) => (service.spans ?? service).estimated) ? [h("p", { class: "hint" }, ESTIMATE_HINT)] : []),
+    h(
+      "div",
+      { class: "scroll" },
+      h(
+        "table",
+        { class: "data home-services" },
+        h("thead", {}, h("tr", {}, ...head)),
+        h("tbody", {}, ...rows),
+      ),
+    ),
+    h(
+      "p",
+      { class: "hint" },
+      `Figures cover ${scope}. Trends start at ${clockTime(steps.startMs)}, like the timeline.`,
+    ),
+    ...(services.some((service) => (service.spans ?? service).estimated)
+      ? [h("p", { class: "hint" }, ESTIMATE_HINT)]
+      : []),
     ...(rest > 0 ? [h("p", { class: "hint" }, `${plural(rest, "more service")} not shown.`)] : []),
   ];
 }
@@ -53,18 +91,43 @@ export function drawServices({ steps, services, current }, stopped, context) {
 function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }) {
   const metrics = figures?.spans ?? figures;
   const name = service.service;
-  const conditions = conditionsOf({ service: name, environment: range.environment, rootOperations: service.rootOperations }, !service.spans);
+  const conditions = conditionsOf(
+    { service: name, environment: range.environment, rootOperations: service.rootOperations },
+    !service.spans,
+  );
   const { points = [] } = service;
   const byTime = new Map(points.map((point) => [point.start / 1e6, point]));
-  const [rates, errors, p95s] = /** @type {const} */ (["callsPerSecond", "errorRatio", "p95"]).map((key, at) => timesS.map((atS) => byTime.get(atS)?.[key] ?? (at ? null : 0)));
-  const top = (/** @type {(number | null)[]} */ values) => Math.max(0, ...values.map((value) => value ?? 0));
+  const [rates, errors, p95s] = /** @type {const} */ (["callsPerSecond", "errorRatio", "p95"]).map(
+    (key, at) => timesS.map((atS) => byTime.get(atS)?.[key] ?? (at ? null : 0)),
+  );
+  const top = (/** @type {(number | null)[]} */ values) =>
+    Math.max(0, ...values.map((value) => value ?? 0));
   const lastMs = Math.min(range.endMs, (points.at(-1)?.start ?? 0) / 1000 + stepMin * 60_000);
-  const note = h("small", {}, isStopped && h("span", { class: "mark warn" }, "silent"), !metrics && ` none since ${clockTime(lastMs)}`);
+  const note = h(
+    "small",
+    {},
+    isStopped && h("span", { class: "mark warn" }, "silent"),
+    !metrics && ` none since ${clockTime(lastMs)}`,
+  );
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, h("div", { class: "named" }, h("i", { class: `dot ${colour(name)}` }), h("span", {}, link(serviceUrl({ service: name }, range), untrustedText(name)), note))),
-    metricCell(metrics ? formatRate(metrics) : "0", tracesWith(range, ...conditions), rates, `peak ${rate(top(rates))}`),
+    h(
+      "th",
+      { scope: "row" },
+      h(
+        "div",
+        { class: "named" },
+        h("i", { class: `dot ${colour(name)}` }),
+        h("span", {}, link(serviceUrl({ service: name }, range), untrustedText(name)), note),
+      ),
+    ),
+    metricCell(
+      metrics ? formatRate(metrics) : "0",
+      tracesWith(range, ...conditions),
+      rates,
+      `peak ${rate(top(rates))}`,
+    ),
     metricCell(
       metrics ? formatRatio(metrics.errorRatio) : "–",
       metrics?.errors ? tracesWith(range, ...conditions, "status = error") : null,
@@ -72,7 +135,14 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
       `peak ${formatRatio(top(errors))}`,
       [metrics ? failureClass(metrics) : "", top(errors) >= RED_RATIO ? "bad" : "quiet"],
     ),
-    metricCell(metrics ? formatMicros(metrics.p95) : "–", metrics ? tracesWith(range, ...conditions, `duration >= ${Math.floor(metrics.p95 * 990)}ns`) : null, p95s, `peak ${formatMicros(top(p95s))}`),
+    metricCell(
+      metrics ? formatMicros(metrics.p95) : "–",
+      metrics
+        ? tracesWith(range, ...conditions, `duration >= ${Math.floor(metrics.p95 * 990)}ns`)
+        : null,
+      p95s,
+      `peak ${formatMicros(top(p95s))}`,
+    ),
   );
 }
 
@@ -84,6 +154,17 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
  * @param {[string, string]} [classes] Those of an error ratio and of its trend.
  */
 function metricCell(text, href, values, trend, classes) {
-  const shown = href ? h("a", { href, "data-nav": true, class: classes?.[0] }, text) : h("span", {}, text);
-  return h("td", {}, h("div", { class: "figure" }, shown, sparkline(values, `Trend: ${trend}`, classes?.[1], classes && 10 * RED_RATIO)));
+  const shown = href
+    ? h("a", { href, "data-nav": true, class: classes?.[0] }, text)
+    : h("span", {}, text);
+  return h(
+    "td",
+    {},
+    h(
+      "div",
+      { class: "figure" },
+      shown,
+      sparkline(values, `Trend: ${trend}`, classes?.[1], classes && 10 * RED_RATIO),
+    ),
+  );
 }

@@ -23,8 +23,19 @@ import { figuresOf, totalOf } from "./model.js";
  * @param {boolean} isPast Whether the time range is fixed.
  */
 export function drawVerdict(page, { tone, title, detail, notice }, isPast) {
-  const toNow = h("a", { href: withParams(page.url, { start: "", end: "" }), "data-nav": true }, "Back to now");
-  return h("div", { class: `home-verdict ${tone}`, "data-testid": "verdict" }, h("h2", {}, title), h("p", {}, detail), isPast && toNow, ...incidentNotice(notice));
+  const toNow = h(
+    "a",
+    { href: withParams(page.url, { start: "", end: "" }), "data-nav": true },
+    "Back to now",
+  );
+  return h(
+    "div",
+    { class: `home-verdict ${tone}`, "data-testid": "verdict" },
+    h("h2", {}, title),
+    h("p", {}, detail),
+    isPast && toNow,
+    ...incidentNotice(notice),
+  );
 }
 
 /**
@@ -37,26 +48,78 @@ export function drawVerdict(page, { tone, title, detail, notice }, isPast) {
 export function drawTimeline(page, { steps, services, current }, found) {
   const { rows, scope } = figuresOf({ services, current });
   const total = totalOf(rows.map((service) => service.spans ?? service));
-  const { timesS } = fillGaps(steps, services.flatMap(({ points = [] }) => points));
-  const byTime = Map.groupBy(services.flatMap(({ points = [] }) => points), (/** @type {Point} */ { start }) => start / 1e6);
+  const { timesS } = fillGaps(
+    steps,
+    services.flatMap(({ points = [] }) => points),
+  );
+  const byTime = Map.groupBy(
+    services.flatMap(({ points = [] }) => points),
+    (/** @type {Point} */ { start }) => start / 1e6,
+  );
   const totals = timesS.map((atS) => totalOf(byTime.get(atS) ?? []));
   /** @type {(fromMs: number, toMs: number) => void} */
   const onSelect = (fromMs, toMs) => {
     // The figures have a resolution of one minute.
-    const [startMs, endMs] = [Math.floor(fromMs / 60_000) * 60_000, Math.ceil(toMs / 60_000) * 60_000];
-    page.navigate(withParams(page.url, { lookback: "", ...rangeParams({ startMs, endMs, lookback: "" }) }));
+    const [startMs, endMs] = [
+      Math.floor(fromMs / 60_000) * 60_000,
+      Math.ceil(toMs / 60_000) * 60_000,
+    ];
+    page.navigate(
+      withParams(page.url, { lookback: "", ...rangeParams({ startMs, endMs, lookback: "" }) }),
+    );
   };
   const lanes = [
-    { title: "Requests", overall: total.callsPerSecond, values: totals.map(({ callsPerSecond }) => callsPerSecond), format: rate, unit: rateUnit },
-    { title: "Failed", overall: total.errorRatio, values: totals.map(({ calls, errorRatio }) => (calls ? errorRatio : null)), format: formatRatio, colour: "--bad", minTop: 10 * RED_RATIO },
-    { title: "Highest p95", overall: total.p95, values: totals.map(({ calls, p95 }) => (calls ? p95 : null)), format: formatMicros, unit: microsUnit },
+    {
+      title: "Requests",
+      overall: total.callsPerSecond,
+      values: totals.map(({ callsPerSecond }) => callsPerSecond),
+      format: rate,
+      unit: rateUnit,
+    },
+    {
+      title: "Failed",
+      overall: total.errorRatio,
+      values: totals.map(({ calls, errorRatio }) => (calls ? errorRatio : null)),
+      format: formatRatio,
+      colour: "--bad",
+      minTop: 10 * RED_RATIO,
+    },
+    {
+      title: "Highest p95",
+      overall: total.p95,
+      values: totals.map(({ calls, p95 }) => (calls ? p95 : null)),
+      format: formatMicros,
+      unit: microsUnit,
+    },
   ];
-  const periods = found.then((result) => (result?.incidents ?? []).flatMap((each) => bandsOf(each).map((band) => ({ ...band, href: `/incidents/${each.id}`, label: each.title }))));
+  const periods = found.then((result) =>
+    (result?.incidents ?? []).flatMap((each) =>
+      bandsOf(each).map((band) => ({ ...band, href: `/incidents/${each.id}`, label: each.title })),
+    ),
+  );
   const deployments = found.then((result) => deploymentMarks(result?.deployments ?? []));
   const charts = lanes.map(({ values, overall, colour, ...options }, at) => {
     const isLast = at === lanes.length - 1;
     const series = [{ label: options.title, values, overall, colour }];
-    return timeChart({ ...options, timesS, endS: steps.endMs / 1000, series, lane: isLast ? "last" : at ? "middle" : "first", heightPx: isLast ? 94 : at ? 54 : 70, periods, deployments, onSelect });
+    return timeChart({
+      ...options,
+      timesS,
+      endS: steps.endMs / 1000,
+      series,
+      lane: isLast ? "last" : at ? "middle" : "first",
+      heightPx: isLast ? 94 : at ? 54 : 70,
+      periods,
+      deployments,
+      onSelect,
+    });
   });
-  return [...charts, h("p", { class: "hint" }, `All services. Figures cover ${scope}. Shaded periods are incidents (red if requests failed or stopped), and dashed lines are deployments. Drag to select a range.`), deploymentCommits(found)];
+  return [
+    ...charts,
+    h(
+      "p",
+      { class: "hint" },
+      `All services. Figures cover ${scope}. Shaded periods are incidents (red if requests failed or stopped), and dashed lines are deployments. Drag to select a range.`,
+    ),
+    deploymentCommits(found),
+  ];
 }

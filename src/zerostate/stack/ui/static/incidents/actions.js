@@ -11,7 +11,13 @@ import { link } from "../home/lists.js";
 import { clockTime, rangeAround } from "./model.js";
 
 const SILENCES = "/api/zs/triage/silences";
-const DURATIONS = { "30m": "30 minutes", "2h": "2 hours", "8h": "8 hours", "1d": "1 day", "7d": "7 days" };
+const DURATIONS = {
+  "30m": "30 minutes",
+  "2h": "2 hours",
+  "8h": "8 hours",
+  "1d": "1 day",
+  "7d": "7 days",
+};
 /** @type {Record<string, string>} */
 const DELIVERY_MARKS = { delivered: "good", waiting: "warn", dropped: "error" };
 
@@ -28,9 +34,11 @@ export function actionBar(page, incident) {
   const states = h("div", { class: "incident-states", role: "status" });
   const problem = h("p", { class: "field-error", role: "alert" });
   const notifications = h("div");
-  const decide = (/** @type {string} */ action) => postJson(`/api/zs/triage/incidents/${incident.id}/${action}`, page.signal);
+  const decide = (/** @type {string} */ action) =>
+    postJson(`/api/zs/triage/incidents/${incident.id}/${action}`, page.signal);
   /** @type {(label: string, action: () => unknown, className?: string) => HTMLButtonElement} */
-  const button = (label, action, className) => h("button", { type: "button", class: className, onclick: () => void attempt(action) }, label);
+  const button = (label, action, className) =>
+    h("button", { type: "button", class: className, onclick: () => void attempt(action) }, label);
   /** @param {() => unknown} action */
   const attempt = async (action) => {
     problem.textContent = "";
@@ -40,10 +48,24 @@ export function actionBar(page, incident) {
       problem.textContent = error instanceof Error ? error.message : String(error);
     }
   };
-  const acknowledge = button("", async () => update(await decide(incident.acknowledgement ? "unacknowledge" : "acknowledge")));
-  const duration = h("select", { "aria-label": "Duration of the silence" }, ...Object.entries(DURATIONS).map(([value, label]) => h("option", { value, selected: value === "2h" }, `for ${label}`)));
+  const acknowledge = button("", async () =>
+    update(await decide(incident.acknowledgement ? "unacknowledge" : "acknowledge")),
+  );
+  const duration = h(
+    "select",
+    { "aria-label": "Duration of the silence" },
+    ...Object.entries(DURATIONS).map(([value, label]) =>
+      h("option", { value, selected: value === "2h" }, `for ${label}`),
+    ),
+  );
   const silence = button("Silence", async () => {
-    await postJson(buildUrl(`${SILENCES}/add`, { labels: JSON.stringify({ id: incident.id }), duration: duration.value }), page.signal);
+    await postJson(
+      buildUrl(`${SILENCES}/add`, {
+        labels: JSON.stringify({ id: incident.id }),
+        duration: duration.value,
+      }),
+      page.signal,
+    );
     await update(incident);
   });
   // Nothing undoes an acceptance, so it needs a confirmation.
@@ -52,35 +74,92 @@ export function actionBar(page, incident) {
     (isConfirming ? cancel : startAccept).focus();
   };
   const accept = button("Accept", async () => {
-    if (isOpen(await decide("accept"))) confirmation.replaceChildren("Accepted. The incident ends once the evaluation has caught up.");
+    if (isOpen(await decide("accept")))
+      confirmation.replaceChildren(
+        "Accepted. The incident ends once the evaluation has caught up.",
+      );
     else page.navigate(page.url.href);
   });
-  const [startAccept, cancel] = [button("Accept as normal", () => confirming(true)), button("Cancel", () => confirming(false))];
-  const confirmation = h("span", { hidden: true, role: "status" }, "This ends the incident, and the same behaviour is no longer reported.", accept, cancel);
-  const controls = h("div", { class: "incident-controls" }, acknowledge, h("span", {}, silence, duration), startAccept, confirmation);
+  const [startAccept, cancel] = [
+    button("Accept as normal", () => confirming(true)),
+    button("Cancel", () => confirming(false)),
+  ];
+  const confirmation = h(
+    "span",
+    { hidden: true, role: "status" },
+    "This ends the incident, and the same behaviour is no longer reported.",
+    accept,
+    cancel,
+  );
+  const controls = h(
+    "div",
+    { class: "incident-controls" },
+    acknowledge,
+    h("span", {}, silence, duration),
+    startAccept,
+    confirmation,
+  );
   /** @param {Silence} each */
   const silenceState = (each) => {
-    const expire = button("Expire silence", () => postJson(`${SILENCES}/${each.id}/expire`, page.signal).then(() => update(incident)), "link");
+    const expire = button(
+      "Expire silence",
+      () => postJson(`${SILENCES}/${each.id}/expire`, page.signal).then(() => update(incident)),
+      "link",
+    );
     // A silence without an id also covers other notifications, so it is expired where its labels are shown.
     const action = each.labels.id ? expire : link("/alerts", "View silence");
     const from = each.state === "pending" ? ` from ${clockTime(Date.parse(each.startsAt))}` : "";
-    return h("p", {}, h("b", {}, from ? "Will be silenced" : "Silenced"), `${from} until ${clockTime(Date.parse(each.endsAt))}. `, action);
+    return h(
+      "p",
+      {},
+      h("b", {}, from ? "Will be silenced" : "Silenced"),
+      `${from} until ${clockTime(Date.parse(each.endsAt))}. `,
+      action,
+    );
   };
   /** @param {Incident} latest */
   const update = async (latest) => {
     incident = latest;
     const taken = incident.acknowledgement;
     controls.hidden = !isOpen(incident);
-    [acknowledge.textContent, acknowledge.className] = taken ? ["Withdraw acknowledgement", ""] : ["Acknowledge", "primary"];
+    [acknowledge.textContent, acknowledge.className] = taken
+      ? ["Withdraw acknowledgement", ""]
+      : ["Acknowledge", "primary"];
     const lines = (await silencesOf(incident, page.signal)).map(silenceState);
-    if (taken) lines.unshift(h("p", {}, h("b", {}, "Acknowledged"), " by ", untrustedText(taken.by), ` at ${timeOf(taken.timeUnixNano)}.`));
+    if (taken)
+      lines.unshift(
+        h(
+          "p",
+          {},
+          h("b", {}, "Acknowledged"),
+          " by ",
+          untrustedText(taken.by),
+          ` at ${timeOf(taken.timeUnixNano)}.`,
+        ),
+      );
     // Replacing equal lines would take the focus from their buttons.
-    if (lines.map((line) => line.textContent).join("") !== states.textContent) states.replaceChildren(...lines);
-    const sent = await getJson(buildUrl("/api/zs/alerts/notifications", { incident: incident.id }), page.signal);
-    notifications.replaceChildren(sent.notifications.length ? card("Notifications", null, h("ul", { class: "entries" }, ...sent.notifications.map(notificationItem))) : "");
+    if (lines.map((line) => line.textContent).join("") !== states.textContent)
+      states.replaceChildren(...lines);
+    const sent = await getJson(
+      buildUrl("/api/zs/alerts/notifications", { incident: incident.id }),
+      page.signal,
+    );
+    notifications.replaceChildren(
+      sent.notifications.length
+        ? card(
+            "Notifications",
+            null,
+            h("ul", { class: "entries" }, ...sent.notifications.map(notificationItem)),
+          )
+        : "",
+    );
   };
   void attempt(() => update(incident));
-  return { element: h("div", { class: "incident-triage" }, controls, states, problem), notifications, update };
+  return {
+    element: h("div", { class: "incident-triage" }, controls, states, problem),
+    notifications,
+    update,
+  };
 }
 
 /**
@@ -91,7 +170,12 @@ export function actionBar(page, incident) {
  */
 function hasLabels({ causes: [cause], series, environment }, labels) {
   /** @type {Record<string, string>} */
-  const own = { alertname: "ZeroStateIncident", cause: cause.name, service: cause.kind === "service" ? cause.name : series.service, environment };
+  const own = {
+    alertname: "ZeroStateIncident",
+    cause: cause.name,
+    service: cause.kind === "service" ? cause.name : series.service,
+    environment,
+  };
   const pairs = Object.entries(labels);
   return pairs.length > 0 && pairs.every(([name, value]) => own[name] === value);
 }
@@ -113,7 +197,10 @@ async function silencesOf(incident, signal) {
     // An id starts with a time, so only few need a request.
     const atMs = parseInt(id.slice(0, 8), 16) * 1000;
     if (id === incident.id || !(atMs >= startMs && atMs <= endMs)) return id === incident.id;
-    return (await getJson(`/api/zs/incidents/${encodeURIComponent(id)}`, signal).catch(() => null))?.id === incident.id;
+    return (
+      (await getJson(`/api/zs/incidents/${encodeURIComponent(id)}`, signal).catch(() => null))
+        ?.id === incident.id
+    );
   };
   const verdicts = await Promise.all(silences.map(isOwn));
   return silences.filter((_, at) => verdicts[at]);
@@ -121,6 +208,16 @@ async function silencesOf(incident, signal) {
 
 /** @param {SentNotification} notification */
 function notificationItem({ event, destination, timeUnixNano, state, deliveredUnixNano, problem }) {
-  const outcome = h("span", { class: `mark ${DELIVERY_MARKS[state]}` }, state, deliveredUnixNano && ` at ${timeOf(deliveredUnixNano)}`);
-  return h("li", { "data-testid": "notification" }, h("p", {}, h("b", {}, `${timeOf(timeUnixNano)} ${event}`), untrustedText(destination), outcome), problem && untrustedText(problem));
+  const outcome = h(
+    "span",
+    { class: `mark ${DELIVERY_MARKS[state]}` },
+    state,
+    deliveredUnixNano && ` at ${timeOf(deliveredUnixNano)}`,
+  );
+  return h(
+    "li",
+    { "data-testid": "notification" },
+    h("p", {}, h("b", {}, `${timeOf(timeUnixNano)} ${event}`), untrustedText(destination), outcome),
+    problem && untrustedText(problem),
+  );
 }

@@ -21,28 +21,58 @@ export async function show(page) {
   const reload = async (/** @type {Page} */ { signal }) => {
     const before = found;
     found = await getIncidents(readView(params), signal);
-    const update = contentUpdate(content, contentOf(before) !== contentOf(found), () => draw(found));
+    const update = contentUpdate(content, contentOf(before) !== contentOf(found), () =>
+      draw(found),
+    );
     // "No incidents" must not remain alone, even if the pointer rests on it.
     const isUrgent = caveatsOf(before) !== caveatsOf(found);
     return (/** @type {boolean} */ isForced) => update(isForced || isUrgent);
   };
-  page.view.replaceChildren(h("div", { class: "view-head" }, h("h1", {}, "Incidents"), range.lookback && liveControl(page, reload), rangePicker(page, range)), content);
+  page.view.replaceChildren(
+    h(
+      "div",
+      { class: "view-head" },
+      h("h1", {}, "Incidents"),
+      range.lookback && liveControl(page, reload),
+      rangePicker(page, range),
+    ),
+    content,
+  );
 }
 
-const contentOf = (/** @type {Incidents} */ { incidents, holds }) => JSON.stringify([incidents, holds]);
-const caveatsOf = (/** @type {Incidents} */ { holds = [], notice }) => String([holds.some(({ active }) => active), Boolean(notice)]);
+const contentOf = (/** @type {Incidents} */ { incidents, holds }) =>
+  JSON.stringify([incidents, holds]);
+const caveatsOf = (/** @type {Incidents} */ { holds = [], notice }) =>
+  String([holds.some(({ active }) => active), Boolean(notice)]);
 
 /** @param {Incidents} found */
 function draw({ incidents, holds = [], notice, state }) {
-  const hasEnvironment = new Set([...incidents, ...holds].map(({ environment }) => environment)).size > 1;
+  const hasEnvironment =
+    new Set([...incidents, ...holds].map(({ environment }) => environment)).size > 1;
   // The API lists ongoing incidents first and then the newest, so each group starts with its latest.
-  const groups = [...Map.groupBy(incidents, ({ environment, causes, symptom }) => JSON.stringify([environment, causes[0].name, symptom])).values()];
+  const groups = [
+    ...Map.groupBy(incidents, ({ environment, causes, symptom }) =>
+      JSON.stringify([environment, causes[0].name, symptom]),
+    ).values(),
+  ];
   /** @type {(title: string, isOngoing: boolean) => HTMLElement[]} */
   const section = (title, isOngoing) => {
-    const rows = groups.filter(([{ status }]) => (status === "ongoing") === isOngoing).map(([latest, ...others]) => incidentRow(latest, hasEnvironment, others));
+    const rows = groups
+      .filter(([{ status }]) => (status === "ongoing") === isOngoing)
+      .map(([latest, ...others]) => incidentRow(latest, hasEnvironment, others));
     return rows.length ? [card(title, null, h("ul", { class: "incidents" }, ...rows))] : [];
   };
-  const nothing = state === "current" && !incidents.length ? [h("p", { class: "nothing" }, "No incidents in this time range.")] : [];
+  const nothing =
+    state === "current" && !incidents.length
+      ? [h("p", { class: "nothing" }, "No incidents in this time range.")]
+      : [];
   const [active, ended] = holdSections(holds, hasEnvironment);
-  return [...incidentNotice(notice), ...nothing, ...section("Ongoing", true), ...active, ...section("History", false), ...ended];
+  return [
+    ...incidentNotice(notice),
+    ...nothing,
+    ...section("Ongoing", true),
+    ...active,
+    ...section("History", false),
+    ...ended,
+  ];
 }

@@ -10,7 +10,8 @@ import { clockPeriod, periodText, timeOf, withheldText } from "./model.js";
 /** Beside other content, more holds would push that content off the screen. */
 const MAX_SUMMARISED = 3;
 
-const EXPLANATION = "A change is on hold, and is not notified, while it has a harmless explanation.";
+const EXPLANATION =
+  "A change is on hold, and is not notified, while it has a harmless explanation.";
 
 /**
  * Render the active holds below a list of incidents.
@@ -22,8 +23,23 @@ export function holdSummary(holds, hasEnvironment) {
   const active = holds.filter((hold) => hold.active);
   if (!active.length) return [];
   const rest = active.slice(MAX_SUMMARISED);
-  const more = rest.length > 0 && h("details", { class: "hint" }, h("summary", {}, plural(rest.length, "more hold")), holdList(rest, hasEnvironment));
-  return [h("div", { class: "hold-summary" }, h("h3", { title: EXPLANATION }, "On hold"), holdList(active.slice(0, MAX_SUMMARISED), hasEnvironment), more)];
+  const more =
+    rest.length > 0 &&
+    h(
+      "details",
+      { class: "hint" },
+      h("summary", {}, plural(rest.length, "more hold")),
+      holdList(rest, hasEnvironment),
+    );
+  return [
+    h(
+      "div",
+      { class: "hold-summary" },
+      h("h3", { title: EXPLANATION }, "On hold"),
+      holdList(active.slice(0, MAX_SUMMARISED), hasEnvironment),
+      more,
+    ),
+  ];
 }
 
 /**
@@ -34,10 +50,30 @@ export function holdSummary(holds, hasEnvironment) {
  * @returns {HTMLElement[][]} The card of the active holds and the list of the ended ones, if there are any.
  */
 export function holdSections(holds, hasEnvironment) {
-  const [active, ended] = [true, false].map((isActive) => holds.filter((hold) => hold.active === isActive));
+  const [active, ended] = [true, false].map((isActive) =>
+    holds.filter((hold) => hold.active === isActive),
+  );
   return [
-    active.length ? [card("On hold", null, h("p", { class: "hint" }, EXPLANATION), holdList(active, hasEnvironment))] : [],
-    ended.length ? [h("details", { class: "card ended-holds" }, h("summary", {}, plural(ended.length, "ended hold")), holdList(ended, hasEnvironment))] : [],
+    active.length
+      ? [
+          card(
+            "On hold",
+            null,
+            h("p", { class: "hint" }, EXPLANATION),
+            holdList(active, hasEnvironment),
+          ),
+        ]
+      : [],
+    ended.length
+      ? [
+          h(
+            "details",
+            { class: "card ended-holds" },
+            h("summary", {}, plural(ended.length, "ended hold")),
+            holdList(ended, hasEnvironment),
+          ),
+        ]
+      : [],
   ];
 }
 
@@ -47,7 +83,13 @@ export function holdSections(holds, hasEnvironment) {
  * @param {Hold} hold
  */
 export function withheldNotice(hold) {
-  return h("p", { class: hold.active ? "withheld incident-notice" : "withheld", "data-testid": "withheld" }, h("b", {}, withheldText(hold)), " ", h("bdi", {}, escapeName(hold.reason)));
+  return h(
+    "p",
+    { class: hold.active ? "withheld incident-notice" : "withheld", "data-testid": "withheld" },
+    h("b", {}, withheldText(hold)),
+    " ",
+    h("bdi", {}, escapeName(hold.reason)),
+  );
 }
 
 /**
@@ -55,7 +97,11 @@ export function withheldNotice(hold) {
  * @param {boolean} hasEnvironment
  */
 function holdList(holds, hasEnvironment) {
-  return h("ul", { class: "incidents holds" }, ...holds.map((hold) => holdRow(hold, hasEnvironment)));
+  return h(
+    "ul",
+    { class: "incidents holds" },
+    ...holds.map((hold) => holdRow(hold, hasEnvironment)),
+  );
 }
 
 /**
@@ -63,7 +109,17 @@ function holdList(holds, hasEnvironment) {
  * @param {boolean} hasEnvironment
  */
 function holdRow(hold, hasEnvironment) {
-  const { rule, reason, environment, service, operation, symptom, active, incident, untilUnixNano } = hold;
+  const {
+    rule,
+    reason,
+    environment,
+    service,
+    operation,
+    symptom,
+    active,
+    incident,
+    untilUnixNano,
+  } = hold;
   return h(
     "li",
     { "data-testid": "hold" },
@@ -72,10 +128,26 @@ function holdRow(hold, hasEnvironment) {
       "p",
       {},
       hasEnvironment && environment && untrustedText(environment, "mark quiet"),
-      h("span", { class: "hold-subject" }, untrustedText(service), operation && " ", operation && untrustedName(operation), `: ${symptom.replaceAll("_", " ")}`),
-      h("span", { class: "mark quiet", title: "The rule that explains the change" }, rule.replaceAll("_", " ")),
+      h(
+        "span",
+        { class: "hold-subject" },
+        untrustedText(service),
+        operation && " ",
+        operation && untrustedName(operation),
+        `: ${symptom.replaceAll("_", " ")}`,
+      ),
+      h(
+        "span",
+        { class: "mark quiet", title: "The rule that explains the change" },
+        rule.replaceAll("_", " "),
+      ),
       active && h("span", { class: "mark quiet" }, `held until ${timeOf(untilUnixNano)}`),
-      incident && h("a", { href: `/incidents/${encodeURIComponent(incident)}`, "data-nav": true }, "View incident"),
+      incident &&
+        h(
+          "a",
+          { href: `/incidents/${encodeURIComponent(incident)}`, "data-nav": true },
+          "View incident",
+        ),
       h("bdi", { class: "hint" }, escapeName(reason)),
     ),
   );

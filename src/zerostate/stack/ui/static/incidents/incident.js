@@ -25,7 +25,22 @@ import { buildTrace } from "../trace/model.js";
 import { actionBar } from "./actions.js";
 import { withheldNotice } from "./holds.js";
 import { getIncidents, impactMark } from "./list.js";
-import { STATUSES, attributesText, axisOf, bandsOf, changeText, deploymentMarks, episodesOf, exampleTitle, markdownOf, periodOf, periodText, rangeAround, severityOf, signalOf } from "./model.js";
+import {
+  STATUSES,
+  attributesText,
+  axisOf,
+  bandsOf,
+  changeText,
+  deploymentMarks,
+  episodesOf,
+  exampleTitle,
+  markdownOf,
+  periodOf,
+  periodText,
+  rangeAround,
+  severityOf,
+  signalOf,
+} from "./model.js";
 import { reasonList } from "./reasons.js";
 import { comparisonCard, conditionsOf, operationTable } from "./requests.js";
 import { getTransitions, hasEnding, historyCard } from "./transitions.js";
@@ -55,8 +70,19 @@ export async function show(page) {
   let history = null;
   const actions = actionBar(page, incident);
   actions.element.hidden = incident.status === "withdrawn";
-  const getConditions = () => Promise.all(incident.operations.map((each) => conditionsOf(incident, each, page.signal)));
-  const parts = (/** @type {Conditions[]} */ conditions) => [headline(incident), reasonCard(incident), h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident, conditions)), historyCard(history)];
+  const getConditions = () =>
+    Promise.all(incident.operations.map((each) => conditionsOf(incident, each, page.signal)));
+  const parts = (/** @type {Conditions[]} */ conditions) => [
+    headline(incident),
+    reasonCard(incident),
+    h(
+      "div",
+      { class: "cards incident-cards" },
+      signalCard(page, incident),
+      causeCard(incident, conditions),
+    ),
+    historyCard(history),
+  ];
   const shown = parts([]);
   void getTransitions(incident.id, page.signal).then((value) => {
     const next = historyCard((history = value));
@@ -65,7 +91,10 @@ export async function show(page) {
   });
   const reload = async () => {
     if (incident.status !== "ongoing" && hasEnding(history)) return null;
-    [incident, history] = await Promise.all([getJson(url, page.signal), getTransitions(incident.id, page.signal)]);
+    [incident, history] = await Promise.all([
+      getJson(url, page.signal),
+      getTransitions(incident.id, page.signal),
+    ]);
     actions.element.hidden = incident.status === "withdrawn";
     await actions.update(incident);
     return cardUpdate(shown, parts(await getConditions()));
@@ -77,18 +106,36 @@ export async function show(page) {
   };
   // Without a clipboard, the button selects this element.
   const source = h("pre", { class: "visually-hidden", "aria-hidden": "true" });
-  const markdown = () => (source.textContent = markdownOf(incident, loaded, location.origin + PREFIX));
-  const evidence = [asyncSection(page, getConditions(), compare), traces(page, incident), changes && asyncSection(page, changes, (result) => changeCards(incident, result), "incident")];
+  const markdown = () =>
+    (source.textContent = markdownOf(incident, loaded, location.origin + PREFIX));
+  const evidence = [
+    asyncSection(page, getConditions(), compare),
+    traces(page, incident),
+    changes && asyncSection(page, changes, (result) => changeCards(incident, result), "incident"),
+  ];
   page.view.replaceChildren(
     h(
       "div",
       { class: "view-head incident-actions" },
-      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, link("/incidents", "Incidents"), " / Incident"),
+      h(
+        "nav",
+        { class: "service-path", "aria-label": "Breadcrumb" },
+        link("/incidents", "Incidents"),
+        " / Incident",
+      ),
       incident.status === "ongoing" && liveControl(page, reload),
       source,
       copyButton(markdown, "as Markdown", "Copy as Markdown"),
     ),
-    h("div", { class: "incident" }, shown[0], actions.element, ...shown.slice(1), ...evidence, actions.notifications),
+    h(
+      "div",
+      { class: "incident" },
+      shown[0],
+      actions.element,
+      ...shown.slice(1),
+      ...evidence,
+      actions.notifications,
+    ),
   );
 }
 
@@ -96,9 +143,20 @@ export async function show(page) {
 function missingNotice(id) {
   const atMs = /^[0-9a-f]{16}$/.test(id) ? parseInt(id.slice(0, 8), 16) * 1000 : Infinity;
   const all = h("p", {}, link("/incidents", "View the stored incidents"));
-  if (atMs > Date.now()) return notice("empty", "Incident not found", h("p", {}, "This is not the ID of an incident."), all);
+  if (atMs > Date.now())
+    return notice(
+      "empty",
+      "Incident not found",
+      h("p", {}, "This is not the ID of an incident."),
+      all,
+    );
   const text = `The data of this incident from ${formatTimestamp(atMs)} has expired or was deleted. To store incidents for longer, use `;
-  return notice("empty", "This incident has expired", h("p", {}, text, h("code", {}, "zerostate up --keep-incidents"), "."), all);
+  return notice(
+    "empty",
+    "This incident has expired",
+    h("p", {}, text, h("code", {}, "zerostate up --keep-incidents"), "."),
+    all,
+  );
 }
 
 /** @param {Incident} incident */
@@ -106,14 +164,36 @@ function headline(incident) {
   const { status, title = "", environment, hold } = incident;
   const [label, explanation] = STATUSES[status];
   const episodes = episodesOf(incident);
-  const episodeLink = (/** @type {import("./model.js").Period} */ each) => link(buildUrl("/", viewParams(rangeAround({ ...incident, ...each }))), periodText(each));
+  const episodeLink = (/** @type {import("./model.js").Period} */ each) =>
+    link(buildUrl("/", viewParams(rangeAround({ ...incident, ...each }))), periodText(each));
   return h(
     "header",
     { class: "incident-head" },
     h("h1", {}, h("bdi", {}, escapeName(title))),
-    h("p", {}, h("span", { class: `mark ${status === "recovered" ? "good" : status === "withdrawn" ? "quiet" : severityOf(incident)}` }, label), status !== "withdrawn" && impactMark(incident), " ", episodeLink(incident), environment && `, in ${displayName(environment)}`, `. ${explanation}`),
+    h(
+      "p",
+      {},
+      h(
+        "span",
+        {
+          class: `mark ${status === "recovered" ? "good" : status === "withdrawn" ? "quiet" : severityOf(incident)}`,
+        },
+        label,
+      ),
+      status !== "withdrawn" && impactMark(incident),
+      " ",
+      episodeLink(incident),
+      environment && `, in ${displayName(environment)}`,
+      `. ${explanation}`,
+    ),
     hold && withheldNotice(hold),
-    episodes.length > 1 && h("div", { class: "incident-episodes" }, `${number(episodes.length)} episodes:`, h("ol", {}, ...episodes.map((each) => h("li", {}, episodeLink(each))))),
+    episodes.length > 1 &&
+      h(
+        "div",
+        { class: "incident-episodes" },
+        `${number(episodes.length)} episodes:`,
+        h("ol", {}, ...episodes.map((each) => h("li", {}, episodeLink(each)))),
+      ),
   );
 }
 
@@ -123,8 +203,15 @@ function headline(incident) {
  * @param {Incident} incident
  */
 function reasonCard({ reasons = [], summary }) {
-  const rest = reasons.reduce((text, reason) => text.replace(`${reason.text} (${reason.evidence}).`, ""), summary).trim();
-  return card(reasons.length ? "Reasons" : "What happened", null, reasons.length > 0 && reasonList(reasons), h("p", { class: "incident-summary" }, h("bdi", {}, escapeName(rest))));
+  const rest = reasons
+    .reduce((text, reason) => text.replace(`${reason.text} (${reason.evidence}).`, ""), summary)
+    .trim();
+  return card(
+    reasons.length ? "Reasons" : "What happened",
+    null,
+    reasons.length > 0 && reasonList(reasons),
+    h("p", { class: "incident-summary" }, h("bdi", {}, escapeName(rest))),
+  );
 }
 
 /**
@@ -134,22 +221,51 @@ function reasonCard({ reasons = [], summary }) {
 function signalCard(page, incident) {
   const { series } = incident;
   const [label, format] = signalOf(series);
-  if (series.values.every((value) => value === null)) return card(label, null, h("p", { class: "nothing" }, "No values are stored for this incident."));
+  if (series.values.every((value) => value === null))
+    return card(
+      label,
+      null,
+      h("p", { class: "nothing" }, "No values are stored for this incident."),
+    );
   const { timesS, endS, skipped } = axisOf(incident);
-  const shownRange = { startMs: timesS[0] * 1000, endMs: endS * 1000, environment: incident.environment };
-  const caller = [series.service !== series.resource && series.service, readableName(series.operation)].filter(Boolean).join(" ");
+  const shownRange = {
+    startMs: timesS[0] * 1000,
+    endMs: endS * 1000,
+    environment: incident.environment,
+  };
+  const caller = [
+    series.service !== series.resource && series.service,
+    readableName(series.operation),
+  ]
+    .filter(Boolean)
+    .join(" ");
   const events = getIncidents(shownRange, page.signal).catch(() => null);
   const chart = timeChart({
     title: `${label}: ${displayName(series.resource)}`,
     timesS,
     endS,
-    series: [{ label: displayName(caller || series.resource), values: series.values.slice(skipped), colour: series.unit === "failure_ratio" ? "--bad" : "--accent" }],
+    series: [
+      {
+        label: displayName(caller || series.resource),
+        values: series.values.slice(skipped),
+        colour: series.unit === "failure_ratio" ? "--bad" : "--accent",
+      },
+    ],
     format,
-    unit: (top) => (series.unit === "seconds" ? { ...microsUnit(top * 1e6), size: microsUnit(top * 1e6).size / 1e6 } : undefined),
+    unit: (top) =>
+      series.unit === "seconds"
+        ? { ...microsUnit(top * 1e6), size: microsUnit(top * 1e6).size / 1e6 }
+        : undefined,
     heightPx: 210,
     periods: bandsOf(incident),
     deployments: events.then((found) => deploymentMarks(found?.deployments ?? [])),
-    onSelect: (startMs, endMs) => page.navigate(tracesWith({ startMs, endMs, lookback: "" }, ofService(series.service, incident.environment))),
+    onSelect: (startMs, endMs) =>
+      page.navigate(
+        tracesWith(
+          { startMs, endMs, lookback: "" },
+          ofService(series.service, incident.environment),
+        ),
+      ),
   });
   return h("section", { class: "card" }, chart, deploymentCommits(events));
 }
@@ -161,15 +277,44 @@ function signalCard(page, incident) {
 function causeCard(incident, conditions) {
   const { causes, mechanism, path, operations } = incident;
   const around = rangeAround(incident);
-  const services = new Set([...causes.filter(({ kind }) => kind === "service").map(({ name }) => name), ...operations.map(({ service }) => service)]);
-  const name = (/** @type {string} */ text) => (services.has(text) ? link(serviceUrl({ service: text }, around), untrustedText(text)) : untrustedText(text));
+  const services = new Set([
+    ...causes.filter(({ kind }) => kind === "service").map(({ name }) => name),
+    ...operations.map(({ service }) => service),
+  ]);
+  const name = (/** @type {string} */ text) =>
+    services.has(text)
+      ? link(serviceUrl({ service: text }, around), untrustedText(text))
+      : untrustedText(text);
   // A stopped consumer is on no path.
-  const nodes = path.some((node) => node.name === causes[0].name) ? path : [{ name: causes[0].name, operation: "" }, ...path];
+  const nodes = path.some((node) => node.name === causes[0].name)
+    ? path
+    : [{ name: causes[0].name, operation: "" }, ...path];
   return card(
     "Cause and impact",
     null,
-    h("p", { class: "evidence" }, h("strong", {}, name(causes[0].name)), ": ", h("bdi", {}, escapeName(causes[0].evidence).replace(/([^.…])$/, "$1.")), " ", mechanism && h("bdi", {}, escapeName(mechanism.evidence))),
-    h("ol", { class: `incident-path ${severityOf(incident)}`, "aria-label": "Path from the cause to the entry point" }, ...nodes.map((node) => h("li", { class: node.name === causes[0].name && "cause" }, h("span", {}, name(node.name), node.operation && untrustedName(node.operation, "hint"))))),
+    h(
+      "p",
+      { class: "evidence" },
+      h("strong", {}, name(causes[0].name)),
+      ": ",
+      h("bdi", {}, escapeName(causes[0].evidence).replace(/([^.…])$/, "$1.")),
+      " ",
+      mechanism && h("bdi", {}, escapeName(mechanism.evidence)),
+    ),
+    h(
+      "ol",
+      {
+        class: `incident-path ${severityOf(incident)}`,
+        "aria-label": "Path from the cause to the entry point",
+      },
+      ...nodes.map((node) =>
+        h(
+          "li",
+          { class: node.name === causes[0].name && "cause" },
+          h("span", {}, name(node.name), node.operation && untrustedName(node.operation, "hint")),
+        ),
+      ),
+    ),
     operationTable(incident, conditions),
   );
 }
@@ -190,20 +335,44 @@ function traces(page, incident) {
       throw error;
     }
   };
-  const data = Promise.all([getServices(page.signal), Promise.all(examples.map(({ traceId }) => load(traceId)))]);
+  const data = Promise.all([
+    getServices(page.signal),
+    Promise.all(examples.map(({ traceId }) => load(traceId))),
+  ]);
   /** @param {Awaited<typeof data>} loaded */
   const draw = ([names, pair]) => {
     const scaleNs = Math.max(1, ...pair.map((trace) => trace?.durationNs ?? 0));
     const colour = serviceColours(names);
     // Both sides mark the same operation, if the healthy trace has it.
     const marked = pair[0]?.bySpanId.get(example.spanId);
-    const twin = pair[1]?.spans.find(({ service, name, summary }) => service === marked?.service && name === marked.name && summary === marked.summary);
+    const twin = pair[1]?.spans.find(
+      ({ service, name, summary }) =>
+        service === marked?.service && name === marked.name && summary === marked.summary,
+    );
     if (twin) examples[1] = { ...examples[1], spanId: twin.spanId };
     return pair.map((trace, at) => {
       const title = at ? "Healthy trace" : exampleTitle(incident);
-      if (!trace) return card(title, null, h("p", { class: "nothing" }, examples[at].traceId ? "The trace is no longer stored." : "This incident has no example trace."));
-      const action = at && pair[0] ? link(buildUrl("/compare", { a: example.traceId, b: trace.traceId }), "Compare traces") : link(buildUrl(`/trace/${trace.traceId}`, { span: examples[at].spanId }), "Open trace");
-      return card(`${title}: ${duration(trace.durationNs)}`, action, ...waterfall(trace, examples[at], scaleNs, colour));
+      if (!trace)
+        return card(
+          title,
+          null,
+          h(
+            "p",
+            { class: "nothing" },
+            examples[at].traceId
+              ? "The trace is no longer stored."
+              : "This incident has no example trace.",
+          ),
+        );
+      const action =
+        at && pair[0]
+          ? link(buildUrl("/compare", { a: example.traceId, b: trace.traceId }), "Compare traces")
+          : link(buildUrl(`/trace/${trace.traceId}`, { span: examples[at].spanId }), "Open trace");
+      return card(
+        `${title}: ${duration(trace.durationNs)}`,
+        action,
+        ...waterfall(trace, examples[at], scaleNs, colour),
+      );
     });
   };
   return asyncSection(page, data, draw, "cards incident-cards");
@@ -222,21 +391,42 @@ function changeCards(incident, { services, logs, metrics, complete }) {
     card(
       `${noun} that changed`,
       link(href, "View all"),
-      items.length ? h("ul", { class: "entries" }, ...items) : h("p", { class: "nothing" }, `None found for ${displayName(services.join(", "))}.`),
-      h("p", { class: "hint" }, items.length > 0 && "Before → during the incident. A change at the same time need not be its cause. ", !complete && "The comparison is incomplete, so changes may be missing."),
+      items.length
+        ? h("ul", { class: "entries" }, ...items)
+        : h("p", { class: "nothing" }, `None found for ${displayName(services.join(", "))}.`),
+      h(
+        "p",
+        { class: "hint" },
+        items.length > 0 &&
+          "Before → during the incident. A change at the same time need not be its cause. ",
+        !complete && "The comparison is incomplete, so changes may be missing.",
+      ),
     );
-  const logsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/logs", { ...params, ...viewParams(range) });
-  const metricsUrl = (/** @type {Record<string, string>} */ params) => buildUrl("/service-metrics", { ...params, ...viewParams(range) });
+  const logsUrl = (/** @type {Record<string, string>} */ params) =>
+    buildUrl("/logs", { ...params, ...viewParams(range) });
+  const metricsUrl = (/** @type {Record<string, string>} */ params) =>
+    buildUrl("/service-metrics", { ...params, ...viewParams(range) });
   const logItems = logs.map((log) =>
     h(
       "li",
       { "data-testid": "log-change" },
-      link(logsUrl({ service: log.service, words: log.words.join(" ") }), untrustedText(log.example, "main mono", "empty")),
-      h("p", {}, h("b", {}, changeText(log)), untrustedText(log.service), log.warning && h("span", { class: "mark warn" }, "warning or error")),
+      link(
+        logsUrl({ service: log.service, words: log.words.join(" ") }),
+        untrustedText(log.example, "main mono", "empty"),
+      ),
+      h(
+        "p",
+        {},
+        h("b", {}, changeText(log)),
+        untrustedText(log.service),
+        log.warning && h("span", { class: "mark warn" }, "warning or error"),
+      ),
     ),
   );
   const { timesS, endS, skipped } = axisOf(incident);
-  const [from, to] = Object.values(periodOf(incident)).map((atMs) => ((atMs / 1000 - timesS[0]) / (endS - timesS[0])) * 100);
+  const [from, to] = Object.values(periodOf(incident)).map(
+    (atMs) => ((atMs / 1000 - timesS[0]) / (endS - timesS[0])) * 100,
+  );
   const metricItems = metrics.map((metric) => {
     const { service, name, kind, unit, statistic, attributes, values } = metric;
     const trend = sparkline(values.slice(skipped), `Trend: ${changeText(metric)}`);
@@ -244,20 +434,57 @@ function changeCards(incident, { services, logs, metrics, complete }) {
     return h(
       "li",
       { class: "metric-change", "data-testid": "metric-change" },
-      link(metricsUrl({ service, name, kind, unit, statistic, attributes: JSON.stringify(attributes) }), untrustedText(name, "main mono")),
-      h("p", {}, h("b", {}, changeText(metric)), untrustedText(service), attributesText(metric) && untrustedText(attributesText(metric))),
+      link(
+        metricsUrl({
+          service,
+          name,
+          kind,
+          unit,
+          statistic,
+          attributes: JSON.stringify(attributes),
+        }),
+        untrustedText(name, "main mono"),
+      ),
+      h(
+        "p",
+        {},
+        h("b", {}, changeText(metric)),
+        untrustedText(service),
+        attributesText(metric) && untrustedText(attributesText(metric)),
+      ),
       values.length > 0 && trend,
     );
   });
   const queries = (incident.reasons ?? []).map(({ query }) => query);
   /** @type {(signal: string, service: string, text: string) => boolean} */
-  const isCited = (signal, service, text) => queries.some((query) => query.signal === signal && query.service === service && query.text === text);
-  const cited = [...logItems.filter((_, at) => isCited("logs", logs[at].service, logs[at].words.join(" "))), ...metricItems.filter((_, at) => isCited("metrics", metrics[at].service, metrics[at].name))];
-  const [otherLogs, otherMetrics] = [logItems, metricItems].map((items) => items.filter((item) => !cited.includes(item)));
-  const others = h("div", { class: "cards" }, section("Logs", logsUrl({ service: services[0] }), otherLogs), section("Metrics", metricsUrl({ service: services[0] }), otherMetrics));
+  const isCited = (signal, service, text) =>
+    queries.some(
+      (query) => query.signal === signal && query.service === service && query.text === text,
+    );
+  const cited = [
+    ...logItems.filter((_, at) => isCited("logs", logs[at].service, logs[at].words.join(" "))),
+    ...metricItems.filter((_, at) => isCited("metrics", metrics[at].service, metrics[at].name)),
+  ];
+  const [otherLogs, otherMetrics] = [logItems, metricItems].map((items) =>
+    items.filter((item) => !cited.includes(item)),
+  );
+  const others = h(
+    "div",
+    { class: "cards" },
+    section("Logs", logsUrl({ service: services[0] }), otherLogs),
+    section("Metrics", metricsUrl({ service: services[0] }), otherMetrics),
+  );
   const label = `Other changes at the same time: ${plural(otherLogs.length, "log message")}, ${plural(otherMetrics.length, "metric")}`;
   return [
-    ...(cited.length ? [card("Logs and metrics behind the reasons", null, h("ul", { class: "entries incident-cards" }, ...cited))] : []),
+    ...(cited.length
+      ? [
+          card(
+            "Logs and metrics behind the reasons",
+            null,
+            h("ul", { class: "entries incident-cards" }, ...cited),
+          ),
+        ]
+      : []),
     h("details", { class: "incident-cards incident-effects" }, h("summary", {}, label), others),
   ];
 }

@@ -18,7 +18,15 @@ const MAX_LISTED = 8;
  * @returns {Promise<Incidents>}
  */
 export function getIncidents({ startMs, endMs, environment }, signal, service) {
-  return getJson(buildUrl("/api/zs/incidents", { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, service }), signal);
+  return getJson(
+    buildUrl("/api/zs/incidents", {
+      start: Math.floor(startMs) * 1000,
+      end: Math.ceil(endMs) * 1000,
+      environment,
+      service,
+    }),
+    signal,
+  );
 }
 
 /**
@@ -27,7 +35,15 @@ export function getIncidents({ startMs, endMs, environment }, signal, service) {
  * @param {string} text
  */
 export function incidentNotice(text) {
-  return text ? [h("p", { class: "incident-notice", "data-testid": "incident-notice" }, h("bdi", {}, escapeName(text)))] : [];
+  return text
+    ? [
+        h(
+          "p",
+          { class: "incident-notice", "data-testid": "incident-notice" },
+          h("bdi", {}, escapeName(text)),
+        ),
+      ]
+    : [];
 }
 
 /**
@@ -40,13 +56,34 @@ export function incidentList(incidents, findings, hasEnvironment) {
     const item = incidentRow(incident, hasEnvironment);
     void findings.then((all) => {
       const own = all.filter(({ incidentId }) => incidentId === incident.id);
-      if (own.length) item.append(h("details", {}, h("summary", {}, plural(own.length, "finding")), ...findingList(own, own.length)));
+      if (own.length)
+        item.append(
+          h(
+            "details",
+            {},
+            h("summary", {}, plural(own.length, "finding")),
+            ...findingList(own, own.length),
+          ),
+        );
     });
     return item;
   };
-  const list = (/** @type {Incident[]} */ part) => h("ul", { class: "incidents" }, ...part.map(row));
+  const list = (/** @type {Incident[]} */ part) =>
+    h("ul", { class: "incidents" }, ...part.map(row));
   const rest = incidents.slice(MAX_LISTED);
-  return [list(incidents.slice(0, MAX_LISTED)), ...(rest.length ? [h("details", { class: "hint" }, h("summary", {}, plural(rest.length, "more incident")), list(rest))] : [])];
+  return [
+    list(incidents.slice(0, MAX_LISTED)),
+    ...(rest.length
+      ? [
+          h(
+            "details",
+            { class: "hint" },
+            h("summary", {}, plural(rest.length, "more incident")),
+            list(rest),
+          ),
+        ]
+      : []),
+  ];
 }
 
 /**
@@ -56,7 +93,17 @@ export function incidentList(incidents, findings, hasEnvironment) {
  * @returns {HTMLElement}
  */
 export function incidentRow(incident, hasEnvironment, recurrences = []) {
-  const { id, status, title = "", environment, acknowledgement, hold, reasons = [], causes, episodes = [] } = incident;
+  const {
+    id,
+    status,
+    title = "",
+    environment,
+    acknowledgement,
+    hold,
+    reasons = [],
+    causes,
+    episodes = [],
+  } = incident;
   const others = recurrences.map((each) => incidentRow(each, false));
   const [label, explanation] = STATUSES[status];
   return h(
@@ -66,16 +113,25 @@ export function incidentRow(incident, hasEnvironment, recurrences = []) {
     h(
       "p",
       {},
-      status !== "recovered" && status !== "ongoing" && h("span", { class: "mark warn", title: explanation }, label),
+      status !== "recovered" &&
+        status !== "ongoing" &&
+        h("span", { class: "mark warn", title: explanation }, label),
       hasEnvironment && environment && h("bdi", { class: "mark quiet" }, escapeName(environment)),
       h("a", { href: `/incidents/${id}`, "data-nav": true }, h("bdi", {}, escapeName(title))),
       impactMark(incident),
       episodes.length > 1 && h("span", { class: "mark quiet" }, plural(episodes.length, "episode")),
       acknowledgement && h("span", { class: "mark quiet" }, "acknowledged"),
-      hold?.active && h("span", { class: "mark quiet", title: escapeName(hold.reason) }, "notification withheld"),
+      hold?.active &&
+        h("span", { class: "mark quiet", title: escapeName(hold.reason) }, "notification withheld"),
       h("bdi", { class: "hint" }, escapeName(reasons[0]?.text ?? causes[0].evidence)),
     ),
-    others.length > 0 && h("details", { "data-testid": "recurrences" }, h("summary", {}, plural(others.length, "earlier occurrence")), h("ul", { class: "incidents" }, ...others)),
+    others.length > 0 &&
+      h(
+        "details",
+        { "data-testid": "recurrences" },
+        h("summary", {}, plural(others.length, "earlier occurrence")),
+        h("ul", { class: "incidents" }, ...others),
+      ),
   );
 }
 
@@ -84,7 +140,18 @@ export function impactMark(incident) {
   const { affectedRequests, failedRequests, estimated, effect, series } = incident;
   // Like the summary, a failure does not count the requests that it merely slowed down.
   const others = effect === "failing" && failedRequests ? 0 : affectedRequests - failedRequests;
-  const state = series.signal === "queue_wait" ? "delayed" : ["slow", "more_calls"].includes(effect) ? "slow" : "affected";
-  const parts = [failedRequests && `${number(failedRequests)} failed`, others && `${number(others)} ${state}`].filter(Boolean);
-  return parts.length > 0 && h("span", { class: `mark ${severityOf(incident)}` }, estimated && "≈ ", parts.join(", "));
+  const state =
+    series.signal === "queue_wait"
+      ? "delayed"
+      : ["slow", "more_calls"].includes(effect)
+        ? "slow"
+        : "affected";
+  const parts = [
+    failedRequests && `${number(failedRequests)} failed`,
+    others && `${number(others)} ${state}`,
+  ].filter(Boolean);
+  return (
+    parts.length > 0 &&
+    h("span", { class: `mark ${severityOf(incident)}` }, estimated && "≈ ", parts.join(", "))
+  );
 }

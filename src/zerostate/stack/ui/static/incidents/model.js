@@ -15,13 +15,23 @@ import { formatRatio } from "../services/format.js";
 export const STATUSES = {
   ongoing: ["Ongoing", ""],
   recovered: ["Recovered", ""],
-  became_baseline: ["Not recovered", "The change now counts as normal, because it was accepted or has lasted so long."],
+  became_baseline: [
+    "Not recovered",
+    "The change now counts as normal, because it was accepted or has lasted so long.",
+  ],
   no_data: ["Outcome unknown", "The data ends before any recovery."],
   withdrawn: ["Withdrawn", "It was reported, but later telemetry no longer shows it."],
 };
 
 /** @type {Record<string, string>} */
-const SIGNALS = { own_work: "Time in its own code", transit: "Time in transit", call: "Time in calls", connection: "Wait for a connection", queue_wait: "Wait so far, by time of sending", request: "Request duration" };
+const SIGNALS = {
+  own_work: "Time in its own code",
+  transit: "Time in transit",
+  call: "Time in calls",
+  connection: "Wait for a connection",
+  queue_wait: "Wait so far, by time of sending",
+  request: "Request duration",
+};
 
 /** @type {Record<string, string>} The signals that are counted per second, other than requests. */
 const RATES = { unfinished: "Unfinished requests", log: "Error log records" };
@@ -34,7 +44,10 @@ const SLACK_MS = 5000;
 
 /** @param {Period} period */
 export function periodOf({ startTimeUnixNano, endTimeUnixNano }) {
-  return { startMs: Number(startTimeUnixNano) / 1e6, endMs: endTimeUnixNano ? Number(endTimeUnixNano) / 1e6 : Date.now() };
+  return {
+    startMs: Number(startTimeUnixNano) / 1e6,
+    endMs: endTimeUnixNano ? Number(endTimeUnixNano) / 1e6 : Date.now(),
+  };
 }
 
 /**
@@ -44,7 +57,10 @@ export function periodOf({ startTimeUnixNano, endTimeUnixNano }) {
  * @returns {Period[]}
  */
 export function episodesOf({ episodes = [], startTimeUnixNano, endTimeUnixNano }) {
-  return [...episodes.slice(0, -1), { startTimeUnixNano: episodes.at(-1)?.startTimeUnixNano ?? startTimeUnixNano, endTimeUnixNano }];
+  return [
+    ...episodes.slice(0, -1),
+    { startTimeUnixNano: episodes.at(-1)?.startTimeUnixNano ?? startTimeUnixNano, endTimeUnixNano },
+  ];
 }
 
 /**
@@ -52,7 +68,8 @@ export function episodesOf({ episodes = [], startTimeUnixNano, endTimeUnixNano }
  *
  * @param {Incident} incident
  */
-export const bandsOf = (incident) => episodesOf(incident).map((each) => ({ ...periodOf(each), className: severityOf(incident) }));
+export const bandsOf = (incident) =>
+  episodesOf(incident).map((each) => ({ ...periodOf(each), className: severityOf(incident) }));
 
 /**
  * @param {Incident} incident
@@ -60,7 +77,12 @@ export const bandsOf = (incident) => episodesOf(incident).map((each) => ({ ...pe
  */
 export function rangeAround(incident, marginMs = MARGIN_MS) {
   const { startMs, endMs } = periodOf(incident);
-  return { startMs: startMs - marginMs, endMs: Math.min(endMs + marginMs, Math.max(endMs, Date.now())), lookback: "", environment: incident.environment };
+  return {
+    startMs: startMs - marginMs,
+    endMs: Math.min(endMs + marginMs, Math.max(endMs, Date.now())),
+    lookback: "",
+    environment: incident.environment,
+  };
 }
 
 /**
@@ -69,7 +91,9 @@ export function rangeAround(incident, marginMs = MARGIN_MS) {
  * @param {number} atMs
  */
 export function clockTime(atMs, todayMs = Date.now()) {
-  const [[day, time], [today]] = [atMs, todayMs].map((ms) => dateMinute(BigInt(Math.round(ms)) * 1_000_000n).split(" "));
+  const [[day, time], [today]] = [atMs, todayMs].map((ms) =>
+    dateMinute(BigInt(Math.round(ms)) * 1_000_000n).split(" "),
+  );
   return day === today ? time : `${day.slice(5)} ${time}`;
 }
 
@@ -92,7 +116,10 @@ export function clockPeriod(period) {
 }
 
 /** @param {Hold} hold That of an incident. */
-export const withheldText = ({ active, untilUnixNano }) => (active ? `The notification is withheld until ${timeOf(untilUnixNano)}.` : "The notification was withheld.");
+export const withheldText = ({ active, untilUnixNano }) =>
+  active
+    ? `The notification is withheld until ${timeOf(untilUnixNano)}.`
+    : "The notification was withheld.";
 
 /**
  * An ongoing incident has no duration here. Its summary states how long it has been observed.
@@ -102,7 +129,9 @@ export const withheldText = ({ active, untilUnixNano }) => (active ? `The notifi
 export function periodText(incident) {
   const { startMs, endMs } = periodOf(incident);
   const start = dateMinute(BigInt(incident.startTimeUnixNano));
-  return incident.endTimeUnixNano ? `From ${start}, for ${duration(Math.max(1, Math.round((endMs - startMs) / 1000)) * 1e9)}` : `Since ${start}`;
+  return incident.endTimeUnixNano
+    ? `From ${start}, for ${duration(Math.max(1, Math.round((endMs - startMs) / 1000)) * 1e9)}`
+    : `Since ${start}`;
 }
 
 /**
@@ -111,12 +140,33 @@ export function periodText(incident) {
  * @param {ErrorGroup} group
  * @param {Incident[]} incidents
  */
-export function isSymptom({ firstSeenUnixNano, lastSeenUnixNano, firstInRangeUnixNano = firstSeenUnixNano, lastInRangeUnixNano = lastSeenUnixNano, endpoints = [], status }, incidents) {
-  return status === "open" && incidents.some((incident) => {
-    const { startMs, endMs } = periodOf(incident);
-    const isDuring = Number(firstInRangeUnixNano) / 1e6 >= startMs - SLACK_MS && Number(lastInRangeUnixNano) / 1e6 <= endMs + SLACK_MS;
-    return isDuring && incident.operations.some(({ service, operation, failed }) => failed && endpoints.some((each) => each.service === service && each.name === operation));
-  });
+export function isSymptom(
+  {
+    firstSeenUnixNano,
+    lastSeenUnixNano,
+    firstInRangeUnixNano = firstSeenUnixNano,
+    lastInRangeUnixNano = lastSeenUnixNano,
+    endpoints = [],
+    status,
+  },
+  incidents,
+) {
+  return (
+    status === "open" &&
+    incidents.some((incident) => {
+      const { startMs, endMs } = periodOf(incident);
+      const isDuring =
+        Number(firstInRangeUnixNano) / 1e6 >= startMs - SLACK_MS &&
+        Number(lastInRangeUnixNano) / 1e6 <= endMs + SLACK_MS;
+      return (
+        isDuring &&
+        incident.operations.some(
+          ({ service, operation, failed }) =>
+            failed && endpoints.some((each) => each.service === service && each.name === operation),
+        )
+      );
+    })
+  );
 }
 
 /**
@@ -124,7 +174,10 @@ export function isSymptom({ firstSeenUnixNano, lastSeenUnixNano, firstInRangeUni
  *
  * @param {Incident} incident
  */
-export const severityOf = ({ failedRequests, effect, symptom }) => (failedRequests > 0 || (["failing", "silent"].includes(effect) && symptom !== "logging_errors") ? "error" : "warn");
+export const severityOf = ({ failedRequests, effect, symptom }) =>
+  failedRequests > 0 || (["failing", "silent"].includes(effect) && symptom !== "logging_errors")
+    ? "error"
+    : "warn";
 
 /**
  * @param {Incident["series"]} series
@@ -133,7 +186,9 @@ export const severityOf = ({ failedRequests, effect, symptom }) => (failedReques
 export function signalOf({ signal, unit }) {
   if (unit === "seconds") return [SIGNALS[signal] ?? "Duration", (value) => duration(value * 1e9)];
   if (unit === "failure_ratio") return ["Failures", formatRatio];
-  return unit === "requests_per_second" ? [RATES[signal] ?? "Request rate", rate] : ["Calls per request", (value) => String(Number(value.toPrecision(3)))];
+  return unit === "requests_per_second"
+    ? [RATES[signal] ?? "Request rate", rate]
+    : ["Calls per request", (value) => String(Number(value.toPrecision(3)))];
 }
 
 /**
@@ -143,8 +198,15 @@ export function signalOf({ signal, unit }) {
  */
 export function axisOf({ series }) {
   const [startS, stepS] = [Number(series.startTimeUnixNano) / 1e9, Number(series.stepNano) / 1e9];
-  const skipped = Math.max(0, series.values.findIndex((value) => value !== null));
-  return { timesS: series.values.map((_, at) => startS + at * stepS).slice(skipped), endS: startS + series.values.length * stepS, skipped };
+  const skipped = Math.max(
+    0,
+    series.values.findIndex((value) => value !== null),
+  );
+  return {
+    timesS: series.values.map((_, at) => startS + at * stepS).slice(skipped),
+    endS: startS + series.values.length * stepS,
+    skipped,
+  };
 }
 
 /** @param {Deployment[]} deployments */
@@ -152,7 +214,9 @@ export function deploymentMarks(deployments, hasService = true) {
   return deployments.map(({ service, version, timeUnixNano, rollback }) => ({
     timeS: Number(timeUnixNano) / 1e9,
     // The version comes first, because a narrow chart cuts off the rest.
-    label: [version, rollback && "rollback", hasService && `(${service})`].filter(Boolean).join(" "),
+    label: [version, rollback && "rollback", hasService && `(${service})`]
+      .filter(Boolean)
+      .join(" "),
   }));
 }
 
@@ -163,7 +227,10 @@ export function changeText(change) {
 }
 
 /** @param {MetricChange} change */
-export const attributesText = ({ attributes }) => Object.entries(attributes).map(([key, value]) => `${key}=${value}`).join(", ");
+export const attributesText = ({ attributes }) =>
+  Object.entries(attributes)
+    .map(([key, value]) => `${key}=${value}`)
+    .join(", ");
 
 /**
  * Return the link to the view that runs the query of a reason over its period.
@@ -176,10 +243,33 @@ export function queryLink(query) {
   const range = rangeParams({ ...periodOf(query), lookback: "" });
   if (signal === "logs") {
     // The view takes pairs, whose values cannot contain quotes.
-    const pairs = Object.entries(JSON.parse(attributes ?? "{}")).flatMap(([key, value]) => (value.includes('"') ? [] : `${key}="${value}"`));
-    return { label: "View logs", url: buildUrl("/logs", { service, words: text, environment, severity, attributes: pairs.join(" "), ...range }) };
+    const pairs = Object.entries(JSON.parse(attributes ?? "{}")).flatMap(([key, value]) =>
+      value.includes('"') ? [] : `${key}="${value}"`,
+    );
+    return {
+      label: "View logs",
+      url: buildUrl("/logs", {
+        service,
+        words: text,
+        environment,
+        severity,
+        attributes: pairs.join(" "),
+        ...range,
+      }),
+    };
   }
-  if (signal === "metrics") return { label: "View metric", url: buildUrl("/service-metrics", { service, name: text, attributes, groupBy, statistic, ...range }) };
+  if (signal === "metrics")
+    return {
+      label: "View metric",
+      url: buildUrl("/service-metrics", {
+        service,
+        name: text,
+        attributes,
+        groupBy,
+        statistic,
+        ...range,
+      }),
+    };
   return { label: "View traces", url: buildUrl("/search", { traceql: text, ...range }) };
 }
 
@@ -191,11 +281,14 @@ export function queryLink(query) {
  * @param {string} base The absolute URL of the UI, without a final slash.
  */
 export function markdownOf(incident, changes, base) {
-  const text = (/** @type {string} */ raw) => raw.replace(/\s+/g, " ").replace(/[\\`*_[\]<>|~&#@$]/g, "\\$&");
+  const text = (/** @type {string} */ raw) =>
+    raw.replace(/\s+/g, " ").replace(/[\\`*_[\]<>|~&#@$]/g, "\\$&");
   /** @type {(title: string, items: string[]) => string[]} */
-  const list = (title, items) => (items.length ? [`**${title}**`, items.map((item) => `- ${item}`).join("\n")] : []);
+  const list = (title, items) =>
+    items.length ? [`**${title}**`, items.map((item) => `- ${item}`).join("\n")] : [];
   /** @type {(name: string, example: ExampleSpan | null) => string[]} */
-  const trace = (name, example) => (example?.traceId ? [`[${name}](${base}/trace/${example.traceId}?span=${example.spanId})`] : []);
+  const trace = (name, example) =>
+    example?.traceId ? [`[${name}](${base}/trace/${example.traceId}?span=${example.spanId})`] : [];
   const { causes, mechanism, path, operations, environment, estimated, hold } = incident;
   const count = (/** @type {number} */ value) => `${estimated ? "about " : ""}${number(value)}`;
   const episodes = episodesOf(incident);
@@ -209,11 +302,42 @@ export function markdownOf(incident, changes, base) {
     `${STATUSES[incident.status][0]}. ${periodText(incident)}${environment ? `, in ${text(environment)}` : ""}. [Incident page](${base}/incidents/${incident.id})`,
     ...(hold ? [`${withheldText(hold)} ${text(hold.reason)}`] : []),
     ...list("Reasons", reasons),
-    ...list("Cause", [`${causes[0].name}: ${causes[0].evidence}`, ...(mechanism ? [mechanism.evidence] : []), ...(path.length ? [`Path: ${path.map((node) => `${node.name} ${readableName(node.operation)}`.trim()).join(" → ")}`] : [])].map(text)),
+    ...list(
+      "Cause",
+      [
+        `${causes[0].name}: ${causes[0].evidence}`,
+        ...(mechanism ? [mechanism.evidence] : []),
+        ...(path.length
+          ? [
+              `Path: ${path.map((node) => `${node.name} ${readableName(node.operation)}`.trim()).join(" → ")}`,
+            ]
+          : []),
+      ].map(text),
+    ),
     ...list("Episodes", episodes.length > 1 ? episodes.map(periodText) : []),
-    ...list("Affected operations", operations.map((each) => text(`${each.service} ${readableName(each.operation)}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`))),
-    ...list("Traces", [...trace(exampleTitle(incident), incident.example), ...trace("Healthy trace", incident.healthyExample)]),
-    ...list("Logs that changed", (changes?.logs ?? []).map((each) => text(`${each.service}: ${each.example} (${changeText(each)})`))),
-    ...list("Metrics that changed", (changes?.metrics ?? []).map((each) => text(`${each.service}: ${each.name} ${attributesText(each)} (${changeText(each)})`))),
+    ...list(
+      "Affected operations",
+      operations.map((each) =>
+        text(
+          `${each.service} ${readableName(each.operation)}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`,
+        ),
+      ),
+    ),
+    ...list("Traces", [
+      ...trace(exampleTitle(incident), incident.example),
+      ...trace("Healthy trace", incident.healthyExample),
+    ]),
+    ...list(
+      "Logs that changed",
+      (changes?.logs ?? []).map((each) =>
+        text(`${each.service}: ${each.example} (${changeText(each)})`),
+      ),
+    ),
+    ...list(
+      "Metrics that changed",
+      (changes?.metrics ?? []).map((each) =>
+        text(`${each.service}: ${each.name} ${attributesText(each)} (${changeText(each)})`),
+      ),
+    ),
   ].join("\n\n")}\n`;
 }

@@ -13,10 +13,22 @@ import { formatTimestamp } from "../services/format.js";
 const MAX_LISTED = 8;
 
 /** @type {Record<string, string>} */
-const KINDS = { opened: "Opened", worsened: "Worsened", escalated: "Escalated to an outage", revised: "Revised", closed: "Closed", merged: "Merged", withdrawn: "Withdrawn" };
+const KINDS = {
+  opened: "Opened",
+  worsened: "Worsened",
+  escalated: "Escalated to an outage",
+  revised: "Revised",
+  closed: "Closed",
+  merged: "Merged",
+  withdrawn: "Withdrawn",
+};
 
 /** @type {Record<string, string>} */
-const ENDINGS = { recovered: "recovered", became_baseline: "the change now counts as normal", no_data: "the data ends before any recovery" };
+const ENDINGS = {
+  recovered: "recovered",
+  became_baseline: "the change now counts as normal",
+  no_data: "the data ends before any recovery",
+};
 
 /** @type {Record<string, string>} The words before the ID of the other incident. */
 const RELATIONS = { opened: ", split from incident ", merged: " with incident " };
@@ -29,7 +41,9 @@ const RELATIONS = { opened: ", split from incident ", merged: " with incident " 
  * @returns {Promise<Transitions | Error | null>} Null if the server has none.
  */
 export function getTransitions(id, signal) {
-  return getJson(`/api/zs/incidents/${id}/transitions`, signal).catch((error) => (error instanceof ApiError && error.status === 404 ? null : error));
+  return getJson(`/api/zs/incidents/${id}/transitions`, signal).catch((error) =>
+    error instanceof ApiError && error.status === 404 ? null : error,
+  );
 }
 
 /**
@@ -39,7 +53,9 @@ export function getTransitions(id, signal) {
  */
 export function hasEnding(history) {
   if (history instanceof Error) return false;
-  return !history || ["closed", "merged", "withdrawn"].includes(history.transitions.at(-1)?.kind ?? "");
+  return (
+    !history || ["closed", "merged", "withdrawn"].includes(history.transitions.at(-1)?.kind ?? "")
+  );
 }
 
 /**
@@ -48,12 +64,30 @@ export function hasEnding(history) {
  * @param {Transitions | Error | null} history
  */
 export function historyCard(history) {
-  if (history instanceof Error) return card("History", null, h("p", { class: "nothing" }, `The history cannot be loaded. ${history.message}`));
+  if (history instanceof Error)
+    return card(
+      "History",
+      null,
+      h("p", { class: "nothing" }, `The history cannot be loaded. ${history.message}`),
+    );
   if (!history?.transitions.length) return h("div");
-  const items = history.transitions.map((each) => transitionItem(each, [history.id, ...history.aliases]));
+  const items = history.transitions.map((each) =>
+    transitionItem(each, [history.id, ...history.aliases]),
+  );
   const earlier = items.slice(0, -MAX_LISTED);
   const list = (/** @type {HTMLElement[]} */ part) => h("ol", { class: "transitions" }, ...part);
-  return card("History", null, earlier.length > 0 && h("details", {}, h("summary", { class: "hint" }, plural(earlier.length, "earlier transition")), list(earlier)), list(items.slice(-MAX_LISTED)));
+  return card(
+    "History",
+    null,
+    earlier.length > 0 &&
+      h(
+        "details",
+        {},
+        h("summary", { class: "hint" }, plural(earlier.length, "earlier transition")),
+        list(earlier),
+      ),
+    list(items.slice(-MAX_LISTED)),
+  );
 }
 
 /**
@@ -61,7 +95,19 @@ export function historyCard(history) {
  * @param {string[]} ownIds A link to one of these would only reload the page.
  */
 function transitionItem({ kind, detail, timeUnixNano }, ownIds) {
-  const other = () => (ownIds.includes(detail) ? untrustedText(detail, "mono") : link(`/incidents/${encodeURIComponent(detail)}`, untrustedText(detail, "mono")));
-  const rest = !detail ? [] : RELATIONS[kind] ? [RELATIONS[kind], other()] : [": ", untrustedText((kind === "closed" && ENDINGS[detail]) || detail)];
-  return h("li", { "data-testid": "transition" }, h("time", {}, formatTimestamp(Number(timeUnixNano) / 1e6)), h("span", {}, KINDS[kind] ?? kind, ...rest));
+  const other = () =>
+    ownIds.includes(detail)
+      ? untrustedText(detail, "mono")
+      : link(`/incidents/${encodeURIComponent(detail)}`, untrustedText(detail, "mono"));
+  const rest = !detail
+    ? []
+    : RELATIONS[kind]
+      ? [RELATIONS[kind], other()]
+      : [": ", untrustedText((kind === "closed" && ENDINGS[detail]) || detail)];
+  return h(
+    "li",
+    { "data-testid": "transition" },
+    h("time", {}, formatTimestamp(Number(timeUnixNano) / 1e6)),
+    h("span", {}, KINDS[kind] ?? kind, ...rest),
+  );
 }

@@ -23,19 +23,49 @@ export function waterfallRows(trace, spanId) {
   const rows = [];
   /** @type {(nodes: TreeNode[], depth: number) => Row[]} */
   const merge = (nodes, depth) =>
-    [...Map.groupBy(nodes.flatMap((node) => (node.type === "span" ? [node] : node.children)), (span) => JSON.stringify([span.service, span.name, span.summary])).values()]
-      .map((spans) => ({ spans, depth, startNs: spans[0].offsetNs, endNs: spans.reduce((end, span) => Math.max(end, span.offsetNs + span.durationNs), 0) }))
+    [
+      ...Map.groupBy(
+        nodes.flatMap((node) => (node.type === "span" ? [node] : node.children)),
+        (span) => JSON.stringify([span.service, span.name, span.summary]),
+      ).values(),
+    ]
+      .map((spans) => ({
+        spans,
+        depth,
+        startNs: spans[0].offsetNs,
+        endNs: spans.reduce((end, span) => Math.max(end, span.offsetNs + span.durationNs), 0),
+      }))
       .reverse();
   const stack = merge(trace.roots, 0);
   for (let row = stack.pop(); row; row = stack.pop()) {
     rows.push(row);
-    for (const child of merge(row.spans.flatMap(({ children }) => children), row.depth + 1)) stack.push(child);
+    for (const child of merge(
+      row.spans.flatMap(({ children }) => children),
+      row.depth + 1,
+    ))
+      stack.push(child);
   }
   /** @type {Set<TreeNode>} */
   const path = new Set();
-  for (let /** @type {TreeNode | null | undefined} */ node = trace.bySpanId.get(spanId); node; node = node.parent) path.add(node);
-  const weights = new Map(rows.map((row) => [row, row.spans.some((span) => span.spanId === spanId) ? Infinity : row.endNs - row.startNs + (row.spans.some((span) => path.has(span)) ? trace.durationNs : 0)]));
-  const kept = new Set(rows.toSorted((a, b) => Number(weights.get(b)) - Number(weights.get(a))).slice(0, MAX_ROWS));
+  for (
+    let /** @type {TreeNode | null | undefined} */ node = trace.bySpanId.get(spanId);
+    node;
+    node = node.parent
+  )
+    path.add(node);
+  const weights = new Map(
+    rows.map((row) => [
+      row,
+      row.spans.some((span) => span.spanId === spanId)
+        ? Infinity
+        : row.endNs -
+          row.startNs +
+          (row.spans.some((span) => path.has(span)) ? trace.durationNs : 0),
+    ]),
+  );
+  const kept = new Set(
+    rows.toSorted((a, b) => Number(weights.get(b)) - Number(weights.get(a))).slice(0, MAX_ROWS),
+  );
   return rows.filter((row) => kept.has(row));
 }
 
@@ -63,8 +93,17 @@ export function waterfall(trace, { traceId, spanId }, scaleNs, colour) {
       untrustedText(summary || service, "hint"),
     );
     label.style.paddingLeft = `${Math.min(depth, 8) * 8}px`;
-    return h("li", { class: colour(service), "aria-current": example && "true" }, label, h("span", {}, bar), h("small", {}, duration(endNs - startNs)));
+    return h(
+      "li",
+      { class: colour(service), "aria-current": example && "true" },
+      label,
+      h("span", {}, bar),
+      h("small", {}, duration(endNs - startNs)),
+    );
   });
   const omitted = trace.spans.length - rows.reduce((count, { spans }) => count + spans.length, 0);
-  return [h("ul", { class: "waterfall" }, ...items), omitted > 0 && h("p", { class: "hint" }, `${plural(omitted, "shorter span")} not shown.`)];
+  return [
+    h("ul", { class: "waterfall" }, ...items),
+    omitted > 0 && h("p", { class: "hint" }, `${plural(omitted, "shorter span")} not shown.`),
+  ];
 }

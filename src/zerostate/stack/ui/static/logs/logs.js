@@ -25,8 +25,16 @@ export function show(page) {
   const search = readSearch(page.url.searchParams, Date.now());
   const params = apiParams(search);
   const firstPage = getJson(buildUrl("/api/zs/logs", params), page.signal);
-  const content = h("div", {}, volume(page, search, params), asyncSection(page, firstPage, (response) => results(page, search, params, response)));
-  let shown = firstPage.then(({ logs }) => JSON.stringify(logs), () => "");
+  const content = h(
+    "div",
+    {},
+    volume(page, search, params),
+    asyncSection(page, firstPage, (response) => results(page, search, params, response)),
+  );
+  let shown = firstPage.then(
+    ({ logs }) => JSON.stringify(logs),
+    () => "",
+  );
   /** @param {Page} refreshing */
   const reload = async (refreshing) => {
     const current = readSearch(page.url.searchParams, Date.now());
@@ -41,7 +49,10 @@ export function show(page) {
       return [chart, h("div", {}, ...results(page, current, query, response))];
     });
   };
-  page.view.replaceChildren(...form(page, search, search.range.lookback ? liveControl(page, reload) : null), content);
+  page.view.replaceChildren(
+    ...form(page, search, search.range.lookback ? liveControl(page, reload) : null),
+    content,
+  );
 }
 
 /**
@@ -50,13 +61,31 @@ export function show(page) {
  * @param {HTMLElement | null} live
  */
 function form(page, search, live) {
-  const words = h("input", { type: "search", value: search.words, placeholder: 'Keywords or "exact phrase"', "data-search": true });
+  const words = h("input", {
+    type: "search",
+    value: search.words,
+    placeholder: 'Keywords or "exact phrase"',
+    "data-search": true,
+  });
   const service = h("select", {}, ...options([["", "All services"]], search.service));
   const lowest = h("select", {}, ...options(SEVERITY_OPTIONS, search.severity));
-  const attributes = h("input", { value: search.attributes, placeholder: "http.route=/pay", autocomplete: "off", spellcheck: "false" });
-  attributes.addEventListener("input", () => attributes.setCustomValidity(validatePairs(attributes.value)));
+  const attributes = h("input", {
+    value: search.attributes,
+    placeholder: "http.route=/pay",
+    autocomplete: "off",
+    spellcheck: "false",
+  });
+  attributes.addEventListener("input", () =>
+    attributes.setCustomValidity(validatePairs(attributes.value)),
+  );
   getJson("/api/zs/logs/services", page.signal).then(
-    ({ services }) => service.replaceChildren(...options([["", "All services"], ...services.map((/** @type {string} */ name) => [name, name])], search.service)),
+    ({ services }) =>
+      service.replaceChildren(
+        ...options(
+          [["", "All services"], ...services.map((/** @type {string} */ name) => [name, name])],
+          search.service,
+        ),
+      ),
     () => {},
   );
   const draft = () => ({
@@ -84,7 +113,15 @@ function form(page, search, live) {
   });
   for (const select of [service, lowest]) select.addEventListener("change", submit);
   // Changing the time range preserves unsubmitted edits.
-  const picker = rangePicker({ ...page, get url() { return new URL(logsUrl(draft()), location.href); } }, search.range);
+  const picker = rangePicker(
+    {
+      ...page,
+      get url() {
+        return new URL(logsUrl(draft()), location.href);
+      },
+    },
+    search.range,
+  );
   picker.prepend(...environmentPicker(page, []));
   return [h("div", { class: "view-head" }, h("h1", {}, "Logs"), live, picker), element];
 }
@@ -102,11 +139,17 @@ function field(label, control) {
  * @param {string} chosen
  */
 function options(choices, chosen) {
-  const all = choices.some(([value]) => value === chosen) ? choices : [...choices, [chosen, chosen]];
+  const all = choices.some(([value]) => value === chosen)
+    ? choices
+    : [...choices, [chosen, chosen]];
   return all.map(([value, label]) => h("option", { value, selected: value === chosen }, label));
 }
 
-const COLOURS = /** @type {Record<string, string>} */ ({ ERROR: "--bad", FATAL: "--bad", WARN: "--warn" });
+const COLOURS = /** @type {Record<string, string>} */ ({
+  ERROR: "--bad",
+  FATAL: "--bad",
+  WARN: "--warn",
+});
 
 /**
  * Fetch the log volume, omitting the time before the first matching record.
@@ -121,7 +164,10 @@ async function getVolume(params, endMs, signal) {
   const [startMs, stepMs] = [Number(whole.startTimeUnixNano) / 1e6, whole.stepNanos / 1e6];
   const fromMs = Math.floor(Math.min(startMs + first * stepMs, endMs - MIN_FITTED_MIN * 60_000));
   if (first === Infinity || fromMs < startMs + stepMs) return whole;
-  return getJson(buildUrl("/api/zs/logs/volume", { ...params, start: new Date(fromMs).toISOString() }), signal);
+  return getJson(
+    buildUrl("/api/zs/logs/volume", { ...params, start: new Date(fromMs).toISOString() }),
+    signal,
+  );
 }
 
 /**
@@ -133,32 +179,50 @@ async function getVolume(params, endMs, signal) {
  */
 function volume(page, search, params) {
   const holder = h("div", { class: "log-volume" });
-  const drawn = getVolume(params, search.range.endMs, page.signal).then(({ startTimeUnixNano, stepNanos, counts }) => {
-    const levels = Object.entries(counts);
-    if (!levels.length) return;
-    const startS = Number(BigInt(startTimeUnixNano) / 1_000_000n) / 1000;
-    const steps = levels[0][1].length;
-    const sum = (/** @type {(level: string) => boolean} */ among) =>
-      Array.from({ length: steps }, (_, step) => levels.reduce((total, [level, of]) => total + (among(level) ? of[step] : 0), 0) || null);
-    const isBad = (/** @type {string} */ level) => level in COLOURS;
-    holder.append(
-      timeChart({
-        title: "Log volume",
-        scope: "in the whole range",
-        timesS: Array.from({ length: steps }, (_, step) => startS + (step * stepNanos) / 1e9),
-        // Later series are drawn on top, so the highest severity stays visible.
-        series: [
-          { label: "All", values: sum(() => true), colour: "--line-strong" },
-          { label: "Warnings and errors", values: sum(isBad), colour: "--warn" },
-          { label: "Errors", values: sum((level) => COLOURS[level] === "--bad"), colour: "--bad" },
-        ].map((each) => ({ ...each, overall: each.values.reduce((/** @type {number} */ total, count) => total + (count ?? 0), 0) })),
-        format: (value) => number(Math.round(value)),
-        heightPx: 140,
-        isBars: true,
-        onSelect: (startMs, endMs) => page.navigate(logsUrl({ ...search, range: { startMs, endMs, lookback: "" } })),
-      }),
-    );
-  }, () => {});
+  const drawn = getVolume(params, search.range.endMs, page.signal).then(
+    ({ startTimeUnixNano, stepNanos, counts }) => {
+      const levels = Object.entries(counts);
+      if (!levels.length) return;
+      const startS = Number(BigInt(startTimeUnixNano) / 1_000_000n) / 1000;
+      const steps = levels[0][1].length;
+      const sum = (/** @type {(level: string) => boolean} */ among) =>
+        Array.from(
+          { length: steps },
+          (_, step) =>
+            levels.reduce((total, [level, of]) => total + (among(level) ? of[step] : 0), 0) || null,
+        );
+      const isBad = (/** @type {string} */ level) => level in COLOURS;
+      holder.append(
+        timeChart({
+          title: "Log volume",
+          scope: "in the whole range",
+          timesS: Array.from({ length: steps }, (_, step) => startS + (step * stepNanos) / 1e9),
+          // Later series are drawn on top, so the highest severity stays visible.
+          series: [
+            { label: "All", values: sum(() => true), colour: "--line-strong" },
+            { label: "Warnings and errors", values: sum(isBad), colour: "--warn" },
+            {
+              label: "Errors",
+              values: sum((level) => COLOURS[level] === "--bad"),
+              colour: "--bad",
+            },
+          ].map((each) => ({
+            ...each,
+            overall: each.values.reduce(
+              (/** @type {number} */ total, count) => total + (count ?? 0),
+              0,
+            ),
+          })),
+          format: (value) => number(Math.round(value)),
+          heightPx: 140,
+          isBars: true,
+          onSelect: (startMs, endMs) =>
+            page.navigate(logsUrl({ ...search, range: { startMs, endMs, lookback: "" } })),
+        }),
+      );
+    },
+    () => {},
+  );
   page.pending?.push(drawn);
   return holder;
 }
@@ -181,17 +245,48 @@ function results(page, search, params, response) {
  * @param {Logs} response
  */
 function emptyState(page, search, { partial }) {
-  if (partial) return notice("empty", "Search timed out", h("p", {}, "Narrow the time range or select a service."));
+  if (partial)
+    return notice(
+      "empty",
+      "Search timed out",
+      h("p", {}, "Narrow the time range or select a service."),
+    );
   const { words, service, severity, attributes, environment, range } = search;
   if (words || service || severity || attributes || environment) {
-    const all = logsUrl({ words: "", service: "", severity: "", attributes: "", environment: "", range });
-    return notice("empty", "No matching logs", h("p", {}, "Widen the time range or ", h("a", { href: all, "data-nav": true }, "clear the filters"), "."));
+    const all = logsUrl({
+      words: "",
+      service: "",
+      severity: "",
+      attributes: "",
+      environment: "",
+      range,
+    });
+    return notice(
+      "empty",
+      "No matching logs",
+      h(
+        "p",
+        {},
+        "Widen the time range or ",
+        h("a", { href: all, "data-nav": true }, "clear the filters"),
+        ".",
+      ),
+    );
   }
   const variable = "OTEL_LOGS_EXPORTER=otlp";
   return notice(
     "empty",
     "No logs in this time range",
-    h("p", {}, "Logs use the same OTLP endpoint as traces. In many SDKs, this variable enables log export:"),
-    h("div", { class: "command" }, h("pre", { tabindex: 0 }, variable), copyButton(variable, "variable")),
+    h(
+      "p",
+      {},
+      "Logs use the same OTLP endpoint as traces. In many SDKs, this variable enables log export:",
+    ),
+    h(
+      "div",
+      { class: "command" },
+      h("pre", { tabindex: 0 }, variable),
+      copyButton(variable, "variable"),
+    ),
   );
 }

@@ -128,5 +128,7 @@ export function readPairs(text) {
  */
 export function validatePairs(text) {
   const rest = text.replace(/[^\s="]+=(?:"[^"]*"|[^\s"]+)(?=\s|$)/g, "").trim();
-  return rest ? `Invalid filter: ${rest}. Use key=value, and quote values that contain spaces.` : "";
+  return rest
+    ? `Invalid filter: ${rest}. Use key=value, and quote values that contain spaces.`
+    : "";
 }

@@ -35,14 +35,23 @@ export function logPages(page, params, response, options) {
   const list = logList(response.logs, options);
   const rest = h("div", { class: "more-logs" });
   const renderFooter = (/** @type {Logs} */ { nextPageToken, partial }) => {
-    const timeoutHint = partial && h("p", { class: "hint" }, "Search timed out; results may be incomplete. Narrow the time range.");
+    const timeoutHint =
+      partial &&
+      h(
+        "p",
+        { class: "hint" },
+        "Search timed out; results may be incomplete. Narrow the time range.",
+      );
     rest.replaceChildren(...(timeoutHint ? [timeoutHint] : []));
     if (!nextPageToken) return;
     const button = h("button", { type: "button" }, "Load more");
     button.addEventListener("click", async () => {
       button.disabled = true;
       try {
-        const next = await getJson(buildUrl("/api/zs/logs", { ...params, pageToken: nextPageToken }), page.signal);
+        const next = await getJson(
+          buildUrl("/api/zs/logs", { ...params, pageToken: nextPageToken }),
+          page.signal,
+        );
         list.append(...logList(next.logs, options).children);
         renderFooter(next);
       } catch (error) {
@@ -79,9 +88,15 @@ function logItem(log, { time, hasService = true, link = spanLink }) {
       "summary",
       {},
       h("time", { class: "mono", title: dateTime(atNs) }, time ? time(log) : dateTime(atNs)),
-      h("span", { class: "log-severity" }, label && h("span", { class: `mark ${mark}` }, truncate(label, 12))),
+      h(
+        "span",
+        { class: "log-severity" },
+        label && h("span", { class: `mark ${mark}` }, truncate(label, 12)),
+      ),
       hasService && untrustedText(log.service, "log-service"),
-      text ? h("bdi", { class: "log-text" }, truncate(escapeName(text), MAX_LINE_CHARS)) : h("span", { class: "nothing" }, "empty message"),
+      text
+        ? h("bdi", { class: "log-text" }, truncate(escapeName(text), MAX_LINE_CHARS))
+        : h("span", { class: "nothing" }, "empty message"),
     ),
     all,
   );
@@ -95,7 +110,12 @@ function logItem(log, { time, hasService = true, link = spanLink }) {
 function spanLink({ traceId, spanId }) {
   if (!traceId) return false;
   const href = `/trace/${traceId}${spanId ? `?span=${spanId}` : ""}`;
-  return h("a", { href, "data-nav": true, class: "log-trace" }, "Trace ", h("span", { class: "mono" }, shortId(traceId)));
+  return h(
+    "a",
+    { href, "data-nav": true, class: "log-trace" },
+    "Trace ",
+    h("span", { class: "mono" }, shortId(traceId)),
+  );
 }
 
 /**
@@ -105,14 +125,25 @@ function spanLink({ traceId, spanId }) {
 function logDetails(log) {
   const { attributes, resource, scope, traceId, spanId, droppedAttributesCount } = log;
   const text = logMessage(log);
-  const ids = [["Template", log.message && log.body.stringValue], ["Trace ID", traceId], ["Span ID", spanId], ["Event", log.eventName], ["Severity", log.severityText], ["Scope", `${scope.name ?? ""} ${scope.version ?? ""}`.trim()]];
-  const facts = ids.flatMap(([name, value]) => (value ? [h("dt", {}, name), h("dd", {}, untrustedText(value))] : []));
+  const ids = [
+    ["Template", log.message && log.body.stringValue],
+    ["Trace ID", traceId],
+    ["Span ID", spanId],
+    ["Event", log.eventName],
+    ["Severity", log.severityText],
+    ["Scope", `${scope.name ?? ""} ${scope.version ?? ""}`.trim()],
+  ];
+  const facts = ids.flatMap(([name, value]) =>
+    value ? [h("dt", {}, name), h("dd", {}, untrustedText(value))] : [],
+  );
   const parts = [
     h("p", { class: "log-body" }, longText(text), text ? copyButton(text, "message") : false),
     section("Attributes", attributeTable(attributes), attributes.length),
     section("Resource", attributeTable(resource.attributes), resource.attributes.length),
     facts.length ? h("dl", { class: "facts" }, ...facts) : null,
-    droppedAttributesCount ? h("p", { class: "hint" }, `Attributes dropped by the SDK: ${droppedAttributesCount}`) : null,
+    droppedAttributesCount
+      ? h("p", { class: "hint" }, `Attributes dropped by the SDK: ${droppedAttributesCount}`)
+      : null,
   ];
   return parts.filter((part) => part !== null);
 }

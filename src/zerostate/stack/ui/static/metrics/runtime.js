@@ -22,7 +22,15 @@ import { getChart, getMetrics, metricChart } from "./chart.js";
 export function runtimeMetrics(page, service, range, steps) {
   const section = h("div", { class: "metric-runtime" });
   /** @type {(text: string, params?: Record<string, string>) => HTMLElement} */
-  const link = (text, params) => h("a", { href: buildUrl("/service-metrics", { service, ...params, ...viewParams(range) }), "data-nav": true }, text);
+  const link = (text, params) =>
+    h(
+      "a",
+      {
+        href: buildUrl("/service-metrics", { service, ...params, ...viewParams(range) }),
+        "data-nav": true,
+      },
+      text,
+    );
   getMetrics(service, steps, page.signal)
     .then(({ metrics, runtime }) => {
       if (!metrics.length) return;
@@ -38,10 +46,20 @@ export function runtimeMetrics(page, service, range, steps) {
         ),
       );
       section.append(
-        h("div", { class: "card-head" }, cards.length ? h("h2", {}, "Runtime") : h("p", { class: "hint" }, "This service exports no runtime metrics."), link(`View ${plural(metrics.length, "metric")}`)),
+        h(
+          "div",
+          { class: "card-head" },
+          cards.length
+            ? h("h2", {}, "Runtime")
+            : h("p", { class: "hint" }, "This service exports no runtime metrics."),
+          link(`View ${plural(metrics.length, "metric")}`),
+        ),
         h("div", { class: "cards" }, ...cards),
       );
     })
-    .catch((error) => page.signal.aborted || section.append(errorNotice(error, page, "Cannot load metrics")));
+    .catch(
+      (error) =>
+        page.signal.aborted || section.append(errorNotice(error, page, "Cannot load metrics")),
+    );
   return section;
 }

@@ -40,7 +40,8 @@ function messageSelect(page, messages, chosen) {
     const text = `${dateTime(BigInt(message.atUnixNano)).slice(11)}  ${message.type ?? "message"} from ${message.author?.service ?? "unknown peer"}, reached ${plural(message.reached, "peer")}`;
     return h("option", { value: message.messageId, selected: message.messageId === chosen }, text);
   });
-  if (!messages.some(({ messageId }) => messageId === chosen)) options.unshift(h("option", { value: chosen, selected: true }, "Linked message"));
+  if (!messages.some(({ messageId }) => messageId === chosen))
+    options.unshift(h("option", { value: chosen, selected: true }, "Linked message"));
   const select = h("select", { "aria-label": "Message" }, ...options);
   select.addEventListener("change", () => {
     const url = new URL(page.url);
@@ -51,9 +52,23 @@ function messageSelect(page, messages, chosen) {
 }
 
 /** @param {GossipSpread} spread */
-function drawSpread({ author, type, arrivals, halfAfterNano, allAfterNano, notSeenAt, traceId, spanId }) {
-  const trace = h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, untrustedText(type ?? "", "", "message"));
-  if (!arrivals.length || halfAfterNano === null || allAfterNano === null) return [h("p", {}, trace, " from ", peerName(author), ": no deliveries recorded.")];
+function drawSpread({
+  author,
+  type,
+  arrivals,
+  halfAfterNano,
+  allAfterNano,
+  notSeenAt,
+  traceId,
+  spanId,
+}) {
+  const trace = h(
+    "a",
+    { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true },
+    untrustedText(type ?? "", "", "message"),
+  );
+  if (!arrivals.length || halfAfterNano === null || allAfterNano === null)
+    return [h("p", {}, trace, " from ", peerName(author), ": no deliveries recorded.")];
   const columns = ["Peer", "From", "Hops", "Latency"];
   return [
     h(
@@ -63,7 +78,11 @@ function drawSpread({ author, type, arrivals, halfAfterNano, allAfterNano, notSe
       " from ",
       peerName(author),
       ...(arrivals.length > 1
-        ? [` reached 50% of ${plural(arrivals.length, "peer")} in `, h("strong", {}, duration(halfAfterNano)), " and 100% in "]
+        ? [
+            ` reached 50% of ${plural(arrivals.length, "peer")} in `,
+            h("strong", {}, duration(halfAfterNano)),
+            " and 100% in ",
+          ]
         : [" reached 1 peer in "]),
       h("strong", {}, duration(allAfterNano)),
       ".",
@@ -78,7 +97,14 @@ function drawSpread({ author, type, arrivals, halfAfterNano, allAfterNano, notSe
         h("tbody", {}, ...arrivals.map((item) => arrival(item, Math.max(1, allAfterNano)))),
       ),
     ),
-    notSeenAt.length > 0 && h("p", { class: "hint" }, "No delivery recorded for ", ...notSeenAt.flatMap((peer, index) => [index ? ", " : "", peerName(peer)]), ". The message may not have targeted every peer."),
+    notSeenAt.length > 0 &&
+      h(
+        "p",
+        { class: "hint" },
+        "No delivery recorded for ",
+        ...notSeenAt.flatMap((peer, index) => [index ? ", " : "", peerName(peer)]),
+        ". The message may not have targeted every peer.",
+      ),
   ].filter((item) => item !== false);
 }
 
@@ -89,13 +115,26 @@ function drawSpread({ author, type, arrivals, halfAfterNano, allAfterNano, notSe
 function arrival(delivery, longestNs) {
   const bar = h("span", { class: "arrival-bar", "aria-hidden": "true" });
   bar.style.setProperty("--at", `${(100 * delivery.afterNano) / longestNs}%`);
-  const error = delivery.clockErrorNano === null ? " clock skew unknown" : ` ± ${duration(delivery.clockErrorNano)}`;
+  const error =
+    delivery.clockErrorNano === null
+      ? " clock skew unknown"
+      : ` ± ${duration(delivery.clockErrorNano)}`;
   return h(
     "tr",
     {},
     h("th", { scope: "row" }, peerName(delivery.peer)),
     h("td", { "data-label": "From" }, peerName(delivery.forwarder)),
     h("td", { "data-label": "Hops" }, delivery.hops ?? "–"),
-    h("td", { class: "arrival-time" }, h("span", { class: "arrival-track" }, bar), h("a", { href: `/trace/${delivery.traceId}?span=${delivery.spanId}`, "data-nav": true }, duration(delivery.afterNano)), h("small", {}, error)),
+    h(
+      "td",
+      { class: "arrival-time" },
+      h("span", { class: "arrival-track" }, bar),
+      h(
+        "a",
+        { href: `/trace/${delivery.traceId}?span=${delivery.spanId}`, "data-nav": true },
+        duration(delivery.afterNano),
+      ),
+      h("small", {}, error),
+    ),
   );
 }

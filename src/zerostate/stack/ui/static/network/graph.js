@@ -19,15 +19,32 @@ const MAX_DRAWN = 40;
  * @param {string | null} chosen The peer whose connections are highlighted.
  */
 export function graph(page, peers, connections, chosen) {
-  if (peers.length > MAX_DRAWN) return h("p", { class: "hint" }, `The graph is limited to ${MAX_DRAWN} peers. See the connections table.`);
-  const at = ringLayout(peers.map(({ peerId }) => peerId), connections);
+  if (peers.length > MAX_DRAWN)
+    return h(
+      "p",
+      { class: "hint" },
+      `The graph is limited to ${MAX_DRAWN} peers. See the connections table.`,
+    );
+  const at = ringLayout(
+    peers.map(({ peerId }) => peerId),
+    connections,
+  );
   const lines = connections.flatMap((connection) => line(connection, at, chosen));
   const nodes = peers.map((peer) => node(page, peer, at, chosen));
   return h(
     "div",
     { class: "network-graph" },
-    svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "group", "aria-label": "Peer topology" }, ...lines, ...nodes),
-    h("p", { class: "hint" }, "Solid: direct. Dashed: relayed. Faded: closed. Select a peer to filter its connections."),
+    svg(
+      "svg",
+      { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "group", "aria-label": "Peer topology" },
+      ...lines,
+      ...nodes,
+    ),
+    h(
+      "p",
+      { class: "hint" },
+      "Solid: direct. Dashed: relayed. Faded: closed. Select a peer to filter its connections.",
+    ),
   );
 }
 
@@ -41,12 +58,21 @@ function line(connection, at, chosen) {
   if (!from || !to) return [];
   const over = connection.relay ? at.get(connection.relay) : null;
   // Bend the edge so that its midpoint passes near the relay.
-  const bend = over && `${controlPoint(over.x, from.x, to.x)} ${controlPoint(over.y, from.y, to.y)}`;
+  const bend =
+    over && `${controlPoint(over.x, from.x, to.x)} ${controlPoint(over.y, from.y, to.y)}`;
   const path = `M${from.x} ${from.y}${bend ? `Q${bend} ` : "L"}${to.x} ${to.y}`;
   const isPale = !connection.isOpen || (chosen !== null && !connection.peers.includes(chosen));
-  const fastest = Math.min(...connection.checks.map(({ roundTripNano }) => roundTripNano ?? Infinity));
+  const fastest = Math.min(
+    ...connection.checks.map(({ roundTripNano }) => roundTripNano ?? Infinity),
+  );
   const title = Number.isFinite(fastest) ? `RTT ${duration(fastest)}` : "RTT not measured";
-  return [svg("path", { d: path, class: `${connection.relay ? "relayed" : ""} ${isPale ? "pale" : ""}` }, svg("title", {}, title))];
+  return [
+    svg(
+      "path",
+      { d: path, class: `${connection.relay ? "relayed" : ""} ${isPale ? "pale" : ""}` },
+      svg("title", {}, title),
+    ),
+  ];
 }
 
 /**
@@ -72,10 +98,16 @@ function node(page, peer, at, chosen) {
   else url.searchParams.set("peer", peer.peerId);
   const name = truncate(escapeName(peer.service || shortPeer(peer.peerId)), 18);
   const isAbove = place.anchor === "middle" && place.y < HEIGHT / 2;
-  const [dx, dy] = place.anchor === "middle" ? [0, isAbove ? -14 : 24] : [place.anchor === "start" ? 14 : -14, 4];
+  const [dx, dy] =
+    place.anchor === "middle" ? [0, isAbove ? -14 : 24] : [place.anchor === "start" ? 14 : -14, 4];
   return svg(
     "a",
-    { href: url.pathname + url.search, "data-nav": true, "aria-label": `${name} ${shortPeer(peer.peerId)}`, "aria-current": isChosen && "true" },
+    {
+      href: url.pathname + url.search,
+      "data-nav": true,
+      "aria-label": `${name} ${shortPeer(peer.peerId)}`,
+      "aria-current": isChosen && "true",
+    },
     svg("circle", { cx: place.x, cy: place.y, r: 8 }),
     svg("text", { x: place.x + dx, y: place.y + dy, "text-anchor": place.anchor }, name),
   );

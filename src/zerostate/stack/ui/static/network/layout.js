@@ -38,7 +38,9 @@ export function ringLayout(peers, connections) {
 function ringOrder(peers, connections) {
   /** @type {Map<string, Set<string>>} */
   const neighbours = new Map(peers.map((peer) => [peer, new Set()]));
-  for (const { peers: [peerA, peerB] } of connections) {
+  for (const {
+    peers: [peerA, peerB],
+  } of connections) {
     neighbours.get(peerA)?.add(peerB);
     neighbours.get(peerB)?.add(peerA);
   }

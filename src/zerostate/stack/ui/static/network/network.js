@@ -29,14 +29,19 @@ export function show(page) {
     h(
       "div",
       { class: "cards network" },
-      asyncSection(page, network, ({ peers, connections }) => [connections.length ? graphCard(page, peers, connections) : empty()]),
+      asyncSection(page, network, ({ peers, connections }) => [
+        connections.length ? graphCard(page, peers, connections) : empty(),
+      ]),
       gossipCard(page, times),
     ),
     // The graph card above already reports a failure.
     asyncSection(
       page,
       network.catch(() => null),
-      (topology) => (topology?.connections.length ? [connectionsCard(page, topology.peers, topology.connections)] : []),
+      (topology) =>
+        topology?.connections.length
+          ? [connectionsCard(page, topology.peers, topology.connections)]
+          : [],
       "network-table",
     ),
   );
@@ -46,8 +51,18 @@ function empty() {
   return notice(
     "empty",
     "No peers in this time range",
-    h("p", {}, "This page shows the topology, round-trip times and clock skew of the ZeroState peer network."),
-    h("p", {}, "To start local peers, run ", h("code", {}, "zerostate demo"), ". They appear within seconds of connecting."),
+    h(
+      "p",
+      {},
+      "This page shows the topology, round-trip times and clock skew of the ZeroState peer network.",
+    ),
+    h(
+      "p",
+      {},
+      "To start local peers, run ",
+      h("code", {}, "zerostate demo"),
+      ". They appear within seconds of connecting.",
+    ),
   );
 }
 
@@ -62,7 +77,16 @@ function graphCard(page, peers, connections) {
   return h(
     "section",
     { class: "card" },
-    h("h2", {}, `${plural(peers.length, "peer")} `, h("small", {}, `${plural(open, ended ? "open connection" : "connection")}${ended ? `, ${ended} closed` : ""}`)),
+    h(
+      "h2",
+      {},
+      `${plural(peers.length, "peer")} `,
+      h(
+        "small",
+        {},
+        `${plural(open, ended ? "open connection" : "connection")}${ended ? `, ${ended} closed` : ""}`,
+      ),
+    ),
     graph(page, peers, connections, page.url.searchParams.get("peer")),
   );
 }
@@ -75,10 +99,14 @@ function graphCard(page, peers, connections) {
 function connectionsCard(page, peers, connections) {
   const peersById = new Map(peers.map((peer) => [peer.peerId, peer]));
   const chosen = page.url.searchParams.get("peer");
-  const shown = chosen ? connections.filter((connection) => connection.peers.includes(chosen)) : connections;
+  const shown = chosen
+    ? connections.filter((connection) => connection.peers.includes(chosen))
+    : connections;
   const all = new URL(page.url);
   all.searchParams.delete("peer");
-  const rows = shown.map((connection) => connectionRow(connection, peersById)).sort((a, b) => (a.textContent ?? "").localeCompare(b.textContent ?? ""));
+  const rows = shown
+    .map((connection) => connectionRow(connection, peersById))
+    .sort((a, b) => (a.textContent ?? "").localeCompare(b.textContent ?? ""));
   return h(
     "section",
     { class: "card" },
@@ -86,7 +114,15 @@ function connectionsCard(page, peers, connections) {
       "h2",
       {},
       "Connections ",
-      chosen && h("small", {}, "for ", peerName(peersById.get(chosen) ?? { peerId: chosen }), " · ", h("a", { href: all.pathname + all.search, "data-nav": true }, "show all")),
+      chosen &&
+        h(
+          "small",
+          {},
+          "for ",
+          peerName(peersById.get(chosen) ?? { peerId: chosen }),
+          " · ",
+          h("a", { href: all.pathname + all.search, "data-nav": true }, "show all"),
+        ),
     ),
     h(
       "div",
@@ -115,21 +151,63 @@ const REASONS = {
  */
 function connectionRow(connection, peersById) {
   const name = (/** @type {Peer} */ peer) => peer.service ?? peer.peerId;
-  const [first, second] = connection.peers.map((id) => peersById.get(id) ?? { peerId: id }).sort((a, b) => name(a).localeCompare(name(b)));
-  const last = connection.checks.reduce((/** @type {HealthCheck | null} */ newest, check) => (newest && BigInt(newest.atUnixNano) > BigInt(check.atUnixNano) ? newest : check), null);
-  const closed = connection.closedUnixNano && `${REASONS[connection.closeReason ?? ""] ?? "closed"}, ${ago(BigInt(connection.closedUnixNano), Date.now())}`;
+  const [first, second] = connection.peers
+    .map((id) => peersById.get(id) ?? { peerId: id })
+    .sort((a, b) => name(a).localeCompare(name(b)));
+  const last = connection.checks.reduce(
+    (/** @type {HealthCheck | null} */ newest, check) =>
+      newest && BigInt(newest.atUnixNano) > BigInt(check.atUnixNano) ? newest : check,
+    null,
+  );
+  const closed =
+    connection.closedUnixNano &&
+    `${REASONS[connection.closeReason ?? ""] ?? "closed"}, ${ago(BigInt(connection.closedUnixNano), Date.now())}`;
   const state = [
-    h("span", { class: `mark ${connection.isOpen ? "good" : "quiet"}` }, connection.isOpen ? "Open" : "Closed"),
+    h(
+      "span",
+      { class: `mark ${connection.isOpen ? "good" : "quiet"}` },
+      connection.isOpen ? "Open" : "Closed",
+    ),
     closed && h("small", {}, ` ${closed}`),
-    connection.failedChecks > 0 && h("span", { class: "mark warn" }, `${plural(connection.failedChecks, "health check")} failed`),
+    connection.failedChecks > 0 &&
+      h(
+        "span",
+        { class: "mark warn" },
+        `${plural(connection.failedChecks, "health check")} failed`,
+      ),
   ];
   const cells = [
     state,
-    [connection.relay ? h("span", {}, "via ", peerName(peersById.get(connection.relay) ?? { peerId: connection.relay })) : "direct"],
+    [
+      connection.relay
+        ? h(
+            "span",
+            {},
+            "via ",
+            peerName(peersById.get(connection.relay) ?? { peerId: connection.relay }),
+          )
+        : "direct",
+    ],
     [last?.roundTripNano ? duration(last.roundTripNano) : "–"],
     clocks(last, peersById),
-    [connection.sinceUnixNano ? h("span", { title: dateTime(BigInt(connection.sinceUnixNano)) }, ago(BigInt(connection.sinceUnixNano), Date.now())) : "–"],
-    [last ? h("a", { href: `/trace/${last.traceId}`, "data-nav": true }, ago(BigInt(last.atUnixNano), Date.now())) : "–"],
+    [
+      connection.sinceUnixNano
+        ? h(
+            "span",
+            { title: dateTime(BigInt(connection.sinceUnixNano)) },
+            ago(BigInt(connection.sinceUnixNano), Date.now()),
+          )
+        : "–",
+    ],
+    [
+      last
+        ? h(
+            "a",
+            { href: `/trace/${last.traceId}`, "data-nav": true },
+            ago(BigInt(last.atUnixNano), Date.now()),
+          )
+        : "–",
+    ],
   ];
   return h(
     "tr",
@@ -151,5 +229,13 @@ function clocks(check, peersById) {
   const error = h("small", {}, ` ± ${duration(errorNs)}`);
   if (offsetNs <= errorNs) return ["none detected", error];
   const by = untrustedText(peersById.get(check.by)?.service ?? check.by);
-  return [h("span", { title: "Clock offset of the checking peer relative to the remote peer" }, duration(offsetNs)), error, h("small", {}, " ", by, check.clockOffsetNano > 0 ? " is behind" : " is ahead")];
+  return [
+    h(
+      "span",
+      { title: "Clock offset of the checking peer relative to the remote peer" },
+      duration(offsetNs),
+    ),
+    error,
+    h("small", {}, " ", by, check.clockOffsetNano > 0 ? " is behind" : " is ahead"),
+  ];
 }

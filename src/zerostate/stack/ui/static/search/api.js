@@ -88,8 +88,15 @@ function parameters({ query, range: { startMs, endMs, lookback }, sort }, limit,
 export async function findTraces(request, limit, next, signal) {
   /** @type {(query: string) => Promise<ResultPage<Summary>>} */
   const find = async (query) => {
-    const body = await getJson(`/api/v3/trace-summaries?${parameters({ ...request, query }, limit, next)}&query.rootDuration=true&query.titles=true`, signal);
-    return { items: body.summaries ?? [], next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
+    const body = await getJson(
+      `/api/v3/trace-summaries?${parameters({ ...request, query }, limit, next)}&query.rootDuration=true&query.titles=true`,
+      signal,
+    );
+    return {
+      items: body.summaries ?? [],
+      next: body.nextPageToken ?? "",
+      isPartial: Boolean(body.partial && !body.warnings),
+    };
   };
   if (!/^\s*(\{\s*\}\s*)?$/.test(request.query)) return find(request.query);
   // Rank by root span duration, so that trailing asynchronous work is ignored.
@@ -112,8 +119,14 @@ export async function findSpans(request, limit, next, signal) {
   const body = await getJson(`/api/zs/spans?${parameters(request, limit, next)}`, signal);
   /** @type {ResourceSpans[]} */
   const blocks = body.result?.resourceSpans ?? [];
-  const items = blocks.flatMap(spansOf).map((result, at) => ({ ...result, service: body.services[at] }));
-  return { items, next: body.nextPageToken ?? "", isPartial: Boolean(body.partial && !body.warnings) };
+  const items = blocks
+    .flatMap(spansOf)
+    .map((result, at) => ({ ...result, service: body.services[at] }));
+  return {
+    items,
+    next: body.nextPageToken ?? "",
+    isPartial: Boolean(body.partial && !body.warnings),
+  };
 }
 
 /**
@@ -122,7 +135,9 @@ export async function findSpans(request, limit, next, signal) {
  */
 function spansOf({ resource, scopeSpans }) {
   const own = resource?.attributes ?? [];
-  return (scopeSpans ?? []).flatMap(({ spans }) => (spans ?? []).map((span) => ({ span, resource: own })));
+  return (scopeSpans ?? []).flatMap(({ spans }) =>
+    (spans ?? []).map((span) => ({ span, resource: own })),
+  );
 }
 
 /**
@@ -145,13 +160,20 @@ export async function findSeries(query, range, signal) {
   const targetMs = (endMs - startMs) / TARGET_STEPS;
   const unitMs = STEP_UNITS_MS.find((unit) => unit <= targetMs) ?? 1;
   const stepMs = Math.max(1, Math.floor(targetMs / unitMs)) * unitMs;
-  const params = new URLSearchParams({ q: query, start: String(startMs / 1000), end: String(endMs / 1000), step: `${stepMs}ms` });
+  const params = new URLSearchParams({
+    q: query,
+    start: String(startMs / 1000),
+    end: String(endMs / 1000),
+    step: `${stepMs}ms`,
+  });
   const body = await getJson(`/tempo/api/metrics/query_range?${params}`, signal);
   /** @type {SeriesResult[]} */
   const series = (body.series ?? []).map((/** @type {any} */ raw) => ({
     labels: raw.labels.map((/** @type {KeyValue} */ label) => [label.key, literal(label.value)]),
     // A sample is timestamped with the end of its step.
-    values: new Map(raw.samples.map((/** @type {any} */ at) => [Number(at.timestampMs) - stepMs, at.value])),
+    values: new Map(
+      raw.samples.map((/** @type {any} */ at) => [Number(at.timestampMs) - stepMs, at.value]),
+    ),
     traceIds: raw.exemplars.map((/** @type {any} */ at) => displayValue(at.labels[0].value).text),
   }));
   return { series, problem: body.message ?? "" };
@@ -186,13 +208,17 @@ export async function getValues(field, query, { startMs, endMs }, signal) {
   // The API expects unquoted attribute names.
   const name = field.replace(/^(\w*)\.(".*")$/s, (_, scope, text) => `${scope}.${unquoted(text)}`);
   const path = `/tempo/api/v2/search/tag/${encodeURIComponent(name)}/values`;
-  const params = new URLSearchParams({ limit: String(MAX_VALUES), end: String(Math.ceil(endMs / 1000)) });
+  const params = new URLSearchParams({
+    limit: String(MAX_VALUES),
+    end: String(Math.ceil(endMs / 1000)),
+  });
   if (query) params.set("q", query);
   for (const fromMs of [Math.max(startMs, endMs - VALUES_MS), startMs]) {
     params.set("start", String(Math.floor(fromMs / 1000)));
     const { tagValues, metrics } = await getJson(`${path}?${params}`, signal);
     const isTruncated = metrics.completedJobs < metrics.totalJobs;
-    if (tagValues.length || fromMs === startMs) return { items: literals(field, tagValues), isTruncated };
+    if (tagValues.length || fromMs === startMs)
+      return { items: literals(field, tagValues), isTruncated };
   }
   return { items: [], isTruncated: false };
 }

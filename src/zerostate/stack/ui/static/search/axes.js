@@ -73,7 +73,12 @@ export function pointAtPixel({ fromMs, toMs, minNs, maxNs, width, height }, x, y
 }
 
 /** Tick mantissas from 1 to 10, from coarse to fine. */
-const ROUND = [[1], [1, 2, 5], [1, 1.5, 2, 3, 4, 5, 7], Array.from({ length: 90 }, (_, at) => 1 + at / 10)];
+const ROUND = [
+  [1],
+  [1, 2, 5],
+  [1, 1.5, 2, 3, 4, 5, 7],
+  Array.from({ length: 90 }, (_, at) => 1 + at / 10),
+];
 
 /** Minimum spacing between grid lines, in pixels. */
 const LINE = 24;
@@ -88,7 +93,11 @@ export function durationTicks({ minNs, maxNs, height }) {
   for (const numbers of ROUND) {
     ticks = [];
     for (let power = Math.floor(Math.log10(minNs)); 10 ** power <= maxNs; power += 1) {
-      ticks.push(...numbers.map((value) => value * 10 ** power).filter((value) => value >= minNs && value <= maxNs));
+      ticks.push(
+        ...numbers
+          .map((value) => value * 10 ** power)
+          .filter((value) => value >= minNs && value <= maxNs),
+      );
     }
     if (ticks.length > 2) break;
   }
@@ -103,11 +112,19 @@ export function durationTicks({ minNs, maxNs, height }) {
  */
 export function timeTicks({ fromMs, toMs, width }, offsetMs) {
   const minimum = ((toMs - fromMs) * 90) / width;
-  const step = STEPS_MS.find((value) => value >= minimum) ?? Math.ceil(minimum / (7 * DAY)) * 7 * DAY;
+  const step =
+    STEPS_MS.find((value) => value >= minimum) ?? Math.ceil(minimum / (7 * DAY)) * 7 * DAY;
   const ticks = [];
   for (let at = Math.ceil((fromMs + offsetMs) / step) * step; at <= toMs + offsetMs; at += step) {
     const text = new Date(at).toISOString();
-    const label = step >= DAY ? text.slice(5, 10) : step >= MINUTE ? text.slice(11, 16) : step >= SECOND ? text.slice(11, 19) : text.slice(14, 23);
+    const label =
+      step >= DAY
+        ? text.slice(5, 10)
+        : step >= MINUTE
+          ? text.slice(11, 16)
+          : step >= SECOND
+            ? text.slice(11, 19)
+            : text.slice(14, 23);
     ticks.push({ atMs: at - offsetMs, label });
   }
   return ticks;

@@ -26,10 +26,13 @@ const TRACE_LEVEL_FIELDS = /^(trace|root|childCount|nestedSet)/;
  */
 export function splitComparison(query) {
   const conditions = readConditions(query) ?? [];
-  const isScope = (/** @type {Condition} */ { field, operator }) => SCOPE_FIELDS.includes(field) && operator === "=";
-  const texts = (/** @type {Condition[]} */ subset) => subset.map(({ field, operator, value }) => `${field} ${operator} ${value}`);
+  const isScope = (/** @type {Condition} */ { field, operator }) =>
+    SCOPE_FIELDS.includes(field) && operator === "=";
+  const texts = (/** @type {Condition[]} */ subset) =>
+    subset.map(({ field, operator, value }) => `${field} ${operator} ${value}`);
   const selection = conditions.filter((condition) => !isScope(condition));
-  if (!selection.length || selection.some(({ field }) => TRACE_LEVEL_FIELDS.test(field))) return null;
+  if (!selection.length || selection.some(({ field }) => TRACE_LEVEL_FIELDS.test(field)))
+    return null;
   return { among: texts(conditions.filter(isScope)), selection: texts(selection) };
 }
 
@@ -62,7 +65,13 @@ export function commonAttributes(page, { query, range }, newestMs) {
     if (!details.open || details.childElementCount > 1) return;
     const drawn = asyncSection(page, fetchComparison(), ({ params, times, result }) => [
       differences(
-        { titles: ["Matching", "Baseline"], sets: ["matching spans", "the baseline"], conditions: selection, times, params },
+        {
+          titles: ["Matching", "Baseline"],
+          sets: ["matching spans", "the baseline"],
+          conditions: selection,
+          times,
+          params,
+        },
         result,
         among,
       ),

@@ -32,7 +32,13 @@ let count = 0;
  */
 export function completion(control, complete, { leftOf = () => 0, onChosen = () => {} } = {}) {
   const id = `suggestions-${(count += 1)}`;
-  const list = h("ul", { class: "suggestions", role: "listbox", id, "aria-label": "Suggestions", hidden: true });
+  const list = h("ul", {
+    class: "suggestions",
+    role: "listbox",
+    id,
+    "aria-label": "Suggestions",
+    hidden: true,
+  });
   const status = h("span", { class: "visually-hidden", role: "status" });
   /** @type {Completions} */
   let shown = { items: [], from: 0, to: 0 };
@@ -96,9 +102,20 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
     // A list that arrives late must not reset a selection made in the previous one.
     const selected = shown.items[active]?.text;
     [shown, shownLength] = [next, control.value.length];
-    list.replaceChildren(...next.items.map((suggestion, at) => option(suggestion, `${id}-${at}`, () => choose(suggestion))));
+    list.replaceChildren(
+      ...next.items.map((suggestion, at) =>
+        option(suggestion, `${id}-${at}`, () => choose(suggestion)),
+      ),
+    );
     const mayOmit = next.isTruncated || next.items.length >= MAX_SUGGESTIONS;
-    if (mayOmit) list.append(h("li", { role: "option", "aria-disabled": "true" }, h("small", {}, "This list may be incomplete")));
+    if (mayOmit)
+      list.append(
+        h(
+          "li",
+          { role: "option", "aria-disabled": "true" },
+          h("small", {}, "This list may be incomplete"),
+        ),
+      );
     list.style.setProperty("--left", `${leftOf(next.from)}px`);
     list.hidden = false;
     activate(next.items.findIndex(({ text }) => text === selected));
@@ -120,7 +137,11 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
     else if (key === "ArrowDown" && size) activate((active + 1) % size);
     else if (key === "ArrowUp" && size) activate(active <= 0 ? size - 1 : active - 1);
     else if ((key === "Enter" || key === "Tab") && size && active >= 0) choose(shown.items[active]);
-    else if ((key === "ArrowDown" && isCombobox) || (key === " " && /** @type {KeyboardEvent} */ (event).ctrlKey)) void open();
+    else if (
+      (key === "ArrowDown" && isCombobox) ||
+      (key === " " && /** @type {KeyboardEvent} */ (event).ctrlKey)
+    )
+      void open();
     else return;
     event.preventDefault();
     event.stopImmediatePropagation();
@@ -134,7 +155,12 @@ export function completion(control, complete, { leftOf = () => 0, onChosen = () 
  * @param {() => void} choose
  */
 function option({ text, label = text, hint }, id, choose) {
-  const element = h("li", { role: "option", id, "aria-selected": "false" }, untrustedText(label, "mono"), hint && h("small", {}, hint));
+  const element = h(
+    "li",
+    { role: "option", id, "aria-selected": "false" },
+    untrustedText(label, "mono"),
+    hint && h("small", {}, hint),
+  );
   // mousedown fires before the field loses focus.
   element.addEventListener("mousedown", (event) => {
     event.preventDefault();

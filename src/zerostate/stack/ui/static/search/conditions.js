@@ -21,7 +21,15 @@ export const ENUM_VALUES = {
   status: ["error", "ok", "unset"],
   kind: ["server", "client", "producer", "consumer", "internal", "unspecified"],
 };
-const CONSTANTS = [...ENUM_VALUES.status, ...ENUM_VALUES.kind, "nil", "true", "false", "minInt", "maxInt"];
+const CONSTANTS = [
+  ...ENUM_VALUES.status,
+  ...ENUM_VALUES.kind,
+  "nil",
+  "true",
+  "false",
+  "minInt",
+  "maxInt",
+];
 const LONG_NAME = /^span:(name|kind|status|statusMessage|duration|childCount)$/;
 const SIZE = /^-?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?$/;
 const DURATION = /^((\d+(\.\d*)?|\.\d+)(ns|us|µs|μs|ms|[smhdwy]))+$/;
@@ -51,7 +59,8 @@ export const INTRINSICS = [
 ];
 
 /** String fields, whose values are quoted even if they look like another type. */
-const STRING_FIELD = /^(resource\.service\.name|(\w+:)?(name|version|statusMessage|root\w+)|\w+:(id|\w+ID))$/;
+const STRING_FIELD =
+  /^(resource\.service\.name|(\w+:)?(name|version|statusMessage|root\w+)|\w+:(id|\w+ID))$/;
 
 /** @param {string} text */
 export const isDuration = (text) => DURATION.test(text);
@@ -83,7 +92,8 @@ export function readConditions(query) {
  */
 function parseCondition(rest) {
   const field = rest.shift();
-  const isField = field?.kind === "attribute" || (field?.kind === "word" && !CONSTANTS.includes(field.text));
+  const isField =
+    field?.kind === "attribute" || (field?.kind === "word" && !CONSTANTS.includes(field.text));
   if (!field || !isField) return null;
   const name = field.text.replace(LONG_NAME, "$1");
   if (!rest.length || rest[0].text === "&&") {
@@ -95,7 +105,8 @@ function parseCondition(rest) {
   const value = rest.shift();
   if (!value || !OPERATORS.includes(operator)) return null;
   const isSize = value.kind === "number" || value.kind === "duration";
-  const isOther = value.kind === "string" ? unquoted(value.text) !== null : CONSTANTS.includes(value.text);
+  const isOther =
+    value.kind === "string" ? unquoted(value.text) !== null : CONSTANTS.includes(value.text);
   return isSize || (isOther && !sign) ? { field: name, operator, value: sign + value.text } : null;
 }
 
@@ -118,7 +129,9 @@ export function literalOf(field, operator, typed) {
   if (/^"/.test(text) && unquoted(text) !== null) return text;
   if (STRING_FIELD.test(field) || operator.endsWith("~")) return quoted(typed);
   const isLiteral = SIZE.test(text) || DURATION.test(text) || /^(true|false)$/.test(text);
-  return isLiteral || ENUM_VALUES[field.replace(LONG_NAME, "$1")]?.includes(text) ? text : quoted(typed);
+  return isLiteral || ENUM_VALUES[field.replace(LONG_NAME, "$1")]?.includes(text)
+    ? text
+    : quoted(typed);
 }
 
 /**
@@ -128,7 +141,11 @@ export function literalOf(field, operator, typed) {
  */
 export function inputOf({ field, operator, value }) {
   const text = /^["`]/.test(value) ? unquoted(value) : value;
-  return text !== null && text !== "" && literalOf(field, operator, text) === (/^`/.test(value) ? quoted(text) : value) ? text : value;
+  return text !== null &&
+    text !== "" &&
+    literalOf(field, operator, text) === (/^`/.test(value) ? quoted(text) : value)
+    ? text
+    : value;
 }
 
 /**
@@ -140,8 +157,12 @@ export function inputOf({ field, operator, value }) {
  */
 export function scopedFields(name, known) {
   const has = (/** @type {string} */ scope) => known.includes(attributeField(scope, name));
-  const fields = ["event", "link", "instrumentation"].filter(has).map((scope) => attributeField(scope, name));
-  return !fields.length || has("span") || has("resource") ? [attributeField("", name), ...fields] : fields;
+  const fields = ["event", "link", "instrumentation"]
+    .filter(has)
+    .map((scope) => attributeField(scope, name));
+  return !fields.length || has("span") || has("resource")
+    ? [attributeField("", name), ...fields]
+    : fields;
 }
 
 /**
@@ -155,6 +176,10 @@ export function fieldOf(typed, known) {
   const text = typed.trim();
   if (!text || known.includes(text)) return text;
   const [token, ...more] = tokens(text);
-  const isQualified = !more.length && (token.kind === "attribute" || token.text.includes(":") || INTRINSICS.some(([name]) => name === text));
+  const isQualified =
+    !more.length &&
+    (token.kind === "attribute" ||
+      token.text.includes(":") ||
+      INTRINSICS.some(([name]) => name === text));
   return isQualified ? text : scopedFields(text, known)[0];
 }

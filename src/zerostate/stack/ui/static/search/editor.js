@@ -36,10 +36,15 @@ export function queryEditor({ complete, onInput, onSubmit }) {
     const parts = query.length > MAX_COLOURED_CHARS ? [] : tokens(query);
     const drawn = parts.map(({ kind, text, start }) => {
       const isWrong = errorOffset >= start && errorOffset < start + text.length && kind !== "blank";
-      return kind === "blank" ? text : h("span", { class: `t-${kind}${isWrong ? " t-here" : ""}` }, text);
+      return kind === "blank"
+        ? text
+        : h("span", { class: `t-${kind}${isWrong ? " t-here" : ""}` }, text);
     });
     // Mark an unexpected end of input.
-    const end = errorOffset >= query.trimEnd().length && errorOffset >= 0 && h("span", { class: "t-here" }, " ");
+    const end =
+      errorOffset >= query.trimEnd().length &&
+      errorOffset >= 0 &&
+      h("span", { class: "t-here" }, " ");
     // The zero-width space gives an empty last line its height.
     colours.replaceChildren(...(parts.length ? drawn : [query]), ...(end ? [end] : []), "\u200b");
   };
@@ -87,7 +92,11 @@ export function queryEditor({ complete, onInput, onSubmit }) {
       h("label", { for: "traceql" }, "TraceQL"),
       h("div", { class: "editor-field" }, colours, field, list),
       problem,
-      h("p", { class: "visually-hidden", id: "traceql-help" }, "Control+Space shows suggestions, Down Arrow selects one, Enter runs the query, Shift+Enter inserts a new line."),
+      h(
+        "p",
+        { class: "visually-hidden", id: "traceql-help" },
+        "Control+Space shows suggestions, Down Arrow selects one, Enter runs the query, Shift+Enter inserts a new line.",
+      ),
     ),
     get query() {
       return field.value;

@@ -24,10 +24,22 @@ export function noSpansYet() {
   return notice(
     "empty",
     "No traces yet",
-    h("p", {}, "Set ", h("code", {}, "OTEL_EXPORTER_OTLP_ENDPOINT"), " in your service to the endpoint printed at startup.",
+    h(
+      "p",
+      {},
+      "Set ",
+      h("code", {}, "OTEL_EXPORTER_OTLP_ENDPOINT"),
+      " in your service to the endpoint printed at startup.",
       " The default is ",
-      h("code", {}, `http://${location.hostname}:4318`), "."),
-    h("p", {}, h("code", {}, doctorCommand(location.origin)), " sends a test span and diagnoses export problems."),
+      h("code", {}, `http://${location.hostname}:4318`),
+      ".",
+    ),
+    h(
+      "p",
+      {},
+      h("code", {}, doctorCommand(location.origin)),
+      " sends a test span and diagnoses export problems.",
+    ),
   );
 }
 
@@ -37,12 +49,20 @@ export function noSpansYet() {
  */
 export function noMatch(page, search) {
   const label = LOOKBACKS.find(([key]) => key === search.range.lookback)?.[1];
-  const list = h("ul", { class: "alternatives", "aria-busy": "true" }, h("li", { class: "loading" }, "Looking for alternatives…"));
+  const list = h(
+    "ul",
+    { class: "alternatives", "aria-busy": "true" },
+    h("li", { class: "loading" }, "Looking for alternatives…"),
+  );
   void alternatives(page, search)
     .then((entries) => list.replaceChildren(...entries))
     .catch(() => list.replaceChildren())
     .finally(() => list.removeAttribute("aria-busy"));
-  return notice("empty", label ? `No results in the last ${label}` : "No results in this time range", list);
+  return notice(
+    "empty",
+    label ? `No results in the last ${label}` : "No results in this time range",
+    list,
+  );
 }
 
 /**
@@ -65,20 +85,48 @@ async function alternatives(page, search) {
       const query = writeConditions(conditions.filter((item) => item !== left));
       const hasMatch = conditions.length > 1 && (await newest(query, search.range));
       const condition = `${left.field} ${left.operator} ${left.value}`;
-      return hasMatch && alternativeLink("Search without ", h("code", {}, condition), searchUrl({ ...search, query }));
+      return (
+        hasMatch &&
+        alternativeLink(
+          "Search without ",
+          h("code", {}, condition),
+          searchUrl({ ...search, query }),
+        )
+      );
     }),
   );
-  const last = await newest(spanSelectorOf(search.query), { startMs: sinceMs, endMs: Date.now(), lookback: "" });
+  const last = await newest(spanSelectorOf(search.query), {
+    startMs: sinceMs,
+    endMs: Date.now(),
+    lookback: "",
+  });
   const entries = others.filter((item) => item !== false && item !== null);
   if (last) {
     const range = { startMs: last.atMs - AROUND_MS, endMs: last.atMs + AROUND_MS, lookback: "" };
     const atNs = BigInt(Math.floor(last.atMs)) * 1_000_000n;
-    entries.unshift(alternativeLink("Most recent match: ", h("time", {}, `${ago(atNs, Date.now())}, ${dateMinute(atNs)}`), searchUrl({ ...search, range })));
+    entries.unshift(
+      alternativeLink(
+        "Most recent match: ",
+        h("time", {}, `${ago(atNs, Date.now())}, ${dateMinute(atNs)}`),
+        searchUrl({ ...search, range }),
+      ),
+    );
   } else {
     const since = dateMinute(BigInt(sinceMs) * 1_000_000n);
-    entries.unshift(h("li", {}, sinceMs === oldestMs ? `No matches in any stored trace (oldest: ${since}).` : `No matches since ${since}.`));
+    entries.unshift(
+      h(
+        "li",
+        {},
+        sinceMs === oldestMs
+          ? `No matches in any stored trace (oldest: ${since}).`
+          : `No matches since ${since}.`,
+      ),
+    );
   }
-  if (search.range.endMs < oldestMs) entries.unshift(h("li", {}, "The traces of this time range have expired, or were never stored."));
+  if (search.range.endMs < oldestMs)
+    entries.unshift(
+      h("li", {}, "The traces of this time range have expired, or were never stored."),
+    );
   return entries;
 }
 

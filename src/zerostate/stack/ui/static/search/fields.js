@@ -11,7 +11,16 @@ import { escapeName, truncate } from "../base/format.js";
 import { quoted } from "../base/queries.js";
 import { readableName } from "../base/readable_names.js";
 import { completion } from "./completion.js";
-import { ENUM_VALUES, INTRINSICS, SERVICE, fieldOf, inputOf, isDuration, literalOf, writeConditions } from "./conditions.js";
+import {
+  ENUM_VALUES,
+  INTRINSICS,
+  SERVICE,
+  fieldOf,
+  inputOf,
+  isDuration,
+  literalOf,
+  writeConditions,
+} from "./conditions.js";
 import { NO_NAMES } from "./names.js";
 import { filterSuggestions } from "./suggest.js";
 import { unquoted } from "./tokens.js";
@@ -70,7 +79,9 @@ export function conditionFields(known, range, onChange) {
     ...equal("name", operation.value),
     ...(status.value ? [{ field: "status", operator: "=", value: status.value }] : []),
     ...[shortest, longest].flatMap(({ value }, at) =>
-      isDuration(value.trim()) ? [{ field: "duration", operator: signs[at], value: value.trim() }] : [],
+      isDuration(value.trim())
+        ? [{ field: "duration", operator: signs[at], value: value.trim() }]
+        : [],
     ),
     ...[...rows.children].flatMap((row) => readRow(row, names)),
   ];
@@ -101,7 +112,8 @@ export function conditionFields(known, range, onChange) {
     const { items, isTruncated } = of ? await known.operations(of) : NO_NAMES;
     if (!items.length || service.value !== of) return;
     fill(operation, "All operations", items, operation.value);
-    if (isTruncated) operation.append(h("option", { disabled: true }, "Rare operations may be missing"));
+    if (isTruncated)
+      operation.append(h("option", { disabled: true }, "Rare operations may be missing"));
   };
 
   fill(operation, "Select a service first", [], "");
@@ -119,12 +131,18 @@ export function conditionFields(known, range, onChange) {
       const rest = [...all];
       /** @type {(field: string, signs: string[], accepts: (text: string) => boolean) => Condition | null} */
       const take = (field, operators, accepts) => {
-        const at = rest.findIndex((item) => item.field === field && operators.includes(item.operator) && accepts(typedText(item)));
+        const at = rest.findIndex(
+          (item) =>
+            item.field === field && operators.includes(item.operator) && accepts(typedText(item)),
+        );
         return at < 0 ? null : rest.splice(at, 1)[0];
       };
       const texts = [SERVICE, "name"].map((field) => take(field, ["="], Boolean));
       const [of, name] = texts.map((item) => (item ? typedText(item) : ""));
-      const ends = [take("duration", [">=", ">"], isDuration), take("duration", ["<=", "<"], isDuration)];
+      const ends = [
+        take("duration", [">=", ">"], isDuration),
+        take("duration", ["<=", "<"], isDuration),
+      ];
       signs = [ends[0]?.operator ?? ">=", ends[1]?.operator ?? "<="];
       [shortest.value, longest.value] = ends.map((item) => item?.value ?? "");
       checkDurations(shortest, longest);
@@ -173,28 +191,67 @@ function checkDurations(...controls) {
 function conditionRow(condition, known, range, remove) {
   const isNil = condition?.value === "nil";
   const sign = isNil ? `${condition?.operator} nil` : (condition?.operator ?? "=");
-  const name = textField({ name: "field", placeholder: "http.route", value: condition?.field ?? "", "aria-label": "Attribute" });
-  const operator = h("select", { name: "operator", "aria-label": "Operator" },
-    ...COMPARISONS.map(([value, label]) => h("option", { value, selected: value === sign }, label)));
-  const value = textField({ name: "value", placeholder: "value", value: condition && !isNil ? inputOf(condition) : "", "aria-label": "Value" });
-  const button = h("button", { type: "button", class: "remove", "aria-label": "Remove filter", onclick: remove }, "×");
+  const name = textField({
+    name: "field",
+    placeholder: "http.route",
+    value: condition?.field ?? "",
+    "aria-label": "Attribute",
+  });
+  const operator = h(
+    "select",
+    { name: "operator", "aria-label": "Operator" },
+    ...COMPARISONS.map(([value, label]) => h("option", { value, selected: value === sign }, label)),
+  );
+  const value = textField({
+    name: "value",
+    placeholder: "value",
+    value: condition && !isNil ? inputOf(condition) : "",
+    "aria-label": "Value",
+  });
+  const button = h(
+    "button",
+    { type: "button", class: "remove", "aria-label": "Remove filter", onclick: remove },
+    "×",
+  );
   const showValue = () => (value.hidden = operator.value.endsWith("nil"));
   operator.addEventListener("input", showValue);
   showValue();
 
   /** @type {(items: Suggestion[], text: string, isTruncated: boolean) => Completions} */
-  const whole = (items, text, isTruncated) => ({ items: filterSuggestions(items, text), isTruncated, from: 0, to: text.length });
+  const whole = (items, text, isTruncated) => ({
+    items: filterSuggestions(items, text),
+    isTruncated,
+    from: 0,
+    to: text.length,
+  });
   const names = completion(name, async (text) => {
     const { items: fields, isTruncated } = await known.fields();
-    return whole([...INTRINSICS.map(([field, hint]) => ({ text: field, hint })), ...fields.map((field) => ({ text: field }))], text, isTruncated);
+    return whole(
+      [
+        ...INTRINSICS.map(([field, hint]) => ({ text: field, hint })),
+        ...fields.map((field) => ({ text: field })),
+      ],
+      text,
+      isTruncated,
+    );
   });
   const values = completion(value, async (text) => {
     const field = fieldOf(name.value, (await known.fields()).items);
     const { items, isTruncated } = field ? await known.values(field, "", range) : NO_NAMES;
-    return whole(items.map((item) => ({ text: inputOf({ field, operator: "=", value: item }) })), text, isTruncated);
+    return whole(
+      items.map((item) => ({ text: inputOf({ field, operator: "=", value: item }) })),
+      text,
+      isTruncated,
+    );
   });
-  return h("div", { class: "condition-row" }, h("span", { class: "field-name" }, name, names), operator,
-    h("span", { class: "field-value" }, value, values), button);
+  return h(
+    "div",
+    { class: "condition-row" },
+    h("span", { class: "field-name" }, name, names),
+    operator,
+    h("span", { class: "field-value" }, value, values),
+    button,
+  );
 }
 
 /**
@@ -204,7 +261,9 @@ function conditionRow(condition, known, range, remove) {
  */
 function readRow(row, names) {
   const [name, operator, value] = ["field", "operator", "value"].map(
-    (item) => /** @type {HTMLInputElement | HTMLSelectElement} */ (row.querySelector(`[name=${item}]`)).value,
+    (item) =>
+      /** @type {HTMLInputElement | HTMLSelectElement} */ (row.querySelector(`[name=${item}]`))
+        .value,
   );
   const field = fieldOf(name, names);
   const [sign, nil] = operator.split(" ");
@@ -233,7 +292,14 @@ function labelled(label, control, className) {
  */
 function choose(control, value) {
   control.value = value;
-  if (control.value !== value) control.append(h("option", { value, selected: true }, truncate(escapeName(readableName(value)), MAX_OPTION_CHARS)));
+  if (control.value !== value)
+    control.append(
+      h(
+        "option",
+        { value, selected: true },
+        truncate(escapeName(readableName(value)), MAX_OPTION_CHARS),
+      ),
+    );
 }
 
 /**
@@ -244,6 +310,9 @@ function choose(control, value) {
  */
 function fill(control, all, names, chosen) {
   const listed = new Set(["", ...names.filter(Boolean), chosen]);
-  const label = (/** @type {string} */ name) => (name ? truncate(escapeName(readableName(name)), MAX_OPTION_CHARS) : all);
-  control.replaceChildren(...[...listed].map((value) => h("option", { value, selected: value === chosen }, label(value))));
+  const label = (/** @type {string} */ name) =>
+    name ? truncate(escapeName(readableName(name)), MAX_OPTION_CHARS) : all;
+  control.replaceChildren(
+    ...[...listed].map((value) => h("option", { value, selected: value === chosen }, label(value))),
+  );
 }

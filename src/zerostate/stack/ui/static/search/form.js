@@ -44,12 +44,24 @@ export function searchForm(page, search, known) {
     "This query cannot be shown in the query builder. ",
     h("button", { type: "button", class: "link", onclick: () => replace("{ }") }, "Reset query"),
   );
-  const draftUrl = (/** @type {Partial<Search>} */ more = {}) => searchUrl({ ...search, query: editor.query, ...more });
-  const tabs = [["traces", "Traces"], ["spans", "Spans"]].map(([show, label]) => ({
+  const draftUrl = (/** @type {Partial<Search>} */ more = {}) =>
+    searchUrl({ ...search, query: editor.query, ...more });
+  const tabs = [
+    ["traces", "Traces"],
+    ["spans", "Spans"],
+  ].map(([show, label]) => ({
     show: /** @type {Search["show"]} */ (show),
-    link: h("a", { "data-nav": true, "aria-current": search.show === show ? "true" : false }, label),
+    link: h(
+      "a",
+      { "data-nav": true, "aria-current": search.show === show ? "true" : false },
+      label,
+    ),
   }));
-  const tabList = h("nav", { class: "tabs", "aria-label": "Results" }, ...tabs.map(({ link }) => link));
+  const tabList = h(
+    "nav",
+    { class: "tabs", "aria-label": "Results" },
+    ...tabs.map(({ link }) => link),
+  );
   const changed = () => {
     for (const { show, link } of tabs) link.href = withPrefix(draftUrl({ show, sort: "" }));
     tabList.hidden = isMetrics(editor.query);
@@ -73,14 +85,26 @@ export function searchForm(page, search, known) {
     page.navigate(url);
   };
   // Changing the time range preserves unsubmitted edits.
-  const draftPage = { ...page, get url() { return new URL(draftUrl(), location.href); }, navigate: submit };
+  const draftPage = {
+    ...page,
+    get url() {
+      return new URL(draftUrl(), location.href);
+    },
+    navigate: submit,
+  };
   const element = h(
     "form",
     { class: "search-form", "aria-label": "Search" },
     fields.element,
     h("div", { class: "editor-part" }, unsupportedHint, editor.element),
-    h("div", { class: "search-actions" }, tabList, rangePicker(draftPage, search.range), recent(search, page.signal),
-      h("button", { type: "submit", class: "primary" }, "Search")),
+    h(
+      "div",
+      { class: "search-actions" },
+      tabList,
+      rangePicker(draftPage, search.range),
+      recent(search, page.signal),
+      h("button", { type: "submit", class: "primary" }, "Search"),
+    ),
   );
   element.addEventListener("submit", (event) => {
     event.preventDefault();
@@ -109,9 +133,17 @@ async function complete(text, caret, search, known) {
   const fields = place.expected === "field" ? await known.fields() : NO_NAMES;
   // Suggest only values of spans that match the preceding conditions.
   const before = text.slice(0, place.from);
-  const values = place.expected === "value" && place.field ? await known.values(place.field, before, search.range) : NO_NAMES;
+  const values =
+    place.expected === "value" && place.field
+      ? await known.values(place.field, before, search.range)
+      : NO_NAMES;
   const isTruncated = fields.isTruncated || values.isTruncated;
-  return { items: suggestions(place, { fields: fields.items, values: values.items }), isTruncated, from: place.from, to: place.to };
+  return {
+    items: suggestions(place, { fields: fields.items, values: values.items }),
+    isTruncated,
+    from: place.from,
+    to: place.to,
+  };
 }
 
 /**
@@ -125,7 +157,21 @@ function recent(search, signal) {
     "details",
     { class: "recent" },
     h("summary", {}, "Query history"),
-    h("ul", {}, ...queries.map((query) => h("li", {}, h("a", { class: "mono", href: searchUrl({ ...search, query, sort: "" }), "data-nav": true }, untrustedText(query))))),
+    h(
+      "ul",
+      {},
+      ...queries.map((query) =>
+        h(
+          "li",
+          {},
+          h(
+            "a",
+            { class: "mono", href: searchUrl({ ...search, query, sort: "" }), "data-nav": true },
+            untrustedText(query),
+          ),
+        ),
+      ),
+    ),
   );
   for (const type of ["pointerdown", "focusin"]) {
     const close = (/** @type {Event} */ { target }) => {

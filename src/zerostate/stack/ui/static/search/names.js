@@ -44,6 +44,7 @@ export function storedNames({ signal }, services) {
         return { items: items.filter((name) => name.length <= MAX_PARAMETER_CHARS), isTruncated };
       }),
     fields: () => once("fields", () => getFields(signal)),
-    values: (field, query, range) => once(`values ${field} ${query}`, () => getValues(field, query, range, signal)),
+    values: (field, query, range) =>
+      once(`values ${field} ${query}`, () => getValues(field, query, range, signal)),
   };
 }

@@ -23,7 +23,12 @@ function startPrefetch() {
   if (routePath(opened) !== "/search" || hasTags(opened.searchParams)) return null;
   const search = readSearch(opened.searchParams, [], Date.now());
   if (isMetrics(search.query)) return null;
-  const resultPage = (search.show === "spans" ? findSpans : findTraces)(search, search.limit, "", controller.signal);
+  const resultPage = (search.show === "spans" ? findSpans : findTraces)(
+    search,
+    search.limit,
+    "",
+    controller.signal,
+  );
   const services = getServices(controller.signal);
   // The view reports failures once it has loaded.
   for (const request of [resultPage, services]) request.catch(() => {});

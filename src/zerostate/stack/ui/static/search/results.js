@@ -14,7 +14,14 @@ import { MAX_PAGE_SIZE, searchUrl } from "./url_state.js";
 import { findSpans, findTraces } from "./api.js";
 import { commonAttributes } from "./common_attributes.js";
 import { scatterChart } from "./scatter.js";
-import { SPAN_ORDERS, queriedFields, spanLengthNs, spanPoint, spanRows, spanTable } from "./spans.js";
+import {
+  SPAN_ORDERS,
+  queriedFields,
+  spanLengthNs,
+  spanPoint,
+  spanRows,
+  spanTable,
+} from "./spans.js";
 import { TRACE_ORDERS, rootNs, tracePoint, traceRows } from "./traces.js";
 
 /**
@@ -52,7 +59,8 @@ const SPANS = {
   orders: SPAN_ORDERS,
   point: spanPoint,
   list: ({ query }) => spanTable(queriedFields(query)),
-  rows: (items, { query }, colour, longestNs) => spanRows(items, queriedFields(query), colour, longestNs),
+  rows: (items, { query }, colour, longestNs) =>
+    spanRows(items, queriedFields(query), colour, longestNs),
   length: spanLengthNs,
 };
 
@@ -80,7 +88,9 @@ export function resultList(page, search, resultPage, colour, narrow) {
     "select",
     { "aria-label": "Sort order" },
     h("option", { value: "" }, "Newest first"),
-    ...resultType.orders.map(({ name, label }) => h("option", { value: name, selected: name === search.sort }, `${label} first`)),
+    ...resultType.orders.map(({ name, label }) =>
+      h("option", { value: name, selected: name === search.sort }, `${label} first`),
+    ),
   );
 
   const isByLength = search.sort === "longest";
@@ -91,7 +101,12 @@ export function resultList(page, search, resultPage, colour, narrow) {
     const { items } = resultPage;
     const chosen = resultType.orders.find(({ name }) => name === order.value);
     const sorted = chosen ? [...items].sort((a, b) => chosen.size(b) - chosen.size(a)) : items;
-    return resultType.rows(sorted.slice(from, to), search, colour, Math.max(...items.map(resultType.length)));
+    return resultType.rows(
+      sorted.slice(from, to),
+      search,
+      colour,
+      Math.max(...items.map(resultType.length)),
+    );
   };
   /** @param {number} [rowCount] Defaults to all rows. */
   const draw = (rowCount) => {
@@ -101,7 +116,8 @@ export function resultList(page, search, resultPage, colour, narrow) {
     const count = plural(items.length, resultType.noun);
     const hasMore = next !== "" || (isByLength && items.length >= limit);
     status.textContent = hasMore ? `${isByLength ? "Longest" : "Newest"} ${count}` : count;
-    if (isPartial) status.append(". Search timed out; results may be incomplete. Narrow the time range.");
+    if (isPartial)
+      status.append(". Search timed out; results may be incomplete. Narrow the time range.");
     more.hidden = !hasMore || (isByLength && items.length >= MAX_PAGE_SIZE);
     more.textContent = `Load ${Math.min(items.length, MAX_PAGE_SIZE)} more`;
   };
@@ -121,8 +137,16 @@ export function resultList(page, search, resultPage, colour, narrow) {
     try {
       const size = Math.min(resultPage.items.length, MAX_PAGE_SIZE);
       if (resultPage.next) {
-        const added = await resultType.find({ ...search, background: !resultPage.omitsBackground }, size, resultPage.next, page.signal);
-        Object.assign(resultPage, added, { items: [...resultPage.items, ...added.items], isPartial: resultPage.isPartial || added.isPartial });
+        const added = await resultType.find(
+          { ...search, background: !resultPage.omitsBackground },
+          size,
+          resultPage.next,
+          page.signal,
+        );
+        Object.assign(resultPage, added, {
+          items: [...resultPage.items, ...added.items],
+          isPartial: resultPage.isPartial || added.isPartial,
+        });
       } else {
         // Results sorted by duration are not paginated; raise the limit instead.
         limit = Math.min(2 * size, MAX_PAGE_SIZE);
@@ -138,7 +162,15 @@ export function resultList(page, search, resultPage, colour, narrow) {
   draw(FIRST_ROWS);
   void afterPaint().then(() => body.append(...rows(body.childElementCount)));
   const newestMs = Math.max(...resultPage.items.map((item) => resultType.point(item).atMs));
-  return h("div", {}, chart, commonAttributes(page, search, newestMs), h("div", { class: "results-head" }, status, backgroundToggle(page, search, resultPage), order), list, more);
+  return h(
+    "div",
+    {},
+    chart,
+    commonAttributes(page, search, newestMs),
+    h("div", { class: "results-head" }, status, backgroundToggle(page, search, resultPage), order),
+    list,
+    more,
+  );
 }
 
 /**
@@ -149,9 +181,18 @@ export function resultList(page, search, resultPage, colour, narrow) {
  * @param {{omitsBackground?: boolean}} resultPage
  */
 function backgroundToggle(page, search, { omitsBackground }) {
-  const isIncluded = search.background && search.query === "{ }" && search.show === "traces" && search.sort !== "longest";
+  const isIncluded =
+    search.background &&
+    search.query === "{ }" &&
+    search.show === "traces" &&
+    search.sort !== "longest";
   if (!omitsBackground && !isIncluded) return null;
   const onchange = () => page.navigate(searchUrl({ ...search, background: !isIncluded }));
   const title = "Traces of only client spans, such as a worker's polling";
-  return h("label", { class: "results-background", title }, h("input", { type: "checkbox", checked: !isIncluded, onchange }), "Hide background calls");
+  return h(
+    "label",
+    { class: "results-background", title },
+    h("input", { type: "checkbox", checked: !isIncluded, onchange }),
+    "Hide background calls",
+  );
 }

@@ -48,13 +48,24 @@ const OTHER_SHAPE = "M2 0A2 2 0 1 1 -2 0A2 2 0 1 1 2 0";
  * @param {(url: string) => void} navigate
  */
 export function scatterChart(points, colour, onSelect, navigate) {
-  const canvas = h("canvas", { role: "img", "aria-label": "Scatter plot of duration over time. The results are also listed below." });
-  const link = h("a", { class: "scatter-link", "data-nav": true, tabindex: -1, "aria-hidden": "true", draggable: "false", hidden: true });
+  const canvas = h("canvas", {
+    role: "img",
+    "aria-label": "Scatter plot of duration over time. The results are also listed below.",
+  });
+  const link = h("a", {
+    class: "scatter-link",
+    "data-nav": true,
+    tabindex: -1,
+    "aria-hidden": "true",
+    draggable: "false",
+    hidden: true,
+  });
   const area = h("i", { class: "scatter-area", hidden: true });
   const tip = h("div", { class: "scatter-tip", hidden: true, "aria-hidden": "true" });
   const holder = h("div", { class: "scatter" }, canvas, area, link, tip);
   const services = byCount(points.map(({ service }) => service));
-  const shapeOf = (/** @type {string} */ service) => SHAPES[services.indexOf(service)] ?? OTHER_SHAPE;
+  const shapeOf = (/** @type {string} */ service) =>
+    SHAPES[services.indexOf(service)] ?? OTHER_SHAPE;
   let axes = axesOf(points, 600, HEIGHT);
   /** @type {[number, number][]} */
   let pixels = [];
@@ -72,16 +83,25 @@ export function scatterChart(points, colour, onSelect, navigate) {
     context.scale(scale, scale);
     drawAxes(context, axes);
     const [bad, surface] = [canvasColour("--bad"), canvasColour("--surface")];
-    const styles = new Map([...new Set(points.map(({ service }) => service))].map((service) => [
-      service,
-      { fill: canvasColour("--service", colour(service)), path: new Path2D(shapeOf(service)) },
-    ]));
+    const styles = new Map(
+      [...new Set(points.map(({ service }) => service))].map((service) => [
+        service,
+        { fill: canvasColour("--service", colour(service)), path: new Path2D(shapeOf(service)) },
+      ]),
+    );
     // Draw errors last so that they stay visible.
     for (const isError of [false, true]) {
       for (const [at, point] of points.entries()) {
         const marker = styles.get(point.service);
         if (point.isError !== isError || !marker) continue;
-        context.setTransform(scale, 0, 0, scale, (LEFT + pixels[at][0]) * scale, pixels[at][1] * scale);
+        context.setTransform(
+          scale,
+          0,
+          0,
+          scale,
+          (LEFT + pixels[at][0]) * scale,
+          pixels[at][1] * scale,
+        );
         context.globalAlpha = isError ? 1 : 0.75;
         context.fillStyle = isError ? surface : marker.fill;
         context.fill(marker.path);
@@ -107,7 +127,11 @@ export function scatterChart(points, colour, onSelect, navigate) {
   });
   holder.addEventListener("pointermove", (event) => {
     const [x, y] = positionOf(event);
-    if (dragStart && !isDragging && Math.hypot(x - dragStart[0], y - dragStart[1]) > DRAG_THRESHOLD) {
+    if (
+      dragStart &&
+      !isDragging &&
+      Math.hypot(x - dragStart[0], y - dragStart[1]) > DRAG_THRESHOLD
+    ) {
       isDragging = true;
       holder.setPointerCapture(event.pointerId);
     }
@@ -117,7 +141,9 @@ export function scatterChart(points, colour, onSelect, navigate) {
   holder.addEventListener("pointerleave", () => point(-1));
   holder.addEventListener("pointerup", (event) => {
     if (dragStart && isDragging) {
-      const [corner, opposite] = [dragStart, positionOf(event)].map(([x, y]) => pointAtPixel(axes, x, y));
+      const [corner, opposite] = [dragStart, positionOf(event)].map(([x, y]) =>
+        pointAtPixel(axes, x, y),
+      );
       onSelect({
         fromMs: Math.min(corner.atMs, opposite.atMs),
         toMs: Math.max(corner.atMs, opposite.atMs),
@@ -149,7 +175,11 @@ export function scatterChart(points, colour, onSelect, navigate) {
       element.style.setProperty("--y", `${y}px`);
     }
     tip.classList.toggle("on-left", x > axes.width / 2);
-    tip.replaceChildren(h("b", {}, untrustedName(name)), h("span", {}, untrustedText(service)), `${duration(durationNs)}${isError ? ", failed" : ""}`);
+    tip.replaceChildren(
+      h("b", {}, untrustedName(name)),
+      h("span", {}, untrustedText(service)),
+      `${duration(durationNs)}${isError ? ", failed" : ""}`,
+    );
   };
 
   keepDrawn(holder, draw);
@@ -175,8 +205,15 @@ function byCount(names) {
 function showArea(area, corner, opposite) {
   area.hidden = false;
   const [left, right] = [corner[0], opposite[0]].sort((a, b) => a - b).map((x) => Math.max(0, x));
-  const [top, bottom] = [corner[1], opposite[1]].sort((a, b) => a - b).map((y) => Math.min(HEIGHT, Math.max(0, y)));
-  for (const [name, value] of Object.entries({ "--x": LEFT + left, "--y": top, "--w": right - left, "--h": bottom - top })) {
+  const [top, bottom] = [corner[1], opposite[1]]
+    .sort((a, b) => a - b)
+    .map((y) => Math.min(HEIGHT, Math.max(0, y)));
+  for (const [name, value] of Object.entries({
+    "--x": LEFT + left,
+    "--y": top,
+    "--w": right - left,
+    "--h": bottom - top,
+  })) {
     area.style.setProperty(name, `${value}px`);
   }
 }
@@ -188,14 +225,27 @@ function showArea(area, corner, opposite) {
  */
 function legend(services, points, colour) {
   const mark = (/** @type {string} */ path, /** @type {string} */ className) =>
-    svg("svg", { class: `shape ${className}`, viewBox: "-7 -7 14 14", "aria-hidden": "true" }, svg("path", { d: path }));
+    svg(
+      "svg",
+      { class: `shape ${className}`, viewBox: "-7 -7 14 14", "aria-hidden": "true" },
+      svg("path", { d: path }),
+    );
   const shown = services.slice(0, SHAPES.length);
   return h(
     "figcaption",
     { class: "scatter-legend" },
-    ...shown.map((name, at) => h("span", {}, mark(SHAPES[at], colour(name)), untrustedName(name, "", "Root span missing"))),
-    services.length > shown.length && h("span", {}, mark(OTHER_SHAPE, "svc-none"), `${services.length - shown.length} more services`),
-    points.some(({ isError }) => isError) && h("span", {}, mark(SHAPES[0], "with-errors"), "Failed (outlined)"),
+    ...shown.map((name, at) =>
+      h("span", {}, mark(SHAPES[at], colour(name)), untrustedName(name, "", "Root span missing")),
+    ),
+    services.length > shown.length &&
+      h(
+        "span",
+        {},
+        mark(OTHER_SHAPE, "svc-none"),
+        `${services.length - shown.length} more services`,
+      ),
+    points.some(({ isError }) => isError) &&
+      h("span", {}, mark(SHAPES[0], "with-errors"), "Failed (outlined)"),
     h("small", {}, "Drag to filter by time and duration"),
   );
 }
@@ -220,12 +270,16 @@ function drawAxes(context, axes) {
   context.textAlign = "left";
   context.fillText(timeZone(axes.toMs), 0, HEIGHT + BELOW / 2 + 1);
   context.textAlign = "center";
-  for (const { atMs, label } of timeTicks(axes, -new Date(axes.toMs).getTimezoneOffset() * 60_000)) {
+  for (const { atMs, label } of timeTicks(
+    axes,
+    -new Date(axes.toMs).getTimezoneOffset() * 60_000,
+  )) {
     const x = LEFT + Math.round(pixelOf(axes, { atMs, durationNs: axes.minNs })[0]) + 0.5;
     context.moveTo(x, 0);
     context.lineTo(x, HEIGHT);
     // Skip labels that would be clipped at the edge.
-    if (x > LEFT + 16 && x < LEFT + axes.width - 20) context.fillText(label, x, HEIGHT + BELOW / 2 + 1);
+    if (x > LEFT + 16 && x < LEFT + axes.width - 20)
+      context.fillText(label, x, HEIGHT + BELOW / 2 + 1);
   }
   context.stroke();
 }

@@ -51,16 +51,33 @@ export async function show(page) {
   // Start the request first: rendering the form takes as long as a typical response.
   const pending = runSearch(page, search, services, prefetch?.resultPage);
   // Keep the previous results visible until new ones arrive.
-  const before = page.view.querySelector(".results")?.childNodes ?? [h("p", { class: "loading" }, "Searching…")];
-  const results = h("div", { class: "results", "data-testid": "results", "aria-busy": "true", inert: true }, ...before);
+  const before = page.view.querySelector(".results")?.childNodes ?? [
+    h("p", { class: "loading" }, "Searching…"),
+  ];
+  const results = h(
+    "div",
+    { class: "results", "data-testid": "results", "aria-busy": "true", inert: true },
+    ...before,
+  );
   const form = searchForm(page, search, known);
-  const files = h("p", { class: "note" }, h("a", { href: "/import", "data-nav": true }, "Import traces"));
+  const files = h(
+    "p",
+    { class: "note" },
+    h("a", { href: "/import", "data-nav": true }, "Import traces"),
+  );
   const liveLine = h("div", { class: "live-line" });
-  page.view.replaceChildren(h("h1", { class: "visually-hidden" }, "Traces"), form.element, liveLine, results, files);
+  page.view.replaceChildren(
+    h("h1", { class: "visually-hidden" }, "Traces"),
+    form.element,
+    liveLine,
+    results,
+    files,
+  );
   form.restoreFocus();
   try {
     results.replaceChildren(await pending);
-    if (search.range.lookback && !isMetrics(search.query)) liveLine.append(liveControl(page, () => reload(page, search, results)));
+    if (search.range.lookback && !isMetrics(search.query))
+      liveLine.append(liveControl(page, () => reload(page, search, results)));
     if (search.query.trim()) remember(search.query);
   } catch (error) {
     if (page.signal.aborted) return;
@@ -100,7 +117,9 @@ async function runSearch(page, search, known, prefetched) {
 function resultsOf(page, search, resultPage, services) {
   if (!services.length) return noSpansYet();
   if (!resultPage.items.length) return noMatch(page, search);
-  return resultList(page, search, resultPage, serviceColours(services), (area) => page.navigate(within(search, area)));
+  return resultList(page, search, resultPage, serviceColours(services), (area) =>
+    page.navigate(within(search, area)),
+  );
 }
 
 /**
@@ -114,8 +133,16 @@ function resultsOf(page, search, resultPage, services) {
 async function reload(page, search, results) {
   const key = history.state?.search;
   const shown = resultCache.get(key)?.items ?? [];
-  const current = { ...search, range: readRange(new URLSearchParams({ lookback: search.range.lookback }), Date.now()) };
-  const resultPage = await resultTypeOf(search).find(current, Math.min(Math.max(search.limit, shown.length), MAX_PAGE_SIZE), "", page.signal);
+  const current = {
+    ...search,
+    range: readRange(new URLSearchParams({ lookback: search.range.lookback }), Date.now()),
+  };
+  const resultPage = await resultTypeOf(search).find(
+    current,
+    Math.min(Math.max(search.limit, shown.length), MAX_PAGE_SIZE),
+    "",
+    page.signal,
+  );
   const hasChanged = JSON.stringify(resultPage.items) !== JSON.stringify(shown);
   if (!hasChanged && !shown.length) return null;
   const services = await getServices(page.signal);
@@ -138,7 +165,8 @@ async function reload(page, search, results) {
 async function firstPage(page, search, prefetched) {
   const cached = resultCache.get(history.state?.search);
   if (cached) return cached;
-  const resultPage = await (prefetched ?? resultTypeOf(search).find(search, search.limit, "", page.signal));
+  const resultPage = await (prefetched ??
+    resultTypeOf(search).find(search, search.limit, "", page.signal));
   page.signal.throwIfAborted();
   // Not crypto.randomUUID, which plain HTTP lacks except on loopback.
   const key = String(Math.random());
@@ -156,15 +184,26 @@ async function firstPage(page, search, prefetched) {
  */
 function within(search, { fromMs, toMs, minNs, maxNs }) {
   const field = search.show === "spans" ? "duration" : "traceDuration";
-  const ends = [[">=", minNs], ["<=", maxNs]].map(([operator, ns]) => ({
+  const ends = [
+    [">=", minNs],
+    ["<=", maxNs],
+  ].map(([operator, ns]) => ({
     field,
     operator: String(operator),
     value: `${Math.round(Number(ns) / 1000)}us`,
   }));
   const own = readConditions(search.query);
-  const retained = own?.filter((condition) => condition.field !== field || !/^[<>]/.test(condition.operator));
+  const retained = own?.filter(
+    (condition) => condition.field !== field || !/^[<>]/.test(condition.operator),
+  );
   // Matching spans may start after their trace starts, but not after it ends.
   const lastMs = search.show === "spans" ? toMs : toMs + maxNs / 1e6;
-  const query = retained ? writeConditions([...retained, ...ends]) : `${search.query} | ${writeConditions(ends)}`;
-  return searchUrl({ ...search, query, range: { startMs: Math.floor(fromMs), endMs: Math.ceil(lastMs) + 1, lookback: "" } });
+  const query = retained
+    ? writeConditions([...retained, ...ends])
+    : `${search.query} | ${writeConditions(ends)}`;
+  return searchUrl({
+    ...search,
+    query,
+    range: { startMs: Math.floor(fromMs), endMs: Math.ceil(lastMs) + 1, lookback: "" },
+  });
 }

@@ -26,7 +26,9 @@ const SYNTHETIC_LABELS = ["__name__", "p", "__bucket", "__meta_type"];
  */
 export function seriesView(page, search, series, problem) {
   const format = unitOf(search.query);
-  const times = [...new Set(series.flatMap(({ values }) => [...values.keys()]))].sort((a, b) => a - b);
+  const times = [...new Set(series.flatMap(({ values }) => [...values.keys()]))].sort(
+    (a, b) => a - b,
+  );
   const ordered = [...series].sort((a, b) => top(b) - top(a));
   const shown = ordered.slice(0, MAX_LINES);
   const named = shown.map((item, at) => ({
@@ -37,14 +39,34 @@ export function seriesView(page, search, series, problem) {
   }));
   const open = (/** @type {number} */ startMs, /** @type {number} */ endMs) =>
     page.navigate(drillDownUrl(search, [], { startMs, endMs, lookback: "" }));
-  const title = series.length > MAX_LINES ? `Top ${MAX_LINES} of ${series.length} series` : `${series.length} series`;
-  const chart = timeChart({ title, timesS: times.map((ms) => ms / 1000), series: named, format, heightPx: 260, onSelect: open, showsLatest: true });
+  const title =
+    series.length > MAX_LINES
+      ? `Top ${MAX_LINES} of ${series.length} series`
+      : `${series.length} series`;
+  const chart = timeChart({
+    title,
+    timesS: times.map((ms) => ms / 1000),
+    series: named,
+    format,
+    heightPx: 260,
+    onSelect: open,
+    showsLatest: true,
+  });
   return h(
     "div",
     { class: "series" },
     problem && h("p", { class: "results-status", role: "status" }, `Partial results: ${problem}.`),
-    h("div", { class: "card" }, chart, h("p", { class: "hint" }, "Click a point or drag across a range to view traces.")),
-    h("div", { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Series" }, table(search, ordered, format)),
+    h(
+      "div",
+      { class: "card" },
+      chart,
+      h("p", { class: "hint" }, "Click a point or drag across a range to view traces."),
+    ),
+    h(
+      "div",
+      { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Series" },
+      table(search, ordered, format),
+    ),
   );
 }
 
@@ -73,8 +95,11 @@ function labelText([name, value]) {
  */
 export function unitOf(query) {
   const words = significantTokens(query);
-  const plain = (/** @type {number} */ value) => `${Number(value.toPrecision(3)).toLocaleString("en-US")}`;
-  const measures = words.filter(({ text }) => /^(rate|\w+_over_time)$/.test(text)).map(({ text }) => text);
+  const plain = (/** @type {number} */ value) =>
+    `${Number(value.toPrecision(3)).toLocaleString("en-US")}`;
+  const measures = words
+    .filter(({ text }) => /^(rate|\w+_over_time)$/.test(text))
+    .map(({ text }) => text);
   const [first] = measures;
   if (!first || measures.length > 1) return plain;
   if (first === "rate") return (value) => `${plain(value)}/s`;
@@ -91,13 +116,18 @@ export function unitOf(query) {
  * @param {Search["range"]} range
  */
 function drillDownUrl(search, labels, range) {
-  const conditions = labels.filter(([name]) => !SYNTHETIC_LABELS.includes(name)).map(([name, value]) => `${name} = ${value}`);
+  const conditions = labels
+    .filter(([name]) => !SYNTHETIC_LABELS.includes(name))
+    .map(([name, value]) => `${name} = ${value}`);
   const spans = spanSelectorOf(search.query);
   const inner = /^\{([^{}]*)\}$/.exec(spans)?.[1].trim();
   let query = spans;
   if (conditions.length) {
     const own = inner ? [inner.includes("||") ? `(${inner})` : inner] : [];
-    query = inner === undefined ? `${spans} | { ${conditions.join(" && ")} }` : `{ ${[...own, ...conditions].join(" && ")} }`;
+    query =
+      inner === undefined
+        ? `${spans} | { ${conditions.join(" && ")} }`
+        : `{ ${[...own, ...conditions].join(" && ")} }`;
   }
   return searchUrl({ ...search, query, range, sort: "" });
 }
@@ -114,13 +144,41 @@ function table(search, series, format) {
     return h(
       "tr",
       {},
-      h("th", { scope: "row", class: `svc-${at}` }, at < MAX_LINES && h("i", { class: "dot" }), untrustedText(nameOf(item))),
-      ...[Math.min(...values), mean, Math.max(...values), values.at(-1) ?? 0].map((value) => h("td", { class: "n" }, format(value))),
-      h("td", {}, h("a", { href: drillDownUrl(search, item.labels, search.range), "data-nav": true }, "View traces"),
-        ...item.traceIds.slice(0, 3).flatMap((id) => [" ", h("a", { class: "mono", href: `/trace/${encodeURIComponent(id)}`, "data-nav": true }, shortId(id))])),
+      h(
+        "th",
+        { scope: "row", class: `svc-${at}` },
+        at < MAX_LINES && h("i", { class: "dot" }),
+        untrustedText(nameOf(item)),
+      ),
+      ...[Math.min(...values), mean, Math.max(...values), values.at(-1) ?? 0].map((value) =>
+        h("td", { class: "n" }, format(value)),
+      ),
+      h(
+        "td",
+        {},
+        h(
+          "a",
+          { href: drillDownUrl(search, item.labels, search.range), "data-nav": true },
+          "View traces",
+        ),
+        ...item.traceIds
+          .slice(0, 3)
+          .flatMap((id) => [
+            " ",
+            h(
+              "a",
+              { class: "mono", href: `/trace/${encodeURIComponent(id)}`, "data-nav": true },
+              shortId(id),
+            ),
+          ]),
+      ),
     );
   });
   const names = ["Series", "Min", "Mean", "Max", "Last", "Exemplars"];
-  const head = h("tr", {}, ...names.map((name, at) => h("th", { scope: "col", class: at && at < 5 ? "n" : "" }, name)));
+  const head = h(
+    "tr",
+    {},
+    ...names.map((name, at) => h("th", { scope: "col", class: at && at < 5 ? "n" : "" }, name)),
+  );
   return h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows));
 }

@@ -23,7 +23,8 @@ export function spanLengthNs({ span }) {
 }
 
 /** @param {SpanResult} result */
-const spanUrl = ({ span }) => `/trace/${encodeURIComponent(span.traceId ?? "")}?span=${encodeURIComponent(span.spanId)}`;
+const spanUrl = ({ span }) =>
+  `/trace/${encodeURIComponent(span.traceId ?? "")}?span=${encodeURIComponent(span.spanId)}`;
 
 /**
  * @param {SpanResult} result
@@ -47,7 +48,9 @@ export function spanPoint(result) {
  * @returns {string[]} Field names in TraceQL syntax.
  */
 export function queriedFields(query) {
-  const names = significantTokens(query).flatMap(({ kind, text }) => (kind === "attribute" && text !== SERVICE ? [text] : []));
+  const names = significantTokens(query).flatMap(({ kind, text }) =>
+    kind === "attribute" && text !== SERVICE ? [text] : [],
+  );
   return [...new Set(names)].slice(0, MAX_COLUMNS);
 }
 
@@ -88,7 +91,14 @@ export function spanTable(fields) {
     h("th", { scope: "col", class: "n" }, "Start"),
   );
   const table = h("table", { class: "data spans" }, h("thead", {}, head), body);
-  return { element: h("div", { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Spans" }, table), body };
+  return {
+    element: h(
+      "div",
+      { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Spans" },
+      table,
+    ),
+    body,
+  };
 }
 
 /**
@@ -105,10 +115,28 @@ export function spanRows(spans, fields, colour, longestNs) {
     return h(
       "tr",
       { "data-testid": "found-span", "data-span-id": span.spanId },
-      h("th", { scope: "row" }, h("a", { href: spanUrl(result), "data-nav": true }, untrustedName(span.name ?? "")),
-        isError && h("span", { class: "mark error" }, "error")),
-      h("td", { class: "n" }, duration(spanLengthNs(result)), meter(spanLengthNs(result), longestNs)),
-      h("td", {}, h("span", { class: `service-name ${colour(service)}` }, h("i", { class: "dot" }), untrustedText(service))),
+      h(
+        "th",
+        { scope: "row" },
+        h("a", { href: spanUrl(result), "data-nav": true }, untrustedName(span.name ?? "")),
+        isError && h("span", { class: "mark error" }, "error"),
+      ),
+      h(
+        "td",
+        { class: "n" },
+        duration(spanLengthNs(result)),
+        meter(spanLengthNs(result), longestNs),
+      ),
+      h(
+        "td",
+        {},
+        h(
+          "span",
+          { class: `service-name ${colour(service)}` },
+          h("i", { class: "dot" }),
+          untrustedText(service),
+        ),
+      ),
       ...fields.map((field) => h("td", {}, fieldValue(result, field))),
       h("td", { class: "n", title: dateTime(start) }, startLabel(start, Date.now())),
     );

@@ -96,13 +96,28 @@ export function contextAt(query, caret) {
   const isOpen = last?.kind === "string" && unquoted(last.text) === null;
   const from = isOpen ? last.start : caret - (WRITTEN.exec(query.slice(0, caret))?.[0].length ?? 0);
   // Also replace the rest of the token after the caret.
-  const here = from < caret ? tokens(query).find(({ start, text }) => start <= from && start + text.length > from) : null;
-  const continues = here && /^(attribute|word|string)$/.test(here.kind) && unquoted(here.text) !== null === isOpen;
+  const here =
+    from < caret
+      ? tokens(query).find(({ start, text }) => start <= from && start + text.length > from)
+      : null;
+  const continues =
+    here &&
+    /^(attribute|word|string)$/.test(here.kind) &&
+    (unquoted(here.text) !== null) === isOpen;
   const to = continues ? Math.max(caret, here.start + here.text.length) : caret;
   const { expected, field } = expectedAfter(before.filter(({ start }) => start < from));
   // Directly after a word, the word may still be incomplete.
-  const isEarly = from === caret && /\S$/.test(query.slice(0, caret)) && ["operator", "logic", "after"].includes(expected);
-  return { expected: isEarly ? "none" : expected, field, from, to, written: query.slice(from, caret) };
+  const isEarly =
+    from === caret &&
+    /\S$/.test(query.slice(0, caret)) &&
+    ["operator", "logic", "after"].includes(expected);
+  return {
+    expected: isEarly ? "none" : expected,
+    field,
+    from,
+    to,
+    written: query.slice(from, caret),
+  };
 }
 
 /**
@@ -122,19 +137,26 @@ function expectedAfter(before) {
   if (!last) return none("spans");
   if (!open.includes("{")) {
     const around = open.at(-1) ?? "";
-    if (OF_FIELDS.test(around)) return none(last.text === "(" || last.text === "," ? "field" : "none");
+    if (OF_FIELDS.test(around))
+      return none(last.text === "(" || last.text === "," ? "field" : "none");
     if (around === "topk" || around === "bottomk") return none("none");
-    const isSeries = before.findLastIndex(isMetricsFunction) > before.findLastIndex(({ text }) => text === "}");
+    const isSeries =
+      before.findLastIndex(isMetricsFunction) > before.findLastIndex(({ text }) => text === "}");
     if (last.text === "|") return none(isSeries ? "ranking" : "stage");
     return none(last.text === "}" || last.text === ")" ? "after" : "spans");
   }
   if (["=", "!=", "<", "<=", ">", ">=", "=~", "!~"].includes(last.text)) {
     const field = before.at(-2);
-    return { expected: "value", field: field?.kind === "attribute" || field?.kind === "word" ? field.text : "" };
+    return {
+      expected: "value",
+      field: field?.kind === "attribute" || field?.kind === "word" ? field.text : "",
+    };
   }
   if (last.kind === "operator") return none(last.text === ")" ? "logic" : "field");
   const isValue = before.at(-2)?.kind === "operator" && /[=~<>]$/.test(before.at(-2)?.text ?? "");
-  return none(last.kind === "attribute" || (last.kind === "word" && !isValue) ? "operator" : "logic");
+  return none(
+    last.kind === "attribute" || (last.kind === "word" && !isValue) ? "operator" : "logic",
+  );
 }
 
 /**
@@ -143,7 +165,8 @@ function expectedAfter(before) {
  * @returns {Suggestion[]}
  */
 export function suggestions(place, { fields, values }) {
-  const listed = (/** @type {[string, string][]} */ pairs) => pairs.map(([text, hint]) => ({ text, hint }));
+  const listed = (/** @type {[string, string][]} */ pairs) =>
+    pairs.map(([text, hint]) => ({ text, hint }));
   /** @type {Record<CompletionContext["expected"], () => Suggestion[]>} */
   const all = {
     field: () => [...listed(INTRINSICS), ...fields.map((text) => ({ text }))],
@@ -178,7 +201,8 @@ export function filterSuggestions(all, written) {
     const text = bare(suggestion.text);
     const at = text.indexOf(expected);
     // Rank a match after a scope separator just below a prefix match.
-    if (at >= 0 && text !== expected) ranks[at === 0 ? 0 : /[.:]/.test(text[at - 1]) ? 1 : 2].push(suggestion);
+    if (at >= 0 && text !== expected)
+      ranks[at === 0 ? 0 : /[.:]/.test(text[at - 1]) ? 1 : 2].push(suggestion);
   }
   return ranks.flat().slice(0, MAX_SUGGESTIONS);
 }

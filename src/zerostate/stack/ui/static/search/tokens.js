@@ -35,7 +35,9 @@ const TOKEN = new RegExp(
 export function tokens(query) {
   return [...query.matchAll(TOKEN)].map((match) => {
     const groups = /** @type {Record<string, string | undefined>} */ (match.groups);
-    const kind = /** @type {Kind} */ (Object.keys(groups).find((name) => groups[name] !== undefined));
+    const kind = /** @type {Kind} */ (
+      Object.keys(groups).find((name) => groups[name] !== undefined)
+    );
     return { kind, text: match[0], start: match.index };
   });
 }
@@ -65,7 +67,8 @@ export const METRICS_FUNCTIONS = [
  * @param {Token} token
  * @returns {boolean} Whether the token is a metrics function; no field shares these names.
  */
-export const isMetricsFunction = ({ kind, text }) => kind === "word" && METRICS_FUNCTIONS.includes(text);
+export const isMetricsFunction = ({ kind, text }) =>
+  kind === "word" && METRICS_FUNCTIONS.includes(text);
 
 /** @param {string} query */
 export function isMetrics(query) {
@@ -98,7 +101,9 @@ export function unquoted(literal) {
   if (/^`[^`]*`$/.test(literal)) return literal.slice(1, -1);
   try {
     // TraceQL allows literal newlines and tabs; JSON does not.
-    const text = JSON.parse(literal.replace(/[\n\r\t]/g, (char) => JSON.stringify(char).slice(1, -1)));
+    const text = JSON.parse(
+      literal.replace(/[\n\r\t]/g, (char) => JSON.stringify(char).slice(1, -1)),
+    );
     return typeof text === "string" ? text : null;
   } catch {
     return null;

@@ -5,7 +5,13 @@
 /** @import { Point } from "./scatter.js" */
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { ago, dateMinute, dateTime, duration, number, plural, shortId } from "../base/format.js";
-import { entryService, hasFailed, statusMark, titleName, titleService } from "../base/trace_title.js";
+import {
+  entryService,
+  hasFailed,
+  statusMark,
+  titleName,
+  titleService,
+} from "../base/trace_title.js";
 
 /** Show the total duration too if it exceeds the root span's by this factor. */
 const TOTAL_DURATION_FACTOR = 1.05;
@@ -79,7 +85,11 @@ function traceRow(summary, longestNs, colour) {
   // A root span always has a service, but its name may be empty.
   const entry = entryService(summary);
   const root = entry
-    ? [untrustedName(titleName(summary) ?? "", "root-name"), statusMark(summary.title), untrustedText(titleService(summary.title, entry), "root-service")]
+    ? [
+        untrustedName(titleName(summary) ?? "", "root-name"),
+        statusMark(summary.title),
+        untrustedText(titleService(summary.title, entry), "root-service"),
+      ]
     : [h("span", { class: "root-name absent" }, "Root span missing")];
   const [ownNs, wholeNs] = [rootNs(summary), lengthNs(summary)];
   const outlastsRoot = wholeNs > ownNs * TOTAL_DURATION_FACTOR;
@@ -94,7 +104,12 @@ function traceRow(summary, longestNs, colour) {
     h(
       "span",
       { class: "counts" },
-      outlastsRoot && h("span", { title: "Trace duration, including work after the root span ended" }, `${duration(wholeNs)} total`),
+      outlastsRoot &&
+        h(
+          "span",
+          { title: "Trace duration, including work after the root span ended" },
+          `${duration(wholeNs)} total`,
+        ),
       h("span", {}, plural(summary.spanCount, "span")),
       ...marks(summary),
     ),
@@ -112,7 +127,8 @@ const RECENT_MS = 3_600_000;
  */
 export function startLabel(ns, nowMs) {
   if (nowMs - Number(ns / 1_000_000n) < RECENT_MS) return ago(ns, nowMs);
-  const isToday = dateMinute(ns).slice(0, 10) === dateMinute(BigInt(nowMs) * 1_000_000n).slice(0, 10);
+  const isToday =
+    dateMinute(ns).slice(0, 10) === dateMinute(BigInt(nowMs) * 1_000_000n).slice(0, 10);
   return isToday ? dateTime(ns).slice(11).replace(/\.\d+/, "") : dateMinute(ns);
 }
 
@@ -132,22 +148,36 @@ export function meter(ns, longestNs) {
  */
 function chips(summary, colour) {
   const services = summary.services ?? [];
-  const shown = services.slice(0, MAX_CHIPS).map((service) =>
-    h("span", { class: `chip ${colour(service.name)}` }, h("i", { class: "dot" }), untrustedText(service.name), " ",
-      h("b", {}, number(service.spanCount))),
-  );
-  if (services.length > MAX_CHIPS) shown.push(h("span", { class: "chip" }, `+${services.length - MAX_CHIPS} services`));
+  const shown = services
+    .slice(0, MAX_CHIPS)
+    .map((service) =>
+      h(
+        "span",
+        { class: `chip ${colour(service.name)}` },
+        h("i", { class: "dot" }),
+        untrustedText(service.name),
+        " ",
+        h("b", {}, number(service.spanCount)),
+      ),
+    );
+  if (services.length > MAX_CHIPS)
+    shown.push(h("span", { class: "chip" }, `+${services.length - MAX_CHIPS} services`));
   return shown;
 }
 
 /** @param {Summary} summary */
 function marks(summary) {
   const badges = [];
-  const look = hasFailed(summary) ? { class: "mark error" } : { class: "mark quiet", title: "Spans failed, but the request succeeded" };
-  if (summary.errorSpanCount > 0) badges.push(h("span", look, plural(summary.errorSpanCount, "error")));
+  const look = hasFailed(summary)
+    ? { class: "mark error" }
+    : { class: "mark quiet", title: "Spans failed, but the request succeeded" };
+  if (summary.errorSpanCount > 0)
+    badges.push(h("span", look, plural(summary.errorSpanCount, "error")));
   if (summary.orphanSpanCount > 0) {
     const title = "Spans with a missing parent";
-    badges.push(h("span", { class: "mark orphan", title }, plural(summary.orphanSpanCount, "orphan")));
+    badges.push(
+      h("span", { class: "mark orphan", title }, plural(summary.orphanSpanCount, "orphan")),
+    );
   }
   return badges;
 }

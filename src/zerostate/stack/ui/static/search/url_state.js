@@ -88,8 +88,11 @@ export function hasTags(params) {
 function readQuery(params, known) {
   /** @type {Condition[]} */
   const more = [];
-  const add = (/** @type {string} */ field, /** @type {string} */ operator, /** @type {string} */ value) =>
-    more.push({ field, operator, value });
+  const add = (
+    /** @type {string} */ field,
+    /** @type {string} */ operator,
+    /** @type {string} */ value,
+  ) => more.push({ field, operator, value });
   const text = (/** @type {string} */ name) => (params.get(name) ?? "").replace(/\s+/g, "");
   if (params.get("service")) add(SERVICE, "=", quoted(params.get("service") ?? ""));
   if (params.get("operation")) add("name", "=", quoted(params.get("operation") ?? ""));
@@ -181,8 +184,14 @@ function tagConditions(key, value, known) {
   const conditions = fields.map((field) => ({ field, operator: "=", value: literal }));
   /** @type {Condition | null} */
   let intrinsic = null;
-  if (key === "error") intrinsic = { field: "status", operator: value === "true" ? "=" : "!=", value: "error" };
-  else if (INTRINSIC_TAGS[key]) intrinsic = { field: INTRINSIC_TAGS[key], operator: "=", value: /^(kind|status)$/.test(INTRINSIC_TAGS[key]) ? value.toLowerCase() : quoted(value) };
+  if (key === "error")
+    intrinsic = { field: "status", operator: value === "true" ? "=" : "!=", value: "error" };
+  else if (INTRINSIC_TAGS[key])
+    intrinsic = {
+      field: INTRINSIC_TAGS[key],
+      operator: "=",
+      value: /^(kind|status)$/.test(INTRINSIC_TAGS[key]) ? value.toLowerCase() : quoted(value),
+    };
   if (!intrinsic) return conditions;
   return isStored ? [intrinsic, ...conditions] : [intrinsic];
 }

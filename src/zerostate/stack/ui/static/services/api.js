@@ -20,9 +20,14 @@ import { fitSteps } from "./steps.js";
  */
 function request(name, { startMs, endMs, stepMin, environment }, params, signal) {
   // The server includes the entire minute that contains `end`.
-  const query = new URLSearchParams({ start: `${startMs * 1000}`, end: `${Math.floor(endMs * 1000) - 1}`, step: `${stepMin}m` });
+  const query = new URLSearchParams({
+    start: `${startMs * 1000}`,
+    end: `${Math.floor(endMs * 1000) - 1}`,
+    step: `${stepMin}m`,
+  });
   // An operation may have an empty name.
-  for (const [key, value] of Object.entries({ ...params, environment })) if (value !== undefined) query.set(key, value);
+  for (const [key, value] of Object.entries({ ...params, environment }))
+    if (value !== undefined) query.set(key, value);
   return getJson(`/api/zs/${name}?${query}`, signal);
 }
 
@@ -35,7 +40,10 @@ export async function requestFitted(name, steps, params, signal) {
   const response = await request(name, steps, params, signal);
   const fitted = fitSteps(steps, response.dataStart / 1000);
   // Steps are aligned with the end, so those of the same length are already in the response.
-  return { ...(fitted.stepMin === steps.stepMin ? response : await request(name, fitted, params, signal)), steps: fitted };
+  return {
+    ...(fitted.stepMin === steps.stepMin ? response : await request(name, fitted, params, signal)),
+    steps: fitted,
+  };
 }
 
 /**

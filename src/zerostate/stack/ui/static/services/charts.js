@@ -29,7 +29,12 @@ export function historyCharts(page, steps, history, conditions, events) {
   /** @type {(condition: (point: Point | null) => string) => (fromMs: number, toMs: number) => void} */
   const open = (condition) => (fromMs, toMs) => {
     const index = timesS.findLastIndex((atS) => atS * 1000 <= fromMs);
-    page.navigate(tracesUrl(spansWith(...conditions, condition(at[index] ?? null)), { startMs: fromMs, endMs: toMs }));
+    page.navigate(
+      tracesUrl(spansWith(...conditions, condition(at[index] ?? null)), {
+        startMs: fromMs,
+        endMs: toMs,
+      }),
+    );
   };
   const deployments = events.then((found) => deploymentMarks(found?.deployments ?? [], false));
   const periods = events.then((found) => (found?.incidents ?? []).flatMap(bandsOf));
@@ -67,8 +72,16 @@ export function historyCharts(page, steps, history, conditions, events) {
   return h(
     "div",
     {},
-    h("div", { class: "cards service-charts" }, ...charts.map((chart) => h("section", { class: "card" }, chart))),
-    h("p", { class: "service-hint charts-hint" }, "Click a point or drag across a range to view traces. Shaded periods are incidents, and dashed lines are deployments."),
+    h(
+      "div",
+      { class: "cards service-charts" },
+      ...charts.map((chart) => h("section", { class: "card" }, chart)),
+    ),
+    h(
+      "p",
+      { class: "service-hint charts-hint" },
+      "Click a point or drag across a range to view traces. Shaded periods are incidents, and dashed lines are deployments.",
+    ),
     deploymentCommits(events),
   );
 }

@@ -37,7 +37,13 @@ const ERROR_RATIO_THRESHOLD = 0.01;
  */
 export function choiceOf(params, { errorRatio }) {
   const requested = params.get("compare");
-  if (requested === "slow" || requested === "errors" || requested === "day" || requested === "versions") return requested;
+  if (
+    requested === "slow" ||
+    requested === "errors" ||
+    requested === "day" ||
+    requested === "versions"
+  )
+    return requested;
   if (readRegion(params)) return "region";
   return errorRatio >= ERROR_RATIO_THRESHOLD ? "errors" : "slow";
 }
@@ -50,9 +56,16 @@ export function choiceOf(params, { errorRatio }) {
  * @param {Interval} [about] A range that the window must contain; defaults to the end of `range`.
  * @returns {Interval}
  */
-export function scanWindow(range, maxWindowMs, about = { startMs: range.endMs, endMs: range.endMs }) {
+export function scanWindow(
+  range,
+  maxWindowMs,
+  about = { startMs: range.endMs, endMs: range.endMs },
+) {
   if (range.endMs - range.startMs <= maxWindowMs) return range;
-  const endMs = Math.min(range.endMs, Math.max(about.endMs, (about.startMs + about.endMs + maxWindowMs) / 2));
+  const endMs = Math.min(
+    range.endMs,
+    Math.max(about.endMs, (about.startMs + about.endMs + maxWindowMs) / 2),
+  );
   return { startMs: Math.max(range.startMs, Math.min(about.startMs, endMs - maxWindowMs)), endMs };
 }
 
@@ -74,7 +87,10 @@ export function comparisonSpec(choice, { scope, range, maxWindowMs, history, reg
   if (choice === "region") {
     if (!region) return null;
     const near = scanWindow(range, maxWindowMs, region);
-    const conditions = [`duration >= ${duration(region.minUs)}`, `duration < ${duration(region.maxUs)}`];
+    const conditions = [
+      `duration >= ${duration(region.minUs)}`,
+      `duration < ${duration(region.maxUs)}`,
+    ];
     return {
       titles: ["Selection", "Baseline"],
       sets: ["selected spans", "the baseline"],
@@ -118,7 +134,13 @@ export function comparisonSpec(choice, { scope, range, maxWindowMs, history, reg
       sets: ["current spans", "the previous day's"],
       conditions: [],
       times: latest,
-      params: { q, start, end, baselineStart: seconds(latest.startMs - DAY_MS), baselineEnd: seconds(latest.endMs - DAY_MS) },
+      params: {
+        q,
+        start,
+        end,
+        baselineStart: seconds(latest.startMs - DAY_MS),
+        baselineEnd: seconds(latest.endMs - DAY_MS),
+      },
     };
   }
   if (!versions) return null;
@@ -128,7 +150,11 @@ export function comparisonSpec(choice, { scope, range, maxWindowMs, history, reg
     sets: [`spans in version ${versions[0]}`, `spans in ${versions[1]}`],
     conditions: [newer],
     times,
-    params: { ...among, q: spansWith(...scope, `(${newer} || ${older})`), selection: spansWith(newer) },
+    params: {
+      ...among,
+      q: spansWith(...scope, `(${newer} || ${older})`),
+      selection: spansWith(newer),
+    },
   };
 }
 
@@ -154,5 +180,8 @@ export function plainName(attribute) {
  * @returns {[string, string]}
  */
 export function headline({ selection, baseline }, { sets }) {
-  return [`${formatRatio(selection.share)} of ${sets[0]} have `, `, compared with ${formatRatio(baseline.share)} of ${sets[1]}.`];
+  return [
+    `${formatRatio(selection.share)} of ${sets[0]} have `,
+    `, compared with ${formatRatio(baseline.share)} of ${sets[1]}.`,
+  ];
 }

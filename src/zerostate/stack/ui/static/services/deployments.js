@@ -14,9 +14,16 @@ const MAX_LISTED = 5;
  * @param {Promise<Incidents | null>} events Never rejects.
  */
 export function deploymentCommits(events) {
-  const list = h("div", { class: "hint deployment-commits", "data-testid": "deployment-commits", hidden: true });
+  const list = h("div", {
+    class: "hint deployment-commits",
+    "data-testid": "deployment-commits",
+    hidden: true,
+  });
   void events.then((found) => {
-    const rows = (found?.deployments ?? []).filter(({ commits }) => commits).slice(-MAX_LISTED).map(row);
+    const rows = (found?.deployments ?? [])
+      .filter(({ commits }) => commits)
+      .slice(-MAX_LISTED)
+      .map(row);
     list.append(...rows);
     list.hidden = !rows.length;
   });
@@ -33,6 +40,12 @@ function row({ service, version, timeUnixNano, rollback, commits = "", commitsUr
     rollback ? " was rolled back to " : " was deployed as ",
     h("bdi", {}, escapeName(version)),
     rollback ? ", without commits " : ", with commits ",
-    commitsUrl ? h("a", { href: commitsUrl, target: "_blank", rel: "noopener noreferrer", title: commitsUrl }, commits) : commits,
+    commitsUrl
+      ? h(
+          "a",
+          { href: commitsUrl, target: "_blank", rel: "noopener noreferrer", title: commitsUrl },
+          commits,
+        )
+      : commits,
   );
 }

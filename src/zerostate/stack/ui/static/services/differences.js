@@ -21,14 +21,19 @@ const MIN_SPANS = 3;
  * @param {Comparison} comparison
  * @param {string[]} scope
  */
-export function differences(spec, { selection, baseline, attributes, operations, summary, estimated, causes }, scope) {
+export function differences(
+  spec,
+  { selection, baseline, attributes, operations, summary, estimated, causes },
+  scope,
+) {
   const significant = attributes.filter(({ restatesSelection }) => !restatesSelection);
   const redundant = attributes.filter(({ restatesSelection }) => restatesSelection);
   /** @type {(more: string[]) => string} */
   const traces = (more) => tracesUrl(spansWith(...scope, ...spec.conditions, ...more), spec.times);
-  const sample = selection.sampledSpans || baseline.sampledSpans
-    ? `a sample of ${plural(selection.sampledSpans ?? selection.spans, "span")} and ${plural(baseline.sampledSpans ?? baseline.spans, "baseline span")}`
-    : "sampled spans";
+  const sample =
+    selection.sampledSpans || baseline.sampledSpans
+      ? `a sample of ${plural(selection.sampledSpans ?? selection.spans, "span")} and ${plural(baseline.sampledSpans ?? baseline.spans, "baseline span")}`
+      : "sampled spans";
   const counts = h(
     "p",
     { class: "service-hint" },
@@ -42,7 +47,13 @@ export function differences(spec, { selection, baseline, attributes, operations,
     ? h(
         "div",
         {},
-        h("p", { class: "why-first" }, summary ? untrustedText(summary) : "No operation changed significantly in latency or errors."),
+        h(
+          "p",
+          { class: "why-first" },
+          summary
+            ? untrustedText(summary)
+            : "No operation changed significantly in latency or errors.",
+        ),
         reasons,
         changes(spec, operations),
       )
@@ -51,11 +62,23 @@ export function differences(spec, { selection, baseline, attributes, operations,
       : null;
   if (!significant.length) {
     const isFew = Math.min(selection.spans, baseline.spans) < MIN_SPANS;
-    return h("div", {}, changed ?? reasons, h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."), counts);
+    return h(
+      "div",
+      {},
+      changed ?? reasons,
+      h("p", {}, isFew ? "Not enough spans to compare." : "No significant attribute differences."),
+      counts,
+    );
   }
   const first = significant[0].values[0];
   const [before, after] = headline(first, spec);
-  const name = h("strong", {}, untrustedText(plainName(significant[0].attribute)), " = ", untrustedText(String(first.value), "", "empty"));
+  const name = h(
+    "strong",
+    {},
+    untrustedText(plainName(significant[0].attribute)),
+    " = ",
+    untrustedText(String(first.value), "", "empty"),
+  );
   return h(
     "div",
     {},
@@ -69,11 +92,35 @@ export function differences(spec, { selection, baseline, attributes, operations,
       h(
         "table",
         { class: "data why-table", "aria-label": "Differences" },
-        h("thead", {}, h("tr", {}, ...["Attribute", "Value", ...spec.titles].map((title) => h("th", { scope: "col" }, title)))),
-        h("tbody", {}, ...significant.slice(0, LIMITS.attributes).flatMap((item) => rows(item, traces))),
+        h(
+          "thead",
+          {},
+          h(
+            "tr",
+            {},
+            ...["Attribute", "Value", ...spec.titles].map((title) =>
+              h("th", { scope: "col" }, title),
+            ),
+          ),
+        ),
+        h(
+          "tbody",
+          {},
+          ...significant.slice(0, LIMITS.attributes).flatMap((item) => rows(item, traces)),
+        ),
       ),
     ),
-    redundant.length ? h("p", { class: "service-hint" }, "Redundant attributes: ", ...redundant.flatMap(({ attribute }, index) => [index ? ", " : "", untrustedText(plainName(attribute))])) : null,
+    redundant.length
+      ? h(
+          "p",
+          { class: "service-hint" },
+          "Redundant attributes: ",
+          ...redundant.flatMap(({ attribute }, index) => [
+            index ? ", " : "",
+            untrustedText(plainName(attribute)),
+          ]),
+        )
+      : null,
   );
 }
 
@@ -88,7 +135,13 @@ function rows({ attribute, values }, traces) {
     return h(
       "tr",
       { class: index ? "" : "first" },
-      h("th", { scope: "row" }, index ? h("span", { class: "visually-hidden" }, untrustedText(plainName(attribute))) : untrustedText(plainName(attribute))),
+      h(
+        "th",
+        { scope: "row" },
+        index
+          ? h("span", { class: "visually-hidden" }, untrustedText(plainName(attribute)))
+          : untrustedText(plainName(attribute)),
+      ),
       h("td", {}, selection.spans ? h("a", { href, "data-nav": true }, shown) : shown),
       h("td", {}, bar(selection.share, "selected")),
       h("td", {}, bar(baseline.share, "others")),
@@ -103,7 +156,12 @@ function rows({ attribute, values }, traces) {
 function bar(ratio, className) {
   const fill = h("i", { class: className });
   fill.style.setProperty("width", `${(ratio * 100).toFixed(1)}%`);
-  return h("span", { class: "why-share" }, h("span", { class: "why-bar" }, fill), formatRatio(ratio));
+  return h(
+    "span",
+    { class: "why-share" },
+    h("span", { class: "why-bar" }, fill),
+    formatRatio(ratio),
+  );
 }
 
 /**
@@ -114,9 +172,13 @@ function bar(ratio, className) {
  */
 function changes({ titles }, operations) {
   /** @type {(change: OperationChange, figure: (period: CallMetrics) => string) => string} */
-  const pair = ({ baseline, selection }, figure) => [baseline, selection].map((period) => (period ? figure(period) : "–")).join(" → ");
-  const hasRates = (operations[0].selection ?? operations[0].baseline)?.callsPerSecond !== undefined;
-  const heads = ["Operation", hasRates ? "Rate" : "Calls", "Errors", "p95"].map((title, index) => h("th", { scope: "col", class: index ? "n" : "" }, title));
+  const pair = ({ baseline, selection }, figure) =>
+    [baseline, selection].map((period) => (period ? figure(period) : "–")).join(" → ");
+  const hasRates =
+    (operations[0].selection ?? operations[0].baseline)?.callsPerSecond !== undefined;
+  const heads = ["Operation", hasRates ? "Rate" : "Calls", "Errors", "p95"].map((title, index) =>
+    h("th", { scope: "col", class: index ? "n" : "" }, title),
+  );
   return h(
     "div",
     { class: "scroll" },
@@ -133,9 +195,23 @@ function changes({ titles }, operations) {
             "tr",
             {},
             h("th", { scope: "row" }, untrustedName(item.operation)),
-            h("td", { class: "n" }, pair(item, ({ calls, callsPerSecond }) => (callsPerSecond === undefined ? number(calls) : rate(callsPerSecond)))),
-            h("td", { class: "n" }, pair(item, ({ errorRatio }) => formatRatio(errorRatio))),
-            h("td", { class: "n" }, pair(item, ({ p95 }) => formatMicros(p95))),
+            h(
+              "td",
+              { class: "n" },
+              pair(item, ({ calls, callsPerSecond }) =>
+                callsPerSecond === undefined ? number(calls) : rate(callsPerSecond),
+              ),
+            ),
+            h(
+              "td",
+              { class: "n" },
+              pair(item, ({ errorRatio }) => formatRatio(errorRatio)),
+            ),
+            h(
+              "td",
+              { class: "n" },
+              pair(item, ({ p95 }) => formatMicros(p95)),
+            ),
           ),
         ),
       ),

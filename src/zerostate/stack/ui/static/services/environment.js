@@ -15,8 +15,12 @@ export function environmentPicker(page, environments) {
   const selected = page.url.searchParams.get("environment") ?? "";
   const names = [...new Set(["", ...environments, selected])];
   if (names.length === 1) return [];
-  const options = names.map((name) => h("option", { value: name, selected: name === selected }, name || "All environments"));
+  const options = names.map((name) =>
+    h("option", { value: name, selected: name === selected }, name || "All environments"),
+  );
   const select = h("select", { "aria-label": "Environment" }, ...options);
-  select.addEventListener("change", () => page.navigate(withParams(new URL(location.href), { environment: select.value })));
+  select.addEventListener("change", () =>
+    page.navigate(withParams(new URL(location.href), { environment: select.value })),
+  );
   return [select];
 }

@@ -3,7 +3,8 @@
 
 import { dateMinute, duration, rate } from "../base/format.js";
 
-export const ESTIMATE_HINT = "Rates marked ~, with their error ratios and percentiles, are estimated from sampled spans.";
+export const ESTIMATE_HINT =
+  "Rates marked ~, with their error ratios and percentiles, are estimated from sampled spans.";
 
 /** The share of failed requests from which a figure is red. Busy services always have a few. */
 export const RED_RATIO = 0.01;

@@ -35,7 +35,8 @@ export function nodeId(type, name) {
  * @param {string} name
  */
 export function databaseParts(name) {
-  const [, system = "", address = "", database = ""] = /^([^/]*?)(?::\/\/(\/.*(?=\/)|[^/]*))?(?:\/(.*))?$/s.exec(name) ?? [];
+  const [, system = "", address = "", database = ""] =
+    /^([^/]*?)(?::\/\/(\/.*(?=\/)|[^/]*))?(?:\/(.*))?$/s.exec(name) ?? [];
   return { system: system === "db" ? "" : system, address, database };
 }
 
@@ -70,9 +71,16 @@ function withoutShortcuts(calls) {
   const topicRoutes = new Set(
     calls
       .filter(({ connection }) => connection === "publish")
-      .flatMap((sent) => readers.filter((got) => got.client === sent.server).map((got) => JSON.stringify([sent.client, got.server]))),
+      .flatMap((sent) =>
+        readers
+          .filter((got) => got.client === sent.server)
+          .map((got) => JSON.stringify([sent.client, got.server])),
+      ),
   );
-  return calls.filter(({ connection, client, server }) => connection !== "messaging" || !topicRoutes.has(JSON.stringify([client, server])));
+  return calls.filter(
+    ({ connection, client, server }) =>
+      connection !== "messaging" || !topicRoutes.has(JSON.stringify([client, server])),
+  );
 }
 
 /**

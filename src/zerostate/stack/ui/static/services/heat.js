@@ -31,7 +31,9 @@ import { LENGTHS_MIN } from "./steps.js";
 export function heatOf({ startMs, endMs, stepMin }, { bounds, points }) {
   const stepMs = stepMin * 60_000;
   const cells = points.flatMap(({ start, counts }) =>
-    counts.flatMap((count, row) => (count ? [{ column: Math.round((start / 1000 - startMs) / stepMs), row, count }] : [])),
+    counts.flatMap((count, row) =>
+      count ? [{ column: Math.round((start / 1000 - startMs) / stepMs), row, count }] : [],
+    ),
   );
   return {
     columns: Math.max(1, Math.ceil((endMs - startMs) / stepMs)),
@@ -97,7 +99,11 @@ export function durationTicks(bounds, maxTicks) {
     for (let power = Math.floor(Math.log10(low)); power <= Math.log10(high); power++) {
       for (const factor of factors) {
         const us = factor * 10 ** power;
-        if (us >= low && us <= high) ticks.push({ us, row: Math.log2(us / low) * ((bounds.length - 1) / Math.log2(high / low)) });
+        if (us >= low && us <= high)
+          ticks.push({
+            us,
+            row: Math.log2(us / low) * ((bounds.length - 1) / Math.log2(high / low)),
+          });
       }
     }
     if (ticks.length <= maxTicks || factors.length === 1) return ticks;
@@ -113,9 +119,16 @@ export function durationTicks(bounds, maxTicks) {
  * @returns {number[]} In ms since the Unix epoch.
  */
 export function timeTicks({ startMs, endMs }, maxTicks) {
-  const apart = LENGTHS_MIN.find((minutes) => (endMs - startMs) / 60_000 / minutes <= Math.max(1, maxTicks)) ?? 10_080;
+  const apart =
+    LENGTHS_MIN.find((minutes) => (endMs - startMs) / 60_000 / minutes <= Math.max(1, maxTicks)) ??
+    10_080;
   const zoneMs = new Date(startMs).getTimezoneOffset() * 60_000;
   const ticks = [];
-  for (let at = Math.ceil((startMs - zoneMs) / 60_000 / apart); at * apart * 60_000 + zoneMs <= endMs; at++) ticks.push(at * apart * 60_000 + zoneMs);
+  for (
+    let at = Math.ceil((startMs - zoneMs) / 60_000 / apart);
+    at * apart * 60_000 + zoneMs <= endMs;
+    at++
+  )
+    ticks.push(at * apart * 60_000 + zoneMs);
   return ticks;
 }

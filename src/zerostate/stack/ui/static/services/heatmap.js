@@ -30,7 +30,11 @@ export function heatMap({ steps, history, selected, onSelect }) {
   const canvas = h("canvas", { role: "img", "aria-label": description });
   const frame = h("div", { class: "heat-selection", hidden: true });
   const holder = h("div", { class: "heat" }, canvas, frame);
-  const hint = h("p", { class: "service-hint heat-hint" }, "Drag to select a region and compare its attributes with the baseline.");
+  const hint = h(
+    "p",
+    { class: "service-hint heat-hint" },
+    "Drag to select a region and compare its attributes with the baseline.",
+  );
   const stepMs = steps.stepMin * 60_000;
 
   const plot = () => ({ width: holder.clientWidth - LEFT_PX, height: HEIGHT_PX - BOTTOM_PX });
@@ -60,7 +64,11 @@ export function heatMap({ steps, history, selected, onSelect }) {
     for (const [index, atMs] of timeTicks(steps, Math.floor(width / 110)).entries()) {
       const x = LEFT_PX + ((atMs - steps.startMs) / stepMs) * cellWidth;
       const label = tickText(atMs, steps.endMs - steps.startMs);
-      context.fillText(index ? label : `${label} ${timeZone(atMs)}`, Math.min(x, LEFT_PX + width - 20), height + 14);
+      context.fillText(
+        index ? label : `${label} ${timeZone(atMs)}`,
+        Math.min(x, LEFT_PX + width - 20),
+        height + 14,
+      );
     }
     context.fillStyle = canvasColour("--accent");
     for (const { column, row, count } of heat.cells) {
@@ -77,7 +85,8 @@ export function heatMap({ steps, history, selected, onSelect }) {
   const mark = (region) => {
     frame.hidden = !region;
     if (!region) return;
-    const share = (/** @type {number} */ atMs) => Math.min(1, Math.max(0, (atMs - steps.startMs) / (heat.columns * stepMs)));
+    const share = (/** @type {number} */ atMs) =>
+      Math.min(1, Math.max(0, (atMs - steps.startMs) / (heat.columns * stepMs)));
     const rowOf = (/** @type {number} */ us) => {
       const [low, high] = [history.bounds[0], history.bounds[heat.rows]];
       return Math.min(1, Math.max(0, Math.log2(Math.max(us, low) / low) / Math.log2(high / low)));
@@ -89,14 +98,16 @@ export function heatMap({ steps, history, selected, onSelect }) {
       top: (1 - rowOf(region.maxUs)) * height,
       height: (rowOf(region.maxUs) - rowOf(region.minUs)) * height,
     };
-    for (const [name, px] of Object.entries(sides)) frame.style.setProperty(name, `${px.toFixed(1)}px`);
+    for (const [name, px] of Object.entries(sides))
+      frame.style.setProperty(name, `${px.toFixed(1)}px`);
   };
 
   /** @param {PointerEvent} event */
   const cellAt = (event) => {
     const { left, top } = canvas.getBoundingClientRect();
     const { width, height } = plot();
-    const within = (/** @type {number} */ at, /** @type {number} */ end) => Math.min(end - 1, Math.max(0, Math.floor(at)));
+    const within = (/** @type {number} */ at, /** @type {number} */ end) =>
+      Math.min(end - 1, Math.max(0, Math.floor(at)));
     return {
       column: within(((event.clientX - left - LEFT_PX) / width) * heat.columns, heat.columns),
       row: within((1 - (event.clientY - top) / height) * heat.rows, heat.rows),
@@ -143,6 +154,13 @@ export function heatMap({ steps, history, selected, onSelect }) {
  */
 function tickText(atMs, lengthMs) {
   const day = { month: /** @type {const} */ ("short"), day: /** @type {const} */ ("numeric") };
-  const clock = { hour: /** @type {const} */ ("2-digit"), minute: /** @type {const} */ ("2-digit"), hour12: false };
-  return new Date(atMs).toLocaleString("en-GB", lengthMs > 86_400_000 ? { ...day, ...clock } : clock);
+  const clock = {
+    hour: /** @type {const} */ ("2-digit"),
+    minute: /** @type {const} */ ("2-digit"),
+    hour12: false,
+  };
+  return new Date(atMs).toLocaleString(
+    "en-GB",
+    lengthMs > 86_400_000 ? { ...day, ...clock } : clock,
+  );
 }

@@ -60,11 +60,17 @@ export function scaleOf(content, box) {
  * @returns {Drawing}
  */
 function layOut({ nodes, edges }, direction, isDense) {
-  const lengths = [...nodes.values()].map(({ name, type, metrics }) => (type === "database" ? 0 : name.length - nameChars(type, Boolean(metrics?.errors))));
+  const lengths = [...nodes.values()].map(({ name, type, metrics }) =>
+    type === "database" ? 0 : name.length - nameChars(type, Boolean(metrics?.errors)),
+  );
   const extraChars = isDense ? 0 : Math.min(MAX_EXTRA_CHARS, Math.max(0, ...lengths));
-  const size = isDense ? { width: 164, height: 24 } : { width: NODE_PX + extraChars * CHAR_PX, height: 46 };
+  const size = isDense
+    ? { width: 164, height: 24 }
+    : { width: NODE_PX + extraChars * CHAR_PX, height: 46 };
   const label = isDense ? { width: 0, height: 0 } : { width: 96, height: 28 };
-  const spacing = isDense ? { nodesep: 8, edgesep: 4, ranksep: 90 } : { nodesep: 26, edgesep: 18, ranksep: 60 };
+  const spacing = isDense
+    ? { nodesep: 8, edgesep: 4, ranksep: 90 }
+    : { nodesep: 26, edgesep: 18, ranksep: 60 };
   const graph = new Graph({ multigraph: true });
   graph.setGraph({ rankdir: direction, marginx: 12, marginy: 12, ...spacing });
   for (const id of nodes.keys()) graph.setNode(id, { ...size });
@@ -81,11 +87,23 @@ function layOut({ nodes, edges }, direction, isDense) {
     const sign = Math.sign(isHorizontal ? to.x - from.x : to.y - from.y);
     // Label ranks and node ranks alternate. An edge runs straight through each rank and bends
     // between ranks.
-    const between = route.points.slice(1, -1).flatMap((/** @type {Position} */ { x, y }, /** @type {number} */ at) => {
-      const rank = at % 2 ? size : label;
-      return [-sign / 2, sign / 2].map((part) => (isHorizontal ? { x: x + part * rank.width, y } : { x, y: y + part * rank.height }));
-    });
-    return { ...edge, ...route, points: [facing(from, between[0], isHorizontal), ...between, facing(to, between[between.length - 1], isHorizontal)] };
+    const between = route.points
+      .slice(1, -1)
+      .flatMap((/** @type {Position} */ { x, y }, /** @type {number} */ at) => {
+        const rank = at % 2 ? size : label;
+        return [-sign / 2, sign / 2].map((part) =>
+          isHorizontal ? { x: x + part * rank.width, y } : { x, y: y + part * rank.height },
+        );
+      });
+    return {
+      ...edge,
+      ...route,
+      points: [
+        facing(from, between[0], isHorizontal),
+        ...between,
+        facing(to, between[between.length - 1], isHorizontal),
+      ],
+    };
   };
   return {
     width: Math.max(1, width),
@@ -109,8 +127,10 @@ function layOut({ nodes, edges }, direction, isDense) {
  */
 function facing({ x, y, width, height }, target, isHorizontal) {
   // Spread the attachment points apart and keep them off the corners.
-  const aside = (/** @type {number} */ away, /** @type {number} */ side) => (Math.tanh(away / (3 * side)) * side) / 3;
-  if (isHorizontal) return { x: x + (Math.sign(target.x - x) * width) / 2, y: y + aside(target.y - y, height) };
+  const aside = (/** @type {number} */ away, /** @type {number} */ side) =>
+    (Math.tanh(away / (3 * side)) * side) / 3;
+  if (isHorizontal)
+    return { x: x + (Math.sign(target.x - x) * width) / 2, y: y + aside(target.y - y, height) };
   return { x: x + aside(target.x - x, width), y: y + (Math.sign(target.y - y) * height) / 2 };
 }
 
@@ -122,11 +142,14 @@ function facing({ x, y, width, height }, target, isHorizontal) {
  * @param {boolean} isHorizontal Whether the layout is horizontal.
  */
 export function curve(points, isHorizontal) {
-  const at = (/** @type {number} */ x, /** @type {number} */ y) => `${x.toFixed(1)} ${y.toFixed(1)}`;
+  const at = (/** @type {number} */ x, /** @type {number} */ y) =>
+    `${x.toFixed(1)} ${y.toFixed(1)}`;
   const parts = points.slice(1).map((to, index) => {
     const from = points[index];
     const [x, y] = [(from.x + to.x) / 2, (from.y + to.y) / 2];
-    const bends = isHorizontal ? `${at(x, from.y)} ${at(x, to.y)}` : `${at(from.x, y)} ${at(to.x, y)}`;
+    const bends = isHorizontal
+      ? `${at(x, from.y)} ${at(x, to.y)}`
+      : `${at(from.x, y)} ${at(to.x, y)}`;
     return `C${bends} ${at(to.x, to.y)}`;
   });
   return `M${at(points[0].x, points[0].y)}${parts.join("")}`;

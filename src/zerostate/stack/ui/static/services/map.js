@@ -46,7 +46,12 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
   const content = svg("g", {}, ...lines, ...boxes);
   const frame = svg(
     "svg",
-    { class: `map ${drawing.isDense ? "dense" : ""}`, tabindex: 0, role: "group", "aria-label": "Service map. Use the arrow keys to pan, plus and minus to zoom." },
+    {
+      class: `map ${drawing.isDense ? "dense" : ""}`,
+      tabindex: 0,
+      role: "group",
+      "aria-label": "Service map. Use the arrow keys to pan, plus and minus to zoom.",
+    },
     svg("defs", {}, arrow("arrow"), arrow("arrow-bad")),
     content,
   );
@@ -61,11 +66,19 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
   /** @param {number} width */
   const fit = (width) => {
     if (!width || width === frameSize.width) return;
-    const whole = Math.min(1, width / drawing.width, Math.max(PANNED_SCALE, PREFERRED_HEIGHT_PX / drawing.height), MAX_HEIGHT_PX / drawing.height);
+    const whole = Math.min(
+      1,
+      width / drawing.width,
+      Math.max(PANNED_SCALE, PREFERRED_HEIGHT_PX / drawing.height),
+      MAX_HEIGHT_PX / drawing.height,
+    );
     const isCut = whole < MIN_WHOLE_SCALE;
     const scale = isCut ? PANNED_SCALE : whole;
     const height = Math.max(160, Math.ceil(drawing.height * scale));
-    Object.assign(frameSize, { width, height: isCut ? Math.min(PREFERRED_HEIGHT_PX, height) : height });
+    Object.assign(frameSize, {
+      width,
+      height: isCut ? Math.min(PREFERRED_HEIGHT_PX, height) : height,
+    });
     frame.setAttribute("height", String(frameSize.height));
     hint.hidden = !isCut;
     view.set(centreOn(fitView(drawing, frameSize, scale), drawing, frameSize, first));
@@ -78,18 +91,32 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
     { class: "map-controls" },
     hint,
     h("button", { type: "button", "aria-label": "Zoom in", onclick: () => view.zoom(1.3) }, "+"),
-    h("button", { type: "button", "aria-label": "Zoom out", onclick: () => view.zoom(1 / 1.3) }, "−"),
-    h("button", { type: "button", onclick: () => view.set(fitView(drawing, frameSize)) }, "Fit to view"),
+    h(
+      "button",
+      { type: "button", "aria-label": "Zoom out", onclick: () => view.zoom(1 / 1.3) },
+      "−",
+    ),
+    h(
+      "button",
+      { type: "button", onclick: () => view.set(fitView(drawing, frameSize)) },
+      "Fit to view",
+    ),
   );
   return {
     element: h("div", {}, frame, controls),
     highlight: (filterText) => {
       for (const [index, node] of drawing.nodes.entries()) {
-        boxes[index].classList.toggle("found", Boolean(filterText.trim()) && nameMatches(node.name, filterText));
+        boxes[index].classList.toggle(
+          "found",
+          Boolean(filterText.trim()) && nameMatches(node.name, filterText),
+        );
       }
       frame.classList.toggle("seeking", Boolean(filterText.trim()));
-      const first = drawing.nodes.find(({ name }) => filterText.trim() && nameMatches(name, filterText));
-      if (first && !hint.hidden) view.set({ scale: 1, x: frameSize.width / 2 - first.x, y: frameSize.height / 2 - first.y });
+      const first = drawing.nodes.find(
+        ({ name }) => filterText.trim() && nameMatches(name, filterText),
+      );
+      if (first && !hint.hidden)
+        view.set({ scale: 1, x: frameSize.width / 2 - first.x, y: frameSize.height / 2 - first.y });
     },
   };
 }
@@ -100,13 +127,29 @@ export function serviceMap(graph, { range, widthPx, focus, href }) {
  */
 export function lineStyle({ connection }) {
   if (connection === "external") return "external";
-  return connection === "messaging" || connection === "publish" || connection === "consume" ? "messaging" : "plain";
+  return connection === "messaging" || connection === "publish" || connection === "consume"
+    ? "messaging"
+    : "plain";
 }
 
 /** @param {string} id */
 function arrow(id) {
   const shape = svg("path", { d: "M0 0L8 4L0 8z" });
-  return svg("marker", { id, class: id, viewBox: "0 0 8 8", refX: 7, refY: 4, markerWidth: 8, markerHeight: 8, markerUnits: "userSpaceOnUse", orient: "auto" }, shape);
+  return svg(
+    "marker",
+    {
+      id,
+      class: id,
+      viewBox: "0 0 8 8",
+      refX: 7,
+      refY: 4,
+      markerWidth: 8,
+      markerHeight: 8,
+      markerUnits: "userSpaceOnUse",
+      orient: "auto",
+    },
+    shape,
+  );
 }
 
 /**
@@ -115,27 +158,55 @@ function arrow(id) {
  * @param {boolean} isFocus
  * @param {string} href
  */
-function nodeOf({ name, type, metrics, x, y, width, height }, { isDense, extraChars }, isFocus, href) {
+function nodeOf(
+  { name, type, metrics, x, y, width, height },
+  { isDense, extraChars },
+  isFocus,
+  href,
+) {
   const maxChars = isDense ? 20 : nameChars(type, Boolean(metrics?.errors)) + extraChars;
   // A database's address goes on the second line, so that the rest survives truncation.
   const { system, address, database } = databaseParts(type === "database" ? name : "");
   const parts = [system, database].filter(Boolean);
-  const isSplit = Boolean(address) && !isDense && parts.length > 1 && parts.join("/").length > maxChars;
+  const isSplit =
+    Boolean(address) && !isDense && parts.length > 1 && parts.join("/").length > maxChars;
   const title = isSplit ? database : (address && parts.join("/")) || name;
   const shown = truncate(escapeName(title) || "unnamed", maxChars);
   const isFailing = Boolean(metrics && metrics.errorRatio >= RED_RATIO);
-  const figures = metrics ? `${formatRate(metrics)} · p95 ${formatMicros(metrics.p95)}` : TYPES[type];
+  const figures = metrics
+    ? `${formatRate(metrics)} · p95 ${formatMicros(metrics.p95)}`
+    : TYPES[type];
   const description = `${truncate(escapeName(name) || "unnamed", 300)}, ${metrics ? `${figures}, ${formatRatio(metrics.errorRatio)} errors` : figures}`;
   const [left, middle] = [x - width / 2, isDense ? y + 4 : y - 4];
   return svg(
     "a",
-    { class: `map-node ${type} ${isFocus ? "focus" : ""}`, href, "data-nav": true, "data-name": shown },
+    {
+      class: `map-node ${type} ${isFocus ? "focus" : ""}`,
+      href,
+      "data-nav": true,
+      "data-name": shown,
+    },
     svg("title", {}, description),
-    svg("rect", { x: left, y: y - height / 2, width, height, rx: type === "service" ? 7 : height / 2 }),
+    svg("rect", {
+      x: left,
+      y: y - height / 2,
+      width,
+      height,
+      rx: type === "service" ? 7 : height / 2,
+    }),
     svg("text", { class: "map-name", x: left + (type === "service" ? 10 : 16), y: middle }, shown),
-    !isDense && svg("text", { class: "map-figures", x: left + (type === "service" ? 10 : 16), y: y + 13 }, address ? truncate(escapeName(address), 21 + extraChars) : figures),
+    !isDense &&
+      svg(
+        "text",
+        { class: "map-figures", x: left + (type === "service" ? 10 : 16), y: y + 13 },
+        address ? truncate(escapeName(address), 21 + extraChars) : figures,
+      ),
     isFailing &&
-      svg("text", { class: "map-errors", x: left + width - 8, y: middle, "text-anchor": "end" }, isDense ? "!" : formatRatio(metrics?.errorRatio ?? 0)),
+      svg(
+        "text",
+        { class: "map-errors", x: left + width - 8, y: middle, "text-anchor": "end" },
+        isDense ? "!" : formatRatio(metrics?.errorRatio ?? 0),
+      ),
   );
 }
 
@@ -151,12 +222,21 @@ function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, rang
   const figures = `${formatRate(call)} · ${formatMicros(durationsOf(call).p95)}`;
   const description = `${truncate(escapeName(call.client), 60)} to ${truncate(escapeName(call.server), 60)}: ${formatRate(call)}, ${formatRatio(call.errorRatio)} errors, p95 ${formatMicros(durationsOf(call).p95)}`;
   const className = `map-edge ${lineStyle(call)} ${isFailing ? "failing" : ""}`;
-  const line = svg("path", { d: curve(points, isHorizontal), "marker-end": `url(#arrow${isFailing ? "-bad" : ""})` });
+  const line = svg("path", {
+    d: curve(points, isHorizontal),
+    "marker-end": `url(#arrow${isFailing ? "-bad" : ""})`,
+  });
   line.style.setProperty("stroke-width", `${width.toFixed(2)}px`);
   // Keyboard and screen reader users get the same links in the connections table.
   return svg(
     "a",
-    { class: className, href: tracesUrl(callQuery(call, isFailing, range.environment), range), "data-nav": true, tabindex: -1, "aria-hidden": "true" },
+    {
+      class: className,
+      href: tracesUrl(callQuery(call, isFailing, range.environment), range),
+      "data-nav": true,
+      tabindex: -1,
+      "aria-hidden": "true",
+    },
     svg("title", {}, description),
     svg("path", { class: "map-hit", d: curve(points, isHorizontal) }),
     line,
@@ -203,10 +283,13 @@ function highlightNeighbours({ nodes, edges }, lines, boxes) {
       lines[index].classList.toggle("dim", id !== null && !isNear);
       lines[index].classList.toggle("near", isNear);
     }
-    for (const [index, node] of nodes.entries()) boxes[index].classList.toggle("dim", id !== null && !near.has(node.id));
+    for (const [index, node] of nodes.entries())
+      boxes[index].classList.toggle("dim", id !== null && !near.has(node.id));
   };
   for (const [index, { id }] of nodes.entries()) {
-    for (const name of ["pointerenter", "focus"]) boxes[index].addEventListener(name, () => show(id));
-    for (const name of ["pointerleave", "blur"]) boxes[index].addEventListener(name, () => show(null));
+    for (const name of ["pointerenter", "focus"])
+      boxes[index].addEventListener(name, () => show(id));
+    for (const name of ["pointerleave", "blur"])
+      boxes[index].addEventListener(name, () => show(null));
   }
 }

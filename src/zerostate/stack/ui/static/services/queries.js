@@ -34,12 +34,17 @@ export function spansWith(...conditions) {
  *   are selected unless an operation is given.
  * @returns {string[]} Conditions, for `spansWith`.
  */
-export function conditionsOf({ service, operation, kind, environment, rootOperations }, receives = true) {
+export function conditionsOf(
+  { service, operation, kind, environment, rootOperations },
+  receives = true,
+) {
   const conditions = [ofService(service, environment)];
   if (operation !== undefined) conditions.push(`name = ${quoted(operation)}`);
   if (kind) conditions.push(`kind = ${kind}`);
-  else if (operation === undefined && receives) conditions.push("(kind = server || kind = consumer)");
-  else if (operation === undefined && rootOperations) conditions.push(anyOf(rootOperations.map((name) => `name = ${quoted(name)}`)));
+  else if (operation === undefined && receives)
+    conditions.push("(kind = server || kind = consumer)");
+  else if (operation === undefined && rootOperations)
+    conditions.push(anyOf(rootOperations.map((name) => `name = ${quoted(name)}`)));
   return conditions;
 }
 
@@ -68,8 +73,10 @@ export function callQuery({ client, server, connection, condition }, failed = fa
   const error = failed && "status = error";
   const toPeers = spansWith(ofService(client, environment), "kind = client", condition, error);
   if (connection === "database" || connection === "external") return toPeers;
-  if (connection === "publish") return spansWith(ofService(client, environment), "kind = producer", condition, error);
-  if (connection === "consume") return spansWith(ofService(server, environment), "kind = consumer", condition, error);
+  if (connection === "publish")
+    return spansWith(ofService(client, environment), "kind = producer", condition, error);
+  if (connection === "consume")
+    return spansWith(ofService(server, environment), "kind = consumer", condition, error);
   // Only within one service, or to tell requests from messages, do the span kinds matter.
   const isMessage = connection === "messaging";
   const [from, to] = [[ofService(client, environment)], [ofService(server)]];
@@ -78,7 +85,10 @@ export function callQuery({ client, server, connection, condition }, failed = fa
     to.push("(kind = server || kind = consumer)");
   } else if (!isMessage) from.push("kind != producer");
   const queries = [`${spansWith(...from)} > ${spansWith(...to, error)}`];
-  if (failed) queries.push(`${spansWith(ofService(client, environment), isMessage ? "kind = producer" : "kind = client", error)} > ${spansWith(...to)}`);
+  if (failed)
+    queries.push(
+      `${spansWith(ofService(client, environment), isMessage ? "kind = producer" : "kind = client", error)} > ${spansWith(...to)}`,
+    );
   if (condition) queries.push(toPeers);
   return queries.length > 1 ? queries.map((query) => `(${query})`).join(" || ") : queries[0];
 }

@@ -22,7 +22,8 @@ const CALLS = "{ kind = client || kind = producer }";
 /** Calls that are root spans, such as requests from browsers. */
 const ROOT_CALLS = "{ (kind = client || kind = producer) && nestedSetParent < 0 }";
 /** Spans that call an uninstrumented or unresponsive peer. */
-const UNINSTRUMENTED_PEER = "span:childCount = 0 || span.db.system.name != nil || span.db.system != nil || span.peer.service != nil";
+const UNINSTRUMENTED_PEER =
+  "span:childCount = 0 || span.db.system.name != nil || span.db.system != nil || span.peer.service != nil";
 
 /**
  * @typedef {object} Related
@@ -67,7 +68,9 @@ async function aggregate(spans, times, signal) {
       });
       const { series } = await getJson(`/tempo/api/metrics/query?${query}`, signal);
       for (const { labels, value } of series ?? []) {
-        const [service, operation, kind] = labels.map((/** @type {any} */ label) => String(label.value?.stringValue ?? ""));
+        const [service, operation, kind] = labels.map((/** @type {any} */ label) =>
+          String(label.value?.stringValue ?? ""),
+        );
         const key = JSON.stringify([service, operation, kind]);
         const known = operations.get(key) ?? { service, operation, kind, spans: 0, us: 0 };
         operations.set(key, { ...known, [field]: field === "us" ? value * 1e6 : value });
@@ -84,9 +87,18 @@ async function aggregate(spans, times, signal) {
  * @returns {Promise<Related[]>} A row for the self time of `spans`, if there are any.
  */
 async function selfTime(spans, times, signal) {
-  const query = new URLSearchParams({ q: spans, start: String(Math.floor(times.startMs / 1000)), end: String(Math.ceil(times.endMs / 1000)) });
-  const [own, { mean, sampledSpans }] = await Promise.all([aggregate(spans, times, signal), getJson(`/api/zs/self-time?${query}`, signal)]);
-  return sampledSpans ? own.map((row) => ({ ...row, us: mean * row.spans, sampled: sampledSpans })) : [];
+  const query = new URLSearchParams({
+    q: spans,
+    start: String(Math.floor(times.startMs / 1000)),
+    end: String(Math.ceil(times.endMs / 1000)),
+  });
+  const [own, { mean, sampledSpans }] = await Promise.all([
+    aggregate(spans, times, signal),
+    getJson(`/api/zs/self-time?${query}`, signal),
+  ]);
+  return sampledSpans
+    ? own.map((row) => ({ ...row, us: mean * row.spans, sampled: sampledSpans }))
+    : [];
 }
 
 /**
@@ -97,7 +109,9 @@ async function selfTime(spans, times, signal) {
 export function relatedOperations(page, scope, range) {
   const own = spansWith(...conditionsOf(scope));
   const { callers, callees } = relatives(own);
-  const times = maxScanWindow(page.signal).then((maxWindowMs) => scanWindow(range, maxWindowMs / STRUCTURAL_QUERY_COST));
+  const times = maxScanWindow(page.signal).then((maxWindowMs) =>
+    scanWindow(range, maxWindowMs / STRUCTURAL_QUERY_COST),
+  );
   /** @type {(title: string, spans: string, emptyText: string, isDownstream: boolean) => HTMLElement} */
   const card = (title, spans, emptyText, isDownstream) =>
     h(
@@ -107,12 +121,23 @@ export function relatedOperations(page, scope, range) {
       asyncSection(
         page,
         times.then(async (scanned) => {
-          const rows = await Promise.all([aggregate(spans, scanned, page.signal), isDownstream ? selfTime(own, scanned, page.signal) : []]);
+          const rows = await Promise.all([
+            aggregate(spans, scanned, page.signal),
+            isDownstream ? selfTime(own, scanned, page.signal) : [],
+          ]);
           return { scanned, operations: rows.flat() };
         }),
         ({ scanned, operations }) => [
-          operations.length ? table(title, operations, range, isDownstream) : h("p", { class: "service-hint" }, emptyText),
-          scanned.startMs > range.startMs ? h("p", { class: "service-hint" }, `Limited to spans since ${formatTimestamp(scanned.startMs)}: the full range contains too many spans.`) : "",
+          operations.length
+            ? table(title, operations, range, isDownstream)
+            : h("p", { class: "service-hint" }, emptyText),
+          scanned.startMs > range.startMs
+            ? h(
+                "p",
+                { class: "service-hint" },
+                `Limited to spans since ${formatTimestamp(scanned.startMs)}: the full range contains too many spans.`,
+              )
+            : "",
         ],
       ),
     );
@@ -144,13 +169,44 @@ function table(label, operations, range, isDownstream) {
         title: "Operation",
         by: ({ operation }) => operation,
         cell: ({ service, operation, kind, sampled }) =>
-          sampled ? `Self time (estimated from ${plural(sampled, "span")})` : h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedName(operation)),
+          sampled
+            ? `Self time (estimated from ${plural(sampled, "span")})`
+            : h(
+                "a",
+                { href: serviceUrl({ service, operation, kind }, range), "data-nav": true },
+                untrustedName(operation),
+              ),
       },
-      { key: "service", title: "Service", by: ({ service }) => service, cell: ({ service }) => untrustedText(service) },
-      { key: "spans", title: "Spans", isNumber: true, by: ({ spans }) => spans, cell: ({ spans }) => number(spans) },
-      { key: "mean", title: "Mean", isNumber: true, by: ({ us, spans }) => us / (spans || 1), cell: ({ us, spans }) => formatMicros(us / (spans || 1)) },
+      {
+        key: "service",
+        title: "Service",
+        by: ({ service }) => service,
+        cell: ({ service }) => untrustedText(service),
+      },
+      {
+        key: "spans",
+        title: "Spans",
+        isNumber: true,
+        by: ({ spans }) => spans,
+        cell: ({ spans }) => number(spans),
+      },
+      {
+        key: "mean",
+        title: "Mean",
+        isNumber: true,
+        by: ({ us, spans }) => us / (spans || 1),
+        cell: ({ us, spans }) => formatMicros(us / (spans || 1)),
+      },
       ...(isDownstream
-        ? [{ key: "time", title: "% of time", isNumber: true, by: (/** @type {Related} */ { us }) => us, cell: (/** @type {Related} */ { us }) => formatRatio(us / total) }]
+        ? [
+            {
+              key: "time",
+              title: "% of time",
+              isNumber: true,
+              by: (/** @type {Related} */ { us }) => us,
+              cell: (/** @type {Related} */ { us }) => formatRatio(us / total),
+            },
+          ]
         : []),
     ],
   });

@@ -16,7 +16,13 @@ import { formatTimestamp } from "./format.js";
 import { readRegion } from "./heat.js";
 import { withParams } from "./urls.js";
 import { conditionsOf } from "./queries.js";
-import { chosenVersions, versionFigures, versionPicker, versionTable, versionsOf } from "./versions.js";
+import {
+  chosenVersions,
+  versionFigures,
+  versionPicker,
+  versionTable,
+  versionsOf,
+} from "./versions.js";
 
 /** Number of spans that can be scanned in about a second. */
 const MAX_SCANNED_SPANS = 1_500_000;
@@ -48,13 +54,30 @@ export async function maxScanWindow(signal, cost = 1) {
 
 /** @param {Interval} times The part of the range that was compared. */
 export function truncationHint({ startMs, endMs }) {
-  return h("p", { class: "service-hint" }, `Comparison limited to ${formatTimestamp(startMs)} – ${formatTimestamp(endMs)}: the full range contains too many spans.`);
+  return h(
+    "p",
+    { class: "service-hint" },
+    `Comparison limited to ${formatTimestamp(startMs)} – ${formatTimestamp(endMs)}: the full range contains too many spans.`,
+  );
 }
 
 /** @param {ComparedCause} cause */
 function causeHint({ name, evidence, example }) {
-  const link = h("a", { href: `/trace/${example.traceId}?span=${example.spanId}`, "data-nav": true }, "Example trace");
-  return h("p", {}, "The selected requests differ most in ", h("strong", {}, untrustedText(name)), ": ", untrustedText(evidence), ". ", link);
+  const link = h(
+    "a",
+    { href: `/trace/${example.traceId}?span=${example.spanId}`, "data-nav": true },
+    "Example trace",
+  );
+  return h(
+    "p",
+    {},
+    "The selected requests differ most in ",
+    h("strong", {}, untrustedText(name)),
+    ": ",
+    untrustedText(evidence),
+    ". ",
+    link,
+  );
 }
 
 /**
@@ -72,7 +95,10 @@ export function comparison(page, { scope, range, history, receives, choose }) {
   const region = readRegion(url.searchParams);
   const choice = choiceOf(url.searchParams, history);
   const conditions = conditionsOf(scope, receives);
-  const tabs = [...(region ? [/** @type {[Choice, string]} */ (["region", "Selection vs. baseline"])] : []), ...CHOICES].map(([key, title]) => {
+  const tabs = [
+    ...(region ? [/** @type {[Choice, string]} */ (["region", "Selection vs. baseline"])] : []),
+    ...CHOICES,
+  ].map(([key, title]) => {
     const href = withParams(url, { compare: key === "region" ? "" : key, version: "", with: "" });
     const onclick = (/** @type {Event} */ event) => {
       const { ctrlKey, metaKey, shiftKey } = /** @type {MouseEvent} */ (event);
@@ -83,14 +109,36 @@ export function comparison(page, { scope, range, history, receives, choose }) {
     return h("a", { href, onclick, "aria-current": key === choice ? "true" : null }, title);
   });
   const load = async () => {
-    const maxWindowMs = await maxScanWindow(page.signal, choice === "versions" ? 1 : COMPARISON_COST);
-    const versions = choice === "versions" ? await versionsOf(url.searchParams, conditions, range, page.signal) : [];
+    const maxWindowMs = await maxScanWindow(
+      page.signal,
+      choice === "versions" ? 1 : COMPARISON_COST,
+    );
+    const versions =
+      choice === "versions"
+        ? await versionsOf(url.searchParams, conditions, range, page.signal)
+        : [];
     const pair = chosenVersions(url.searchParams, versions);
-    const spec = comparisonSpec(choice, { scope: conditions, range, maxWindowMs, history, region, versions: pair });
-    const result = spec && (await getJson(`/api/zs/compare?${new URLSearchParams(spec.params)}`, page.signal));
+    const spec = comparisonSpec(choice, {
+      scope: conditions,
+      range,
+      maxWindowMs,
+      history,
+      region,
+      versions: pair,
+    });
+    const result =
+      spec && (await getJson(`/api/zs/compare?${new URLSearchParams(spec.params)}`, page.signal));
     const figures = pair && spec ? await versionFigures(spec, page.signal) : [];
     const cause = choice === "slow" || choice === "region" ? result?.causes?.[0] : undefined;
-    return { cause, versions, pair, figures, spec, result: /** @type {Comparison | null} */ (result), isTruncated: maxWindowMs < range.endMs - range.startMs };
+    return {
+      cause,
+      versions,
+      pair,
+      figures,
+      spec,
+      result: /** @type {Comparison | null} */ (result),
+      isTruncated: maxWindowMs < range.endMs - range.startMs,
+    };
   };
   return h(
     "div",
@@ -99,7 +147,13 @@ export function comparison(page, { scope, range, history, receives, choose }) {
     asyncSection(page, load(), ({ cause, versions, pair, figures, spec, result, isTruncated }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
       cause && !result?.summary ? causeHint(cause) : "",
-      spec && result ? differences(spec, result, conditions) : h("p", { class: "service-hint" }, "Fewer than two versions in this time range. Versions come from the service.version resource attribute."),
+      spec && result
+        ? differences(spec, result, conditions)
+        : h(
+            "p",
+            { class: "service-hint" },
+            "Fewer than two versions in this time range. Versions come from the service.version resource attribute.",
+          ),
       pair ? versionTable(pair, figures) : "",
       isTruncated && spec ? truncationHint(spec.times) : "",
     ]),

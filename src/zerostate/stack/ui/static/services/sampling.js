@@ -12,7 +12,8 @@ let isSampling = false;
  * @returns {HTMLElement} Hidden unless a pipeline has sampled out spans since the stack started.
  */
 export function samplingNotice(signal) {
-  const text = "This stack samples traces. These figures are computed from stored spans, after sampling; only those marked ~ are extrapolated.";
+  const text =
+    "This stack samples traces. These figures are computed from stored spans, after sampling; only those marked ~ are extrapolated.";
   const element = h("p", { class: "hint", hidden: !isSampling }, text);
   getJson("/api/zs/ledger", signal).then(
     ({ sampledOutSpans }) => {

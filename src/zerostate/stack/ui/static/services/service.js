@@ -43,10 +43,27 @@ export function show(page) {
   const params = page.url.searchParams;
   const range = readView(params);
   /** @type {Scope} */
-  const scope = { service: params.get("name") ?? "", operation: params.get("operation") ?? undefined, kind: params.get("kind") ?? undefined, environment: range.environment };
+  const scope = {
+    service: params.get("name") ?? "",
+    operation: params.get("operation") ?? undefined,
+    kind: params.get("kind") ?? undefined,
+    environment: range.environment,
+  };
   setTitle(scope.operation ? `${readableName(scope.operation)} · ${scope.service}` : scope.service);
   if (!scope.service) {
-    page.view.replaceChildren(notice("error", "No service selected", h("p", {}, "Select one from ", h("a", { href: "/services", "data-nav": true }, "the service list"), ".")));
+    page.view.replaceChildren(
+      notice(
+        "error",
+        "No service selected",
+        h(
+          "p",
+          {},
+          "Select one from ",
+          h("a", { href: "/services", "data-nav": true }, "the service list"),
+          ".",
+        ),
+      ),
+    );
     return;
   }
   const steps = stepsOf(range, CHART_POINTS);
@@ -63,13 +80,20 @@ export function show(page) {
     details.replaceChildren(...analysis);
     return charts;
   };
-  page.view.replaceChildren(head(page, scope, range, filters), asyncSection(page, measured, draw, "service-part"));
+  page.view.replaceChildren(
+    head(page, scope, range, filters),
+    asyncSection(page, measured, draw, "service-part"),
+  );
   if (isOperation) {
     page.view.append(details, relatedOperations(page, scope, range));
     return;
   }
   const [endpoints, others] = operations(page, scope, range, measured);
-  const queries = h("div", { class: "service-part" }, queriesCard(page, range, { service: scope.service }));
+  const queries = h(
+    "div",
+    { class: "service-part" },
+    queriesCard(page, range, { service: scope.service }),
+  );
   page.view.append(endpoints, queries, diagnosis(page, scope, range, found), details, others);
 }
 
@@ -80,15 +104,28 @@ export function show(page) {
  * @param {HTMLElement} filters
  */
 function head(page, { service, operation }, range, filters) {
-  const path = [h("a", { href: withParams(new URL("/services", page.url), viewParams(range)), "data-nav": true }, "Services")];
-  if (operation !== undefined) path.push(h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)));
+  const path = [
+    h(
+      "a",
+      { href: withParams(new URL("/services", page.url), viewParams(range)), "data-nav": true },
+      "Services",
+    ),
+  ];
+  if (operation !== undefined)
+    path.push(
+      h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)),
+    );
   return h(
     "div",
     { class: "view-head" },
     h(
       "div",
       {},
-      h("nav", { class: "service-path", "aria-label": "Breadcrumb" }, ...path.flatMap((link) => [link, " / "])),
+      h(
+        "nav",
+        { class: "service-path", "aria-label": "Breadcrumb" },
+        ...path.flatMap((link) => [link, " / "]),
+      ),
       h("h1", {}, untrustedName(operation ?? service)),
     ),
     filters,
@@ -103,13 +140,20 @@ function head(page, { service, operation }, range, filters) {
  * @param {Promise<Incidents | null>} events
  */
 function drawDetails(page, scope, range, metrics, events) {
-  if (!metrics.calls) return { charts: [notice("empty", "No requests or jobs in this time range", h("p", {}, "Try a wider range."))], analysis: [] };
+  if (!metrics.calls)
+    return {
+      charts: [
+        notice("empty", "No requests or jobs in this time range", h("p", {}, "Try a wider range.")),
+      ],
+      analysis: [],
+    };
   // Without an operation, the server counts incoming requests, or root spans if there are none.
   scope = { ...scope, rootOperations: metrics.rootOperations };
   const receives = scope.operation !== undefined || metrics.receivesCalls;
   const conditions = conditionsOf(scope, receives);
   const why = h("div");
-  const drawWhy = () => why.replaceChildren(comparison(page, { scope, range, history: metrics, receives, choose }));
+  const drawWhy = () =>
+    why.replaceChildren(comparison(page, { scope, range, history: metrics, receives, choose }));
   /** @param {string} url */
   const choose = (url) => {
     history.pushState(null, "", withPrefix(url));
@@ -120,7 +164,8 @@ function drawDetails(page, scope, range, metrics, events) {
     steps: metrics.steps,
     history: metrics,
     selected: readRegion(page.url.searchParams),
-    onSelect: (region) => choose(withParams(new URL(location.href), { ...regionParams(region), compare: "" })),
+    onSelect: (region) =>
+      choose(withParams(new URL(location.href), { ...regionParams(region), compare: "" })),
   });
   drawWhy();
   const charts = [
@@ -131,13 +176,7 @@ function drawDetails(page, scope, range, metrics, events) {
   ];
   const analysis = [
     runtimeMetrics(page, scope.service, range, metrics.steps),
-    h(
-      "section",
-      { class: "card" },
-      h("h2", {}, "Latency distribution"),
-      heat.element,
-      why,
-    ),
+    h("section", { class: "card" }, h("h2", {}, "Latency distribution"), heat.element, why),
   ];
   return { charts, analysis };
 }
@@ -151,19 +190,60 @@ function drawDetails(page, scope, range, metrics, events) {
 function summaryStats(scope, range, metrics, conditions) {
   /** @type {(name: string, value: string, href?: string, className?: string) => HTMLElement} */
   const stat = (name, value, href, className = "") =>
-    h("div", {}, h("dt", {}, name), h("dd", { class: className }, href ? h("a", { class: "service-figure", href, "data-nav": true }, value) : value));
-  const traces = (/** @type {string[]} */ ...more) => tracesUrl(spansWith(...conditions, ...more), range);
+    h(
+      "div",
+      {},
+      h("dt", {}, name),
+      h(
+        "dd",
+        { class: className },
+        href ? h("a", { class: "service-figure", href, "data-nav": true }, value) : value,
+      ),
+    );
+  const traces = (/** @type {string[]} */ ...more) =>
+    tracesUrl(spansWith(...conditions, ...more), range);
   return h(
     "dl",
     { class: "service-figures" },
     stat("Rate", formatRate(metrics), traces()),
-    stat("Errors", formatRatio(metrics.errorRatio), metrics.errors ? traces("status = error") : undefined, failureClass(metrics)),
+    stat(
+      "Errors",
+      formatRatio(metrics.errorRatio),
+      metrics.errors ? traces("status = error") : undefined,
+      failureClass(metrics),
+    ),
     stat("p50", formatMicros(metrics.p50)),
     stat("p95", formatMicros(metrics.p95)),
     stat("p99", formatMicros(metrics.p99)),
-    metrics.slowest ? stat("Max", formatMicros(metrics.slowest.duration), `/trace/${metrics.slowest.traceID}?span=${metrics.slowest.spanID}`) : null,
+    metrics.slowest
+      ? stat(
+          "Max",
+          formatMicros(metrics.slowest.duration),
+          `/trace/${metrics.slowest.traceID}?span=${metrics.slowest.spanID}`,
+        )
+      : null,
     scope.operation === undefined &&
-      h("div", {}, h("dt", {}, "Dependencies"), h("dd", {}, h("a", { class: "service-figure", href: withParams(new URL("/services", location.href), { focus: nodeId("service", scope.service), ...viewParams(range) }), "data-nav": true }, "View map"))),
+      h(
+        "div",
+        {},
+        h("dt", {}, "Dependencies"),
+        h(
+          "dd",
+          {},
+          h(
+            "a",
+            {
+              class: "service-figure",
+              href: withParams(new URL("/services", location.href), {
+                focus: nodeId("service", scope.service),
+                ...viewParams(range),
+              }),
+              "data-nav": true,
+            },
+            "View map",
+          ),
+        ),
+      ),
   );
 }
 
@@ -174,16 +254,33 @@ function summaryStats(scope, range, metrics, conditions) {
  * @param {Promise<Incidents>} found
  */
 function diagnosis(page, { service }, range, found) {
-  const errors = h("a", { href: buildUrl("/errors", { service, ...viewParams(range) }), "data-nav": true }, "Error groups");
+  const errors = h(
+    "a",
+    { href: buildUrl("/errors", { service, ...viewParams(range) }), "data-nav": true },
+    "Error groups",
+  );
   const findings = rankedFindings(page, range, service);
   /** @param {Incidents} result */
   const draw = ({ incidents, holds = [], state, notice: text }) => [
     ...incidentNotice(text),
-    ...(incidents.length ? incidentList(incidents, findings.all, new Set(incidents.map(({ environment }) => environment)).size > 1) : []),
-    ...(state === "current" && !incidents.length ? [h("p", { class: "nothing" }, "No incidents in this time range.")] : []),
+    ...(incidents.length
+      ? incidentList(
+          incidents,
+          findings.all,
+          new Set(incidents.map(({ environment }) => environment)).size > 1,
+        )
+      : []),
+    ...(state === "current" && !incidents.length
+      ? [h("p", { class: "nothing" }, "No incidents in this time range.")]
+      : []),
     ...holdSummary(holds, new Set(holds.map(({ environment }) => environment)).size > 1),
   ];
-  return h("div", { class: "service-diagnosis" }, card("Incidents", null, asyncSection(page, found, draw)), card("Findings", errors, findings.element));
+  return h(
+    "div",
+    { class: "service-diagnosis" },
+    card("Incidents", null, asyncSection(page, found, draw)),
+    card("Findings", errors, findings.element),
+  );
 }
 
 /**
@@ -195,7 +292,10 @@ function diagnosis(page, { service }, range, found) {
  * @param {Promise<History>} measured
  */
 function operations(page, { service, environment }, range, measured) {
-  const loaded = Promise.all([getOperationTrends(service, stepsOf(range, TREND_POINTS), page.signal), measured]);
+  const loaded = Promise.all([
+    getOperationTrends(service, stepsOf(range, TREND_POINTS), page.signal),
+    measured,
+  ]);
   /** @type {(label: string, param: string, rows: OperationRow[], steps: import("./steps.js").Steps) => HTMLElement} */
   const table = (label, param, rows, steps) =>
     card(
@@ -213,26 +313,48 @@ function operations(page, { service, environment }, range, measured) {
             key: "name",
             title: "Operation",
             by: ({ operation }) => operation,
-            cell: ({ operation, kind }) => h("a", { href: serviceUrl({ service, operation, kind }, range), "data-nav": true }, untrustedName(operation)),
+            cell: ({ operation, kind }) =>
+              h(
+                "a",
+                { href: serviceUrl({ service, operation, kind }, range), "data-nav": true },
+                untrustedName(operation),
+              ),
           },
           { key: "kind", title: "Kind", by: ({ kind }) => kind, cell: ({ kind }) => kind },
           ...metricColumns(
             (/** @type {OperationRow} */ row) => row,
-            ({ operation, kind }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, operation, kind, environment }), ...more), range),
+            ({ operation, kind }, ...more) =>
+              tracesUrl(
+                spansWith(...conditionsOf({ service, operation, kind, environment }), ...more),
+                range,
+              ),
           ),
-          { key: "total", title: "Total time", isNumber: true, by: ({ total }) => total, cell: ({ total }) => formatMicros(total) },
+          {
+            key: "total",
+            title: "Total time",
+            isNumber: true,
+            by: ({ total }) => total,
+            cell: ({ total }) => formatMicros(total),
+          },
           .../** @type {import("./table.js").Column<OperationRow>[]} */ (trendColumns(steps)),
         ],
       }),
     );
   /** @type {(label: string, param: string, wantsEndpoints: boolean) => HTMLElement} */
   const section = (label, param, wantsEndpoints) =>
-    asyncSection(page, loaded, ([{ operations: all, steps }, { receivesCalls, rootOperations }]) => {
-      // These are the operations that the charts measure.
-      const isEndpoint = (/** @type {OperationRow} */ { kind, operation }) =>
-        receivesCalls ? kind === "server" || kind === "consumer" : (rootOperations?.includes(operation) ?? true);
-      const rows = all.filter((row) => isEndpoint(row) === wantsEndpoints);
-      return rows.length ? [table(label, param, rows, steps)] : [];
-    }, "service-part");
+    asyncSection(
+      page,
+      loaded,
+      ([{ operations: all, steps }, { receivesCalls, rootOperations }]) => {
+        // These are the operations that the charts measure.
+        const isEndpoint = (/** @type {OperationRow} */ { kind, operation }) =>
+          receivesCalls
+            ? kind === "server" || kind === "consumer"
+            : (rootOperations?.includes(operation) ?? true);
+        const rows = all.filter((row) => isEndpoint(row) === wantsEndpoints);
+        return rows.length ? [table(label, param, rows, steps)] : [];
+      },
+      "service-part",
+    );
   return [section("Endpoints", "sort", true), section("Other operations", "operations", false)];
 }

@@ -52,7 +52,13 @@ function drawServices(page, range, response) {
     return notice(
       "empty",
       "No services in this time range",
-      h("p", {}, "Try a wider range. If no spans have arrived yet, run ", h("code", {}, doctorCommand(location.origin)), " to diagnose the problem."),
+      h(
+        "p",
+        {},
+        "Try a wider range. If no spans have arrived yet, run ",
+        h("code", {}, doctorCommand(location.origin)),
+        " to diagnose the problem.",
+      ),
     );
   }
   const params = page.url.searchParams;
@@ -61,20 +67,38 @@ function drawServices(page, range, response) {
   const graph = focus ? neighbourhood(whole, focus.id) : whole;
   /** @type {(node: GraphNode) => string} */
   const href = (node) =>
-    node.id === focus?.id && node.type === "service" ? serviceUrl({ service: node.name }, range) : withParams(page.url, { focus: node.id, q: "" });
-  const map = serviceMap(graph, { range, widthPx: (page.view.firstElementChild ?? page.view).clientWidth - CARD_INSET_PX, focus: focus?.id ?? "", href });
+    node.id === focus?.id && node.type === "service"
+      ? serviceUrl({ service: node.name }, range)
+      : withParams(page.url, { focus: node.id, q: "" });
+  const map = serviceMap(graph, {
+    range,
+    widthPx: (page.view.firstElementChild ?? page.view).clientWidth - CARD_INSET_PX,
+    focus: focus?.id ?? "",
+    href,
+  });
   const tables = h("div", { class: "service-tables" });
-  const search = h("input", { type: "search", placeholder: "Filter services", "aria-label": "Filter services", autocomplete: "off", value: params.get("q") ?? "" });
+  const search = h("input", {
+    type: "search",
+    placeholder: "Filter services",
+    "aria-label": "Filter services",
+    autocomplete: "off",
+    value: params.get("q") ?? "",
+  });
   const highlight = () => {
     map.highlight(search.value);
     tables.replaceChildren(tablesOf(page, range, response, graph, search.value));
   };
   search.addEventListener("keydown", (event) => {
     const first = [...graph.nodes.values()].find(({ name }) => nameMatches(name, search.value));
-    if (event.key === "Enter" && search.value.trim() && first) page.navigate(withParams(page.url, { focus: first.id, q: "" }));
+    if (event.key === "Enter" && search.value.trim() && first)
+      page.navigate(withParams(page.url, { focus: first.id, q: "" }));
   });
   search.addEventListener("input", () => {
-    history.replaceState(history.state, "", withParams(new URL(location.href), { q: search.value }));
+    history.replaceState(
+      history.state,
+      "",
+      withParams(new URL(location.href), { q: search.value }),
+    );
     highlight();
   });
   highlight();
@@ -84,10 +108,22 @@ function drawServices(page, range, response) {
     h(
       "section",
       { class: "card map-card", "aria-label": "Service map" },
-      h("div", { class: "map-head" }, search, focus ? focusHead(page, range, focus) : h("p", { class: "service-hint" }, "Select a service to focus on its callers and dependencies, or a database to see its top queries.")),
+      h(
+        "div",
+        { class: "map-head" },
+        search,
+        focus
+          ? focusHead(page, range, focus)
+          : h(
+              "p",
+              { class: "service-hint" },
+              "Select a service to focus on its callers and dependencies, or a database to see its top queries.",
+            ),
+      ),
       map.element,
       legend(graph),
-      [...response.services.map(metricsOf), ...response.calls].some(({ estimated }) => estimated) && h("p", { class: "service-hint" }, ESTIMATE_HINT),
+      [...response.services.map(metricsOf), ...response.calls].some(({ estimated }) => estimated) &&
+        h("p", { class: "service-hint" }, ESTIMATE_HINT),
       samplingNotice(page.signal),
     ),
     focus?.type === "database" && queriesCard(page, range, { database: focus.name }),
@@ -106,7 +142,12 @@ function focusHead(page, range, focus) {
     { class: "map-focus" },
     h("strong", {}, untrustedText(focus.name)),
     " with callers and dependencies",
-    focus.type === "service" && h("a", { href: serviceUrl({ service: focus.name }, range), "data-nav": true }, "Service details"),
+    focus.type === "service" &&
+      h(
+        "a",
+        { href: serviceUrl({ service: focus.name }, range), "data-nav": true },
+        "Service details",
+      ),
     h("a", { href: withParams(page.url, { focus: "" }), "data-nav": true }, "Show all services"),
   );
 }
@@ -138,17 +179,33 @@ function legend({ edges }) {
  */
 function tablesOf(page, range, response, graph, filterText) {
   const isCalls = page.url.searchParams.get("table") === "calls";
-  const services = response.services.filter(({ service }) => graph.nodes.has(nodeId("service", service)) && nameMatches(service, filterText));
-  const calls = graph.edges.map(({ call }) => call).filter(({ client, server }) => nameMatches(client, filterText) || nameMatches(server, filterText));
+  const services = response.services.filter(
+    ({ service }) =>
+      graph.nodes.has(nodeId("service", service)) && nameMatches(service, filterText),
+  );
+  const calls = graph.edges
+    .map(({ call }) => call)
+    .filter(
+      ({ client, server }) => nameMatches(client, filterText) || nameMatches(server, filterText),
+    );
   /** @type {(table: string, title: string) => Node} */
   const tab = (table, title) => {
     const href = withParams(page.url, { table, q: filterText, ...rangeParams(range) });
-    return h("a", { href, "data-nav": true, "aria-current": (table === "calls") === isCalls ? "page" : null }, title);
+    return h(
+      "a",
+      { href, "data-nav": true, "aria-current": (table === "calls") === isCalls ? "page" : null },
+      title,
+    );
   };
   return h(
     "div",
     {},
-    h("nav", { class: "tabs", "aria-label": "Tables" }, tab("", plural(services.length, "service")), tab("calls", plural(calls.length, "connection"))),
+    h(
+      "nav",
+      { class: "tabs", "aria-label": "Tables" },
+      tab("", plural(services.length, "service")),
+      tab("calls", plural(calls.length, "connection")),
+    ),
     isCalls ? callsTable(calls, range) : servicesTable(services, range, response.steps),
   );
 }

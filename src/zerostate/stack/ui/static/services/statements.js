@@ -28,7 +28,12 @@ export function show(page) {
   const subject = Object.values(filter).filter(Boolean).join(" in ");
   const filters = rangePicker(page, range);
   page.view.replaceChildren(
-    h("div", { class: "view-head" }, h("h1", {}, "Queries", ...(subject ? [" of ", untrustedText(subject)] : [])), filters),
+    h(
+      "div",
+      { class: "view-head" },
+      h("h1", {}, "Queries", ...(subject ? [" of ", untrustedText(subject)] : [])),
+      filters,
+    ),
     asyncSection(page, getQueries(page, range, filter), (result) => {
       filters.prepend(...environmentPicker(page, result.environments));
       return [h("section", { class: "card" }, ranking(result, result.queries))];
@@ -44,13 +49,31 @@ export function show(page) {
  * @param {Filter} filter
  */
 export function queriesCard(page, range, filter) {
-  const link = h("a", { href: buildUrl("/queries", { ...filter, ...viewParams(range) }), "data-nav": true }, "All queries");
-  return card("Queries", link, asyncSection(page, getQueries(page, range, filter), (result) => [ranking(result, result.queries.slice(0, MAX_IN_CARD))]));
+  const link = h(
+    "a",
+    { href: buildUrl("/queries", { ...filter, ...viewParams(range) }), "data-nav": true },
+    "All queries",
+  );
+  return card(
+    "Queries",
+    link,
+    asyncSection(page, getQueries(page, range, filter), (result) => [
+      ranking(result, result.queries.slice(0, MAX_IN_CARD)),
+    ]),
+  );
 }
 
 /** @type {(page: Page, range: TimeRange, filter: Filter) => Promise<RankedQueries>} */
 const getQueries = (page, { startMs, endMs, environment }, filter) =>
-  getJson(buildUrl("/api/zs/queries", { start: Math.floor(startMs) * 1000, end: Math.ceil(endMs) * 1000, environment, ...filter }), page.signal);
+  getJson(
+    buildUrl("/api/zs/queries", {
+      start: Math.floor(startMs) * 1000,
+      end: Math.ceil(endMs) * 1000,
+      environment,
+      ...filter,
+    }),
+    page.signal,
+  );
 
 /**
  * @param {RankedQueries} result
@@ -58,14 +81,24 @@ const getQueries = (page, { startMs, endMs, environment }, filter) =>
  */
 function ranking({ queryCount, totalNano, estimated, complete }, rows) {
   const notes = [
-    rows.length ? `${number(rows.length)} of ${plural(queryCount, "statement")}, by total time.` : "No database queries in this time range.",
+    rows.length
+      ? `${number(rows.length)} of ${plural(queryCount, "statement")}, by total time.`
+      : "No database queries in this time range.",
     estimated && "The figures are estimated from sampled spans.",
     !complete && "Part of the time range has not been counted yet.",
-    rows.length && rows.every(({ locations }) => !locations.length) && "Their spans record no source lines (code.file.path).",
+    rows.length &&
+      rows.every(({ locations }) => !locations.length) &&
+      "Their spans record no source lines (code.file.path).",
   ];
   const mark = estimated ? "~" : "";
   /** @type {(key: string, title: string, by: (row: RankedQuery) => number, format: (value: number) => string) => import("./table.js").Column<RankedQuery>} */
-  const figure = (key, title, by, format) => ({ key, title, isNumber: true, by, cell: (row) => format(by(row)) });
+  const figure = (key, title, by, format) => ({
+    key,
+    title,
+    isNumber: true,
+    by,
+    cell: (row) => format(by(row)),
+  });
   const table = sortedTable({
     label: "Queries",
     param: "queries",
@@ -74,33 +107,87 @@ function ranking({ queryCount, totalNano, estimated, complete }, rows) {
     rows,
     columns: [
       { key: "statement", title: "Statement", cell: statement },
-      figure("total", "Total time", (row) => row.totalNano, (ns) => `${mark}${duration(ns)}`),
+      figure(
+        "total",
+        "Total time",
+        (row) => row.totalNano,
+        (ns) => `${mark}${duration(ns)}`,
+      ),
       figure("share", "Share", (row) => row.totalNano / (totalNano || 1), formatRatio),
-      figure("calls", "Calls", (row) => row.calls, (calls) => `${mark}${number(calls)}`),
-      figure("repeats", "Per request", (row) => row.callsPerRequest, (calls) => calls.toFixed(1)),
+      figure(
+        "calls",
+        "Calls",
+        (row) => row.calls,
+        (calls) => `${mark}${number(calls)}`,
+      ),
+      figure(
+        "repeats",
+        "Per request",
+        (row) => row.callsPerRequest,
+        (calls) => calls.toFixed(1),
+      ),
       figure("mean", "Mean", (row) => row.totalNano / row.calls, duration),
       figure("errors", "Errors", (row) => row.errors / row.calls, formatRatio),
-      { key: "trend", title: "Time trend", cell: (row) => trend(row.trend, "Time per minute", duration) },
+      {
+        key: "trend",
+        title: "Time trend",
+        cell: (row) => trend(row.trend, "Time per minute", duration),
+      },
     ],
   });
-  return h("div", { class: "statements" }, h("p", { class: "service-hint" }, notes.filter(Boolean).join(" ")), rows.length > 0 && table);
+  return h(
+    "div",
+    { class: "statements" },
+    h("p", { class: "service-hint" }, notes.filter(Boolean).join(" ")),
+    rows.length > 0 && table,
+  );
 }
 
 /** @param {RankedQuery} query */
-function statement({ statement: text, database, endpoints, endpointCount, locations, traceId, spanId }) {
+function statement({
+  statement: text,
+  database,
+  endpoints,
+  endpointCount,
+  locations,
+  traceId,
+  spanId,
+}) {
   /** @param {QueryEndpoint} endpoint */
-  const name = ({ service, operation }) => [untrustedText(service), " ", untrustedName(operation, "", "outside requests")];
+  const name = ({ service, operation }) => [
+    untrustedText(service),
+    " ",
+    untrustedName(operation, "", "outside requests"),
+  ];
   return h(
     "div",
     {},
-    h("a", { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true }, untrustedName(text, "mono")),
+    h(
+      "a",
+      { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true },
+      untrustedName(text, "mono"),
+    ),
     locations.length > 0 && h("p", {}, untrustedText(locations[0].location, "mono")),
     h(
       "details",
       { class: "service-hint" },
-      h("summary", {}, ...name(endpoints[0]), endpointCount > 1 && ` and ${plural(endpointCount - 1, "more endpoint")}`),
-      ...endpoints.map((each) => h("p", {}, ...name(each), `: ${duration(each.totalNano)}, ${each.callsPerRequest.toFixed(1)} per request`)),
-      ...locations.map(({ location, calls }) => h("p", {}, untrustedText(location, "mono"), `: ${plural(calls, "call")}`)),
+      h(
+        "summary",
+        {},
+        ...name(endpoints[0]),
+        endpointCount > 1 && ` and ${plural(endpointCount - 1, "more endpoint")}`,
+      ),
+      ...endpoints.map((each) =>
+        h(
+          "p",
+          {},
+          ...name(each),
+          `: ${duration(each.totalNano)}, ${each.callsPerRequest.toFixed(1)} per request`,
+        ),
+      ),
+      ...locations.map(({ location, calls }) =>
+        h("p", {}, untrustedText(location, "mono"), `: ${plural(calls, "call")}`),
+      ),
       h("p", {}, untrustedText(database), ": ", h("bdi", { class: "mono" }, escapeName(text))),
     ),
   );

@@ -36,7 +36,12 @@ export function stepsOf({ startMs, endMs, environment }, points) {
   const unitMin = stepMin > 60 ? 60 : 1;
   const end = Math.ceil(endMs / MINUTE_MS / unitMin) * unitMin;
   const count = Math.max(1, Math.ceil((end - Math.floor(startMs / MINUTE_MS)) / stepMin - 0.5));
-  return { startMs: (end - count * stepMin) * MINUTE_MS, endMs, stepMin, ...(environment ? { environment } : {}) };
+  return {
+    startMs: (end - count * stepMin) * MINUTE_MS,
+    endMs,
+    stepMin,
+    ...(environment ? { environment } : {}),
+  };
 }
 
 /**
@@ -52,7 +57,9 @@ export function fitSteps(steps, dataStartMs) {
   if (dataStartMs >= endMs || fromMs < startMs + stepMin * MINUTE_MS) return steps;
   const fitted = stepsOf({ ...steps, startMs: fromMs }, (endMs - startMs) / MINUTE_MS / stepMin);
   // Rounding must not cut off the first spans.
-  return fitted.startMs > fromMs ? { ...fitted, startMs: fitted.startMs - fitted.stepMin * MINUTE_MS } : fitted;
+  return fitted.startMs > fromMs
+    ? { ...fitted, startMs: fitted.startMs - fitted.stepMin * MINUTE_MS }
+    : fitted;
 }
 
 /**

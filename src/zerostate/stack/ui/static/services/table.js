@@ -28,7 +28,8 @@ export function sorted(rows, by, isDescending) {
   const keys = new Map(rows.map((row) => [row, by(row)]));
   return [...rows].sort((a, b) => {
     const [left, right] = [keys.get(a) ?? 0, keys.get(b) ?? 0];
-    const order = typeof left === "string" ? left.localeCompare(String(right)) : left - Number(right);
+    const order =
+      typeof left === "string" ? left.localeCompare(String(right)) : left - Number(right);
     return isDescending ? -order : order;
   });
 }
@@ -44,13 +45,25 @@ export function sorted(rows, by, isDescending) {
  * @param {string} [options.noun] Singular noun for a row.
  * @param {number} [options.maxRows] The rows that are shown at first.
  */
-export function sortedTable({ label, param, columns, rows, first, noun = "row", maxRows = MAX_ROWS }) {
+export function sortedTable({
+  label,
+  param,
+  columns,
+  rows,
+  first,
+  noun = "row",
+  maxRows = MAX_ROWS,
+}) {
   const body = h("tbody");
   const rest = h("p", { class: "service-hint" });
   const heads = columns.map((column) => {
     const className = column.isNumber ? "n" : "";
     if (!column.by) return h("th", { scope: "col", class: className }, column.title);
-    const button = h("button", { type: "button", class: "sort", onclick: () => choose(column) }, column.title);
+    const button = h(
+      "button",
+      { type: "button", class: "sort", onclick: () => choose(column) },
+      column.title,
+    );
     return h("th", { scope: "col", class: className }, button);
   });
   let order = new URL(location.href).searchParams.get(param) ?? first;
@@ -58,7 +71,8 @@ export function sortedTable({ label, param, columns, rows, first, noun = "row", 
 
   /** @param {Column<T>} column */
   const choose = ({ key, isNumber }) => {
-    const other = order === key ? `-${key}` : order === `-${key}` ? key : isNumber ? `-${key}` : key;
+    const other =
+      order === key ? `-${key}` : order === `-${key}` ? key : isNumber ? `-${key}` : key;
     order = other;
     const url = new URL(location.href);
     url.searchParams.set(param, order);
@@ -69,7 +83,8 @@ export function sortedTable({ label, param, columns, rows, first, noun = "row", 
     const isDescending = order.startsWith("-");
     const known = columns.find(({ key, by }) => by && key === order.replace(/^-/, ""));
     for (const [index, column] of columns.entries()) {
-      if (column === known) heads[index].setAttribute("aria-sort", isDescending ? "descending" : "ascending");
+      if (column === known)
+        heads[index].setAttribute("aria-sort", isDescending ? "descending" : "ascending");
       else heads[index].removeAttribute("aria-sort");
     }
     const all = known?.by ? sorted(rows, known.by, isDescending) : rows;
@@ -80,16 +95,27 @@ export function sortedTable({ label, param, columns, rows, first, noun = "row", 
           "tr",
           {},
           ...columns.map(({ cell, isNumber, title }, index) =>
-            index ? h("td", { class: isNumber ? "n" : "", "data-label": title }, cell(row)) : h("th", { scope: "row" }, cell(row)),
+            index
+              ? h("td", { class: isNumber ? "n" : "", "data-label": title }, cell(row))
+              : h("th", { scope: "row" }, cell(row)),
           ),
         ),
       ),
     );
     const more = all.length - shown.length;
-    const button = h("button", { type: "button", onclick: () => ((showsAll = true), draw()) }, `Show ${plural(more, `more ${noun}`)}`);
+    const button = h(
+      "button",
+      { type: "button", onclick: () => ((showsAll = true), draw()) },
+      `Show ${plural(more, `more ${noun}`)}`,
+    );
     rest.replaceChildren(...(more ? [button] : []));
   };
   draw();
-  const table = h("table", { class: "data blocks sortable", "aria-label": label }, h("thead", {}, h("tr", {}, ...heads)), body);
+  const table = h(
+    "table",
+    { class: "data blocks sortable", "aria-label": label },
+    h("thead", {}, h("tr", {}, ...heads)),
+    body,
+  );
   return h("div", {}, h("div", { class: "scroll" }, table), rest);
 }

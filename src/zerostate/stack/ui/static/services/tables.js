@@ -49,7 +49,12 @@ export function metricColumns(metrics, traces) {
       title: "Rate",
       isNumber: true,
       by: (row) => metrics(row).callsPerSecond,
-      cell: (row) => h("a", { class: "service-figure", href: traces(row), "data-nav": true }, formatRate(metrics(row))),
+      cell: (row) =>
+        h(
+          "a",
+          { class: "service-figure", href: traces(row), "data-nav": true },
+          formatRate(metrics(row)),
+        ),
     },
     {
       key: "errors",
@@ -58,7 +63,15 @@ export function metricColumns(metrics, traces) {
       by: (row) => metrics(row).errorRatio,
       cell: (row) =>
         metrics(row).errors
-          ? h("a", { class: `service-figure ${failureClass(metrics(row))}`, href: traces(row, "status = error"), "data-nav": true }, formatRatio(metrics(row).errorRatio))
+          ? h(
+              "a",
+              {
+                class: `service-figure ${failureClass(metrics(row))}`,
+                href: traces(row, "status = error"),
+                "data-nav": true,
+              },
+              formatRatio(metrics(row).errorRatio),
+            )
           : "0%",
     },
     percentile("p50"),
@@ -78,8 +91,26 @@ export function trendColumns(steps) {
   /** @type {(row: T) => (Point | null)[]} */
   const points = (row) => fillGaps(steps, row.points ?? []).at;
   return [
-    { key: "rate-trend", title: "Rate trend", cell: (row) => trend(points(row).map((point) => point?.callsPerSecond ?? 0), "Rate", rate) },
-    { key: "p95-trend", title: "p95 trend", cell: (row) => trend(points(row).map((point) => point?.p95 ?? null), "95th percentile", formatMicros) },
+    {
+      key: "rate-trend",
+      title: "Rate trend",
+      cell: (row) =>
+        trend(
+          points(row).map((point) => point?.callsPerSecond ?? 0),
+          "Rate",
+          rate,
+        ),
+    },
+    {
+      key: "p95-trend",
+      title: "p95 trend",
+      cell: (row) =>
+        trend(
+          points(row).map((point) => point?.p95 ?? null),
+          "95th percentile",
+          formatMicros,
+        ),
+    },
   ];
 }
 
@@ -90,7 +121,12 @@ export function trendColumns(steps) {
  */
 export function trend(values, metric, format) {
   const known = values.filter((value) => value !== null);
-  return sparkline(values, known.length ? `${metric} from ${format(Math.min(...known))} to ${format(Math.max(...known))}` : `${metric}: no data`);
+  return sparkline(
+    values,
+    known.length
+      ? `${metric} from ${format(Math.min(...known))} to ${format(Math.max(...known))}`
+      : `${metric}: no data`,
+  );
 }
 
 /**
@@ -110,9 +146,22 @@ export function servicesTable(services, range, steps) {
         key: "name",
         title: "Service",
         by: ({ service }) => service,
-        cell: ({ service }) => h("a", { href: serviceUrl({ service }, range), "data-nav": true }, untrustedText(service)),
+        cell: ({ service }) =>
+          h(
+            "a",
+            { href: serviceUrl({ service }, range), "data-nav": true },
+            untrustedText(service),
+          ),
       },
-      ...metricColumns(metricsOf, ({ service, spans, rootOperations }, ...more) => tracesUrl(spansWith(...conditionsOf({ service, rootOperations, environment: range.environment }, !spans), ...more), range)),
+      ...metricColumns(metricsOf, ({ service, spans, rootOperations }, ...more) =>
+        tracesUrl(
+          spansWith(
+            ...conditionsOf({ service, rootOperations, environment: range.environment }, !spans),
+            ...more,
+          ),
+          range,
+        ),
+      ),
       .../** @type {Column<ServiceRow>[]} */ (trendColumns(steps)),
     ],
   });
@@ -124,7 +173,14 @@ export function servicesTable(services, range, steps) {
  */
 export function callsTable(calls, range) {
   /** @type {(name: string, isService: boolean) => Node} */
-  const end = (name, isService) => (isService ? h("a", { href: serviceUrl({ service: name }, range), "data-nav": true }, untrustedText(name)) : untrustedText(name));
+  const end = (name, isService) =>
+    isService
+      ? h(
+          "a",
+          { href: serviceUrl({ service: name }, range), "data-nav": true },
+          untrustedText(name),
+        )
+      : untrustedText(name);
   return sortedTable({
     label: "Connections",
     param: "callSort",
@@ -132,14 +188,24 @@ export function callsTable(calls, range) {
     noun: "connection",
     rows: calls,
     columns: [
-      { key: "client", title: "From", by: ({ client }) => client, cell: ({ client, connection }) => end(client, ENDS[connection][0] === "service") },
+      {
+        key: "client",
+        title: "From",
+        by: ({ client }) => client,
+        cell: ({ client, connection }) => end(client, ENDS[connection][0] === "service"),
+      },
       {
         key: "server",
         title: "To",
         by: ({ server }) => server,
         cell: ({ server, connection }) => end(server, ENDS[connection][1] === "service"),
       },
-      { key: "connection", title: "Type", by: ({ connection }) => connection, cell: ({ connection }) => CONNECTIONS[connection] },
+      {
+        key: "connection",
+        title: "Type",
+        by: ({ connection }) => connection,
+        cell: ({ connection }) => CONNECTIONS[connection],
+      },
       ...metricColumns(
         (/** @type {Edge} */ call) => ({ ...call, ...durationsOf(call) }),
         (call, ...more) => tracesUrl(callQuery(call, more.length > 0, range.environment), range),

@@ -20,7 +20,9 @@ export function readView(params) {
  * @returns {Record<string, string>} URL parameters for `readView`.
  */
 export function viewParams(range) {
-  return range.environment ? { ...rangeParams(range), environment: range.environment } : rangeParams(range);
+  return range.environment
+    ? { ...rangeParams(range), environment: range.environment }
+    : rangeParams(range);
 }
 
 /**

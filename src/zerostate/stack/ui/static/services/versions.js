@@ -26,10 +26,17 @@ export async function versionsOf(params, conditions, range, signal) {
     start: String(Math.floor(range.startMs / 1000)),
     end: String(Math.ceil(range.endMs / 1000)),
   });
-  const { tagValues } = await getJson(`/tempo/api/v2/search/tag/resource.service.version/values?${query}`, signal);
+  const { tagValues } = await getJson(
+    `/tempo/api/v2/search/tag/resource.service.version/values?${query}`,
+    signal,
+  );
   const known = (tagValues ?? []).map((/** @type {{value: unknown}} */ item) => String(item.value));
-  const requested = ["version", "with"].map((name) => params.get(name)).filter((item) => item !== null);
-  return [...new Set([...known, ...requested])].sort((a, b) => b.localeCompare(a, "en", { numeric: true }));
+  const requested = ["version", "with"]
+    .map((name) => params.get(name))
+    .filter((item) => item !== null);
+  return [...new Set([...known, ...requested])].sort((a, b) =>
+    b.localeCompare(a, "en", { numeric: true }),
+  );
 }
 
 /**
@@ -53,8 +60,18 @@ export function versionPicker(url, versions, pair, choose) {
   const selects = pair.map((chosen, index) =>
     h(
       "select",
-      { "aria-label": index ? "Old version" : "New version", onchange: () => choose(withParams(url, { version: selects[0].value, with: selects[1].value })) },
-      ...versions.map((version) => h("option", { value: version, selected: version === chosen }, truncate(escapeName(version), 40))),
+      {
+        "aria-label": index ? "Old version" : "New version",
+        onchange: () =>
+          choose(withParams(url, { version: selects[0].value, with: selects[1].value })),
+      },
+      ...versions.map((version) =>
+        h(
+          "option",
+          { value: version, selected: version === chosen },
+          truncate(escapeName(version), 40),
+        ),
+      ),
     ),
   );
   return h("p", { class: "why-versions" }, "Version ", selects[0], " vs. ", selects[1]);
@@ -68,7 +85,11 @@ export function versionPicker(url, versions, pair, choose) {
 export async function versionFigures({ params }, signal) {
   /** @type {(sum: string) => Promise<{labels: {value: Record<string, string | number>}[], value: number}[]>} */
   const queryMetric = async (sum) => {
-    const query = new URLSearchParams({ q: `${params.q} | ${sum}`, start: params.start, end: params.end });
+    const query = new URLSearchParams({
+      q: `${params.q} | ${sum}`,
+      start: params.start,
+      end: params.end,
+    });
     return (await getJson(`/tempo/api/metrics/query?${query}`, signal)).series ?? [];
   };
   const [counts, durations] = await Promise.all([
@@ -88,7 +109,8 @@ export async function versionFigures({ params }, signal) {
     if (labels[1].value.stringValue === "error") figures.errors += value;
   }
   for (const { labels, value } of durations) {
-    of(String(labels[0].value.stringValue))[labels[1].value.doubleValue === 0.5 ? "p50" : "p95"] = value * 1e6;
+    of(String(labels[0].value.stringValue))[labels[1].value.doubleValue === 0.5 ? "p50" : "p95"] =
+      value * 1e6;
   }
   return [...byVersion.values()];
 }
@@ -98,15 +120,34 @@ export async function versionFigures({ params }, signal) {
  * @param {VersionFigures[]} figures
  */
 export function versionTable(pair, figures) {
-  const heads = ["Version", "Spans", "Errors", "p50", "p95"].map((title, index) => h("th", { scope: "col", class: index ? "n" : "" }, title));
+  const heads = ["Version", "Spans", "Errors", "p50", "p95"].map((title, index) =>
+    h("th", { scope: "col", class: index ? "n" : "" }, title),
+  );
   const rows = pair.map((version) => {
     const known = figures.find((item) => item.version === version);
-    const cells = known ? [number(known.spans), formatRatio(known.errors / known.spans), formatMicros(known.p50), formatMicros(known.p95)] : ["0", "–", "–", "–"];
-    return h("tr", {}, h("th", { scope: "row" }, untrustedText(version)), ...cells.map((cell) => h("td", { class: "n" }, cell)));
+    const cells = known
+      ? [
+          number(known.spans),
+          formatRatio(known.errors / known.spans),
+          formatMicros(known.p50),
+          formatMicros(known.p95),
+        ]
+      : ["0", "–", "–", "–"];
+    return h(
+      "tr",
+      {},
+      h("th", { scope: "row" }, untrustedText(version)),
+      ...cells.map((cell) => h("td", { class: "n" }, cell)),
+    );
   });
   return h(
     "div",
     { class: "scroll why-figures" },
-    h("table", { class: "data", "aria-label": "Versions" }, h("thead", {}, h("tr", {}, ...heads)), h("tbody", {}, ...rows)),
+    h(
+      "table",
+      { class: "data", "aria-label": "Versions" },
+      h("thead", {}, h("tr", {}, ...heads)),
+      h("tbody", {}, ...rows),
+    ),
   );
 }

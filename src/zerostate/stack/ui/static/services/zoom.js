@@ -38,8 +38,15 @@ export function fitView(content, frame, minScale = 0) {
  */
 export function centreOn({ scale, x, y }, content, frame, place) {
   /** @type {(now: number, at: number, length: number, frameLength: number) => number} */
-  const moved = (now, at, length, frameLength) => (length * scale <= frameLength ? now : Math.min(0, Math.max(frameLength - length * scale, frameLength / 2 - at * scale)));
-  return { scale, x: moved(x, place.x, content.width, frame.width), y: moved(y, place.y, content.height, frame.height) };
+  const moved = (now, at, length, frameLength) =>
+    length * scale <= frameLength
+      ? now
+      : Math.min(0, Math.max(frameLength - length * scale, frameLength / 2 - at * scale));
+  return {
+    scale,
+    x: moved(x, place.x, content.width, frame.width),
+    y: moved(y, place.y, content.height, frame.height),
+  };
 }
 
 /**
@@ -51,7 +58,11 @@ export function centreOn({ scale, x, y }, content, frame, place) {
 export function zoomed(view, factor, about) {
   const scale = Math.min(MAX_SCALE, Math.max(MIN_SCALE, view.scale * factor));
   const change = scale / view.scale;
-  return { scale, x: about.x - (about.x - view.x) * change, y: about.y - (about.y - view.y) * change };
+  return {
+    scale,
+    x: about.x - (about.x - view.x) * change,
+    y: about.y - (about.y - view.y) * change,
+  };
 }
 
 /**
@@ -82,7 +93,10 @@ export function enablePanZoom(frame, drawing) {
   };
   const spread = () => {
     const [a, b] = [...pointers.values()];
-    return { length: Math.hypot(a.x - b.x, a.y - b.y), about: { x: (a.x + b.x) / 2, y: (a.y + b.y) / 2 } };
+    return {
+      length: Math.hypot(a.x - b.x, a.y - b.y),
+      about: { x: (a.x + b.x) / 2, y: (a.y + b.y) / 2 },
+    };
   };
 
   frame.addEventListener("pointerdown", (event) => {
@@ -98,15 +112,22 @@ export function enablePanZoom(frame, drawing) {
     pointers.set(event.pointerId, now);
     movedPx += Math.hypot(now.x - before.x, now.y - before.y);
     // Capture only once dragging starts, so that clicks still reach links.
-    if (movedPx > 4 && !frame.hasPointerCapture(event.pointerId)) frame.setPointerCapture(event.pointerId);
+    if (movedPx > 4 && !frame.hasPointerCapture(event.pointerId))
+      frame.setPointerCapture(event.pointerId);
     if (old) {
       const { length, about } = spread();
-      const moved = { ...view, x: view.x + about.x - old.about.x, y: view.y + about.y - old.about.y };
+      const moved = {
+        ...view,
+        x: view.x + about.x - old.about.x,
+        y: view.y + about.y - old.about.y,
+      };
       set(zoomed(moved, length / Math.max(1, old.length), about));
     } else set({ ...view, x: view.x + now.x - before.x, y: view.y + now.y - before.y });
   });
   for (const name of ["pointerup", "pointercancel"]) {
-    frame.addEventListener(name, (event) => pointers.delete(/** @type {PointerEvent} */ (event).pointerId));
+    frame.addEventListener(name, (event) =>
+      pointers.delete(/** @type {PointerEvent} */ (event).pointerId),
+    );
   }
   frame.addEventListener("dragstart", (event) => event.preventDefault());
   frame.addEventListener(
@@ -127,7 +148,12 @@ export function enablePanZoom(frame, drawing) {
   );
   frame.addEventListener("keydown", (event) => {
     /** @type {Record<string, [number, number]>} */
-    const moves = { ArrowLeft: [STEP_PX, 0], ArrowRight: [-STEP_PX, 0], ArrowUp: [0, STEP_PX], ArrowDown: [0, -STEP_PX] };
+    const moves = {
+      ArrowLeft: [STEP_PX, 0],
+      ArrowRight: [-STEP_PX, 0],
+      ArrowUp: [0, STEP_PX],
+      ArrowDown: [0, -STEP_PX],
+    };
     const move = moves[event.key];
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     if (move) set({ ...view, x: view.x + move[0], y: view.y + move[1] });

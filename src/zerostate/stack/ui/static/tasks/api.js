@@ -62,5 +62,7 @@ export function jobUrl({ traceId, jobId }) {
 
 /** @param {{traceId: string, taskId: string | null, sharesTrace?: boolean}} task */
 export function taskUrl({ traceId, taskId, sharesTrace }) {
-  return sharesTrace && taskId ? `/task/${traceId}?task=${encodeURIComponent(taskId)}` : `/task/${traceId}`;
+  return sharesTrace && taskId
+    ? `/task/${traceId}?task=${encodeURIComponent(taskId)}`
+    : `/task/${traceId}`;
 }

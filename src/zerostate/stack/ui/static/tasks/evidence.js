@@ -8,12 +8,28 @@ import { shortPeer } from "../base/peers.js";
 import { figureLabel, groupDigits } from "./labels.js";
 
 /** Receipt fields that the verdict table omits, in display order. */
-const RECEIPT_FIELDS = ["outcome", "exit_code", "trap", "engine_version", "started_unix_ns", "module_sha256", "input_sha256", "output_sha256", "sha256"];
+const RECEIPT_FIELDS = [
+  "outcome",
+  "exit_code",
+  "trap",
+  "engine_version",
+  "started_unix_ns",
+  "module_sha256",
+  "input_sha256",
+  "output_sha256",
+  "sha256",
+];
 
 /** @param {Task} task */
 export function receiptCard({ receipt }) {
   const title = h("h2", {}, "Receipt ", h("small", {}, "signed by the executor"));
-  if (!receipt) return h("section", { class: "card" }, title, h("p", { class: "hint" }, "The trace contains no receipt with a valid signature."));
+  if (!receipt)
+    return h(
+      "section",
+      { class: "card" },
+      title,
+      h("p", { class: "hint" }, "The trace contains no receipt with a valid signature."),
+    );
   const rows = RECEIPT_FIELDS.filter((name) => receipt[name]).map((name) => {
     const value = receipt[name];
     if (name === "started_unix_ns") return row("Started", h("span", {}, dateTime(BigInt(value))));
@@ -26,7 +42,8 @@ export function receiptCard({ receipt }) {
 /** @param {Task} task */
 export function paymentCard({ payment, settlement, price }) {
   const title = h("h2", {}, "Payment ", h("small", {}, "signed by both peers"));
-  const none = price === "0" ? "This task is free." : "The trace contains no payment with valid signatures.";
+  const none =
+    price === "0" ? "This task is free." : "The trace contains no payment with valid signatures.";
   return h(
     "section",
     { class: "card" },
@@ -36,7 +53,14 @@ export function paymentCard({ payment, settlement, price }) {
           "dl",
           { class: "fields" },
           ...row("Amount", h("strong", {}, groupDigits(payment.amount))),
-          ...row("Channel total", h("span", {}, `${groupDigits(payment.paidInChannel)} of ${groupDigits(payment.deposit)}`)),
+          ...row(
+            "Channel total",
+            h(
+              "span",
+              {},
+              `${groupDigits(payment.paidInChannel)} of ${groupDigits(payment.deposit)}`,
+            ),
+          ),
           ...row("Nonce", h("span", {}, groupDigits(payment.nonce))),
           ...hashRow("Channel", payment.channelId),
         )
@@ -45,12 +69,38 @@ export function paymentCard({ payment, settlement, price }) {
       ? h(
           "dl",
           { class: "fields" },
-          ...row("Settlement", h("span", {}, ...settlement.traceIds.flatMap((id, index) => [index ? ", " : "", h("a", { href: `/trace/${id}`, "data-nav": true }, index ? "Counterparty trace" : "Settlement trace")]))),
+          ...row(
+            "Settlement",
+            h(
+              "span",
+              {},
+              ...settlement.traceIds.flatMap((id, index) => [
+                index ? ", " : "",
+                h(
+                  "a",
+                  { href: `/trace/${id}`, "data-nav": true },
+                  index ? "Counterparty trace" : "Settlement trace",
+                ),
+              ]),
+            ),
+          ),
           ...settlement.blocks.flatMap((block) => row("Block", untrustedText(block))),
           ...settlement.transactions.flatMap((tx) => hashRow("Transaction", tx)),
         )
-      : payment && h("p", { class: "hint" }, "The channel is still open. Its payments are settled on-chain later, in one batch."),
-    settlement && h("p", { class: "hint" }, "Settlement data is self-reported in spans. Run ", h("code", {}, "zerostate trace verify --chain URL"), " to verify it on-chain."),
+      : payment &&
+          h(
+            "p",
+            { class: "hint" },
+            "The channel is still open. Its payments are settled on-chain later, in one batch.",
+          ),
+    settlement &&
+      h(
+        "p",
+        { class: "hint" },
+        "Settlement data is self-reported in spans. Run ",
+        h("code", {}, "zerostate trace verify --chain URL"),
+        " to verify it on-chain.",
+      ),
   );
 }
 
@@ -68,5 +118,14 @@ function row(name, value) {
  */
 function hashRow(name, value) {
   const shown = value.length > 20 ? `${value.slice(0, 10)}${shortPeer(value)}` : value;
-  return row(name, h("span", {}, h("span", { class: "mono", title: value }, untrustedText(shown)), " ", copyButton(value, name)));
+  return row(
+    name,
+    h(
+      "span",
+      {},
+      h("span", { class: "mono", title: value }, untrustedText(shown)),
+      " ",
+      copyButton(value, name),
+    ),
+  );
 }

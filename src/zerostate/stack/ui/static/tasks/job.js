@@ -87,48 +87,114 @@ async function showVerdict(page, { traceId }, place) {
   try {
     const { judgement, text, reasons, taskId } = await getVerdict(traceId, page.signal);
     const { label, mark } = JUDGEMENTS[judgement];
-    const link = taskId && h("a", { href: taskUrl({ traceId, taskId, sharesTrace: true }), "data-nav": true }, "View task");
+    const link =
+      taskId &&
+      h(
+        "a",
+        { href: taskUrl({ traceId, taskId, sharesTrace: true }), "data-nav": true },
+        "View task",
+      );
     const summary = h("p", {}, h("span", { class: `mark ${mark}` }, label), " ", text);
-    place.replaceWith(h("section", { class: `card verdict ${judgement}`, "data-testid": "verdict" }, summary, reasons.length > 0 && h("p", {}, untrustedText(reasons[0]), " ", link)));
+    place.replaceWith(
+      h(
+        "section",
+        { class: `card verdict ${judgement}`, "data-testid": "verdict" },
+        summary,
+        reasons.length > 0 && h("p", {}, untrustedText(reasons[0]), " ", link),
+      ),
+    );
   } catch (error) {
     if (error instanceof ApiError && error.status === 404) return;
-    place.replaceWith(h("p", { class: "hint" }, "The server could not verify this job. Run ", h("code", {}, `zerostate trace verify ${traceId}`)));
+    place.replaceWith(
+      h(
+        "p",
+        { class: "hint" },
+        "The server could not verify this job. Run ",
+        h("code", {}, `zerostate trace verify ${traceId}`),
+      ),
+    );
   }
 }
 
 /** @param {Job} job */
 function sections(job) {
-  const phases = phasesCard(job.programPhases, `Cost outside these phases, including base prices: ${groupDigits(job.costOutsidePhases)}`);
-  return [head(job), failuresCard(job), phases, executorsCard(job), h("div", { class: "cards" }, stragglersCard(job))];
+  const phases = phasesCard(
+    job.programPhases,
+    `Cost outside these phases, including base prices: ${groupDigits(job.costOutsidePhases)}`,
+  );
+  return [
+    head(job),
+    failuresCard(job),
+    phases,
+    executorsCard(job),
+    h("div", { class: "cards" }, stragglersCard(job)),
+  ];
 }
 
 /** @param {Job} job */
 function head(job) {
   const completed = job.completed ?? 0;
-  const counts = Object.entries({ failed: job.failed, running: job.running, queued: job.queued, retried: job.retried }).flatMap(([name, count]) => (count ? [` · ${number(count)} ${name}`] : []));
+  const counts = Object.entries({
+    failed: job.failed,
+    running: job.running,
+    queued: job.queued,
+    retried: job.retried,
+  }).flatMap(([name, count]) => (count ? [` · ${number(count)} ${name}`] : []));
   const budget = job.budget === null ? "" : ` of a budget of ${groupDigits(job.budget)}`;
   return h(
     "div",
     { class: "view-head task-head" },
     h("h1", {}, untrustedText(job.name, "", "Job"), " ", stateMark(job.state)),
     h("a", { class: "button", href: `/trace/${job.traceId}`, "data-nav": true }, "View trace"),
-    h("p", {}, "Requester: ", peerName(job.requester), " · ", h("span", { class: "task-start" }, dateTime(BigInt(job.startTimeUnixNano))), ` · ${job.state === "running" ? "Elapsed" : "Duration"}: ${duration(Number(job.durationNano))}`, job.runs > 1 && ` in ${job.runs} runs`),
+    h(
+      "p",
+      {},
+      "Requester: ",
+      peerName(job.requester),
+      " · ",
+      h("span", { class: "task-start" }, dateTime(BigInt(job.startTimeUnixNano))),
+      ` · ${job.state === "running" ? "Elapsed" : "Duration"}: ${duration(Number(job.durationNano))}`,
+      job.runs > 1 && ` in ${job.runs} runs`,
+    ),
     h(
       "p",
       { class: "job-totals", "data-testid": "totals" },
-      job.inputs !== null && h("progress", { max: job.inputs, value: completed, "aria-label": "Completed inputs" }),
-      h("strong", {}, job.inputs === null ? number(completed) : `${number(completed)} of ${number(job.inputs)}`),
+      job.inputs !== null &&
+        h("progress", { max: job.inputs, value: completed, "aria-label": "Completed inputs" }),
+      h(
+        "strong",
+        {},
+        job.inputs === null ? number(completed) : `${number(completed)} of ${number(job.inputs)}`,
+      ),
       " completed",
       ...counts,
       " · Cost: ",
       h("strong", {}, groupDigits(job.cost ?? "0")),
       budget,
     ),
-    job.waiting.length > 0 && h("p", { "data-testid": "waiting" }, h("span", { class: "mark warn" }, "Waiting"), " ", untrustedText(job.waiting.join("; "))),
+    job.waiting.length > 0 &&
+      h(
+        "p",
+        { "data-testid": "waiting" },
+        h("span", { class: "mark warn" }, "Waiting"),
+        " ",
+        untrustedText(job.waiting.join("; ")),
+      ),
     job.summary && h("p", { "data-testid": "summary" }, job.summary),
-    job.partial && h("p", {}, "The search reached its limit: the earliest tasks are missing from the figures below."),
-    job.checksCost !== "0" && h("p", {}, `Spot checks by other executors cost ${groupDigits(job.checksCost)}, which the figures below do not include.`),
-    job.tasksCost !== job.cost && h("p", {}, `The tasks in this trace account for a cost of ${groupDigits(job.tasksCost)}.`),
+    job.partial &&
+      h(
+        "p",
+        {},
+        "The search reached its limit: the earliest tasks are missing from the figures below.",
+      ),
+    job.checksCost !== "0" &&
+      h(
+        "p",
+        {},
+        `Spot checks by other executors cost ${groupDigits(job.checksCost)}, which the figures below do not include.`,
+      ),
+    job.tasksCost !== job.cost &&
+      h("p", {}, `The tasks in this trace account for a cost of ${groupDigits(job.tasksCost)}.`),
   );
 }
 
@@ -152,21 +218,55 @@ function time(ns) {
 
 /** @param {Job} job */
 function executorsCard(job) {
-  const columns = [["Executor"], ["Completed", "n"], ["Failed", "n"], ["Executor faults", "n"], ["Running", "n"], ["Stragglers", "n"], ["Median run time", "n"], ["Cost", "n"]];
+  const columns = [
+    ["Executor"],
+    ["Completed", "n"],
+    ["Failed", "n"],
+    ["Executor faults", "n"],
+    ["Running", "n"],
+    ["Stragglers", "n"],
+    ["Median run time", "n"],
+    ["Cost", "n"],
+  ];
   const rows = job.executors.flatMap((executor) => {
-    const cells = [number(executor.completed), number(executor.failedInputs), number(executor.failed), number(executor.running), number(executor.stragglers), time(executor.medianNano), groupDigits(executor.cost)];
+    const cells = [
+      number(executor.completed),
+      number(executor.failedInputs),
+      number(executor.failed),
+      number(executor.running),
+      number(executor.stragglers),
+      time(executor.medianNano),
+      groupDigits(executor.cost),
+    ];
     return [
-      h("tr", {}, h("th", { scope: "row" }, peerName(executor)), ...cells.map((text, index) => h("td", { class: "n", "data-label": columns[index + 1][0] }, text))),
-      h("tr", { class: "lanes" }, h("td", { colspan: columns.length }, timeline(job, executor.peerId))),
+      h(
+        "tr",
+        {},
+        h("th", { scope: "row" }, peerName(executor)),
+        ...cells.map((text, index) =>
+          h("td", { class: "n", "data-label": columns[index + 1][0] }, text),
+        ),
+      ),
+      h(
+        "tr",
+        { class: "lanes" },
+        h("td", { colspan: columns.length }, timeline(job, executor.peerId)),
+      ),
     ];
   });
-  const ticks = Array.from({ length: AXIS_TICKS + 1 }, (_, index) => h("span", {}, index ? duration((job.extentNano * index) / AXIS_TICKS) : "0 s"));
-  const legend = ["compiling", "completed", "running", "straggler", "failed"].map((name) => h("span", { class: `job-key ${name}` }, name));
+  const ticks = Array.from({ length: AXIS_TICKS + 1 }, (_, index) =>
+    h("span", {}, index ? duration((job.extentNano * index) / AXIS_TICKS) : "0 s"),
+  );
+  const legend = ["compiling", "completed", "running", "straggler", "failed"].map((name) =>
+    h("span", { class: `job-key ${name}` }, name),
+  );
   return h(
     "section",
     { class: "card", "data-testid": "executors" },
     h("h2", {}, "Executors ", h("small", {}, ...legend)),
-    ...(rows.length ? [dataTable(columns, rows, "job-executors"), h("div", { class: "job-axis hint" }, ...ticks)] : [h("p", { class: "hint" }, "No executor has accepted a task.")]),
+    ...(rows.length
+      ? [dataTable(columns, rows, "job-executors"), h("div", { class: "job-axis hint" }, ...ticks)]
+      : [h("p", { class: "hint" }, "No executor has accepted a task.")]),
   );
 }
 
@@ -177,7 +277,11 @@ function executorsCard(job) {
  * @param {string} peerId
  */
 function timeline(job, peerId) {
-  const executions = job.tasks.flatMap((task) => task.executions.filter(({ executor }) => executor === peerId).map((execution) => ({ ...execution, task, lane: 0 })));
+  const executions = job.tasks.flatMap((task) =>
+    task.executions
+      .filter(({ executor }) => executor === peerId)
+      .map((execution) => ({ ...execution, task, lane: 0 })),
+  );
   executions.sort((a, b) => a.offsetNano - b.offsetNano);
   /** @type {number[]} */
   const laneEnds = [];
@@ -189,37 +293,92 @@ function timeline(job, peerId) {
   const lanePx = Math.min(LANE_PX, MAX_TIMELINE_PX / Math.max(1, laneEnds.length));
   const percent = (/** @type {number} */ ns) => `${(100 * ns) / Math.max(1, job.extentNano)}%`;
   // Exceptions are drawn last, so that their neighbours do not cover them.
-  const isException = (/** @type {(typeof executions)[number]} */ { state, isStraggler }) => Number(isStraggler || state !== "completed");
-  const bars = executions.sort((a, b) => isException(a) - isException(b)).map(({ task, state, isStraggler, offsetNano, durationNano, compileNano, lane }) =>
-    svg(
-      "a",
-      { href: urlOf(job, task), tabindex: -1 },
+  const isException = (/** @type {(typeof executions)[number]} */ { state, isStraggler }) =>
+    Number(isStraggler || state !== "completed");
+  const bars = executions
+    .sort((a, b) => isException(a) - isException(b))
+    .map(({ task, state, isStraggler, offsetNano, durationNano, compileNano, lane }) =>
       svg(
-        "rect",
-        { class: isStraggler && state !== "failed" ? "straggler" : state, x: percent(offsetNano + compileNano), width: percent(durationNano - compileNano), y: lane * lanePx + 1, height: lanePx * 0.8 },
-        svg("title", {}, `${labelOf(task)}: ${duration(durationNano - compileNano)}, ${state}`),
+        "a",
+        { href: urlOf(job, task), tabindex: -1 },
+        svg(
+          "rect",
+          {
+            class: isStraggler && state !== "failed" ? "straggler" : state,
+            x: percent(offsetNano + compileNano),
+            width: percent(durationNano - compileNano),
+            y: lane * lanePx + 1,
+            height: lanePx * 0.8,
+          },
+          svg("title", {}, `${labelOf(task)}: ${duration(durationNano - compileNano)}, ${state}`),
+        ),
+        ...(compileNano
+          ? [
+              svg(
+                "rect",
+                {
+                  class: "compiling",
+                  x: percent(offsetNano),
+                  width: percent(compileNano),
+                  y: lane * lanePx + 1,
+                  height: lanePx * 0.8,
+                },
+                svg("title", {}, `${labelOf(task)}: ${duration(compileNano)}, compiling`),
+              ),
+            ]
+          : []),
       ),
-      ...(compileNano ? [svg("rect", { class: "compiling", x: percent(offsetNano), width: percent(compileNano), y: lane * lanePx + 1, height: lanePx * 0.8 }, svg("title", {}, `${labelOf(task)}: ${duration(compileNano)}, compiling`))] : []),
-    ),
-  );
+    );
   // The task table has the same data in accessible form.
-  return svg("svg", { class: "job-timeline", height: lanePx * laneEnds.length, "aria-hidden": "true" }, ...bars);
+  return svg(
+    "svg",
+    { class: "job-timeline", height: lanePx * laneEnds.length, "aria-hidden": "true" },
+    ...bars,
+  );
 }
 
 /** @param {Job} job */
 function stragglersCard(job) {
-  const tasks = job.tasks.filter((task) => task.isStraggler).sort((a, b) => (b.runNano ?? 0) - (a.runNano ?? 0));
+  const tasks = job.tasks
+    .filter((task) => task.isStraggler)
+    .sort((a, b) => (b.runNano ?? 0) - (a.runNano ?? 0));
   if (!tasks.length) return h("div", { hidden: true });
-  const count = tasks.length > MAX_HIGHLIGHTS ? `${MAX_HIGHLIGHTS} of ${plural(tasks.length, "task")}` : plural(tasks.length, "task");
+  const count =
+    tasks.length > MAX_HIGHLIGHTS
+      ? `${MAX_HIGHLIGHTS} of ${plural(tasks.length, "task")}`
+      : plural(tasks.length, "task");
   const entry = (/** @type {JobTaskRow} */ task) => {
-    const [slowest] = task.executions.filter(({ isStraggler }) => isStraggler).sort((a, b) => b.durationNano - a.durationNano);
+    const [slowest] = task.executions
+      .filter(({ isStraggler }) => isStraggler)
+      .sort((a, b) => b.durationNano - a.durationNano);
     const isOvertaken = task.state === "completed" && slowest.executor !== task.executor;
-    return h("li", {}, h("p", {}, taskLink(job, task), h("span", {}, time(task.runNano), task.state === "running" && " so far"), executorName(job, slowest), isOvertaken && h("span", {}, "completed by ", executorName(job, task))));
+    return h(
+      "li",
+      {},
+      h(
+        "p",
+        {},
+        taskLink(job, task),
+        h("span", {}, time(task.runNano), task.state === "running" && " so far"),
+        executorName(job, slowest),
+        isOvertaken && h("span", {}, "completed by ", executorName(job, task)),
+      ),
+    );
   };
   return h(
     "section",
     { class: "card", "data-testid": "stragglers" },
-    h("h2", {}, "Stragglers ", h("small", {}, count, ` above ${time(job.stragglerNano)}; the median run time is ${time(job.medianNano)}`)),
+    h(
+      "h2",
+      {},
+      "Stragglers ",
+      h(
+        "small",
+        {},
+        count,
+        ` above ${time(job.stragglerNano)}; the median run time is ${time(job.medianNano)}`,
+      ),
+    ),
     h("ul", { class: "entries" }, ...tasks.slice(0, MAX_HIGHLIGHTS).map(entry)),
   );
 }
@@ -233,16 +392,36 @@ function failuresCard(job) {
     return h(
       "li",
       {},
-      h("p", {}, h("strong", {}, plural(tasks.length, "task")), untrustedText(truncate(failure.message || failure.type, MAX_ERROR_CHARS), "task-error", "")),
-      h("p", {}, ...tasks.slice(0, MAX_HIGHLIGHTS).map((task) => taskLink(job, task)), tasks.length > MAX_HIGHLIGHTS && `and ${number(tasks.length - MAX_HIGHLIGHTS)} more`),
+      h(
+        "p",
+        {},
+        h("strong", {}, plural(tasks.length, "task")),
+        untrustedText(truncate(failure.message || failure.type, MAX_ERROR_CHARS), "task-error", ""),
+      ),
+      h(
+        "p",
+        {},
+        ...tasks.slice(0, MAX_HIGHLIGHTS).map((task) => taskLink(job, task)),
+        tasks.length > MAX_HIGHLIGHTS && `and ${number(tasks.length - MAX_HIGHLIGHTS)} more`,
+      ),
       stderrFigure(failure),
     );
   });
-  const shown = job.failures.length > MAX_HIGHLIGHTS ? `; the ${MAX_HIGHLIGHTS} most frequent are shown` : "";
+  const shown =
+    job.failures.length > MAX_HIGHLIGHTS ? `; the ${MAX_HIGHLIGHTS} most frequent are shown` : "";
   return h(
     "section",
     { class: "card task-failure", "data-testid": "failures" },
-    h("h2", {}, "Failures ", h("small", {}, `${plural(failed.length, "task")}, ${plural(job.failures.length, "cause")}${shown}`)),
+    h(
+      "h2",
+      {},
+      "Failures ",
+      h(
+        "small",
+        {},
+        `${plural(failed.length, "task")}, ${plural(job.failures.length, "cause")}${shown}`,
+      ),
+    ),
     h("ul", { class: "entries" }, ...entries),
   );
 }
@@ -276,31 +455,69 @@ function taskList(page, job) {
    * @param {string} label
    * @param {string[][]} options
    */
-  const select = (name, label, options) => h("select", { name, "aria-label": label }, ...options.map(([value, text]) => h("option", { value, selected: value === params.get(name) }, text)));
-  const state = select("state", "State", [["", "Any state"], ["straggler", "Straggler"], ...Object.entries(JOB_STATES).map(([key, { label }]) => [key, label])]);
+  const select = (name, label, options) =>
+    h(
+      "select",
+      { name, "aria-label": label },
+      ...options.map(([value, text]) =>
+        h("option", { value, selected: value === params.get(name) }, text),
+      ),
+    );
+  const state = select("state", "State", [
+    ["", "Any state"],
+    ["straggler", "Straggler"],
+    ...Object.entries(JOB_STATES).map(([key, { label }]) => [key, label]),
+  ]);
   const executor = select("executor", "Executor", [["", "Any executor"]]);
-  const order = select("order", "Order", Object.entries(ORDERS).map(([key, [label]]) => [key, label]));
-  const text = h("input", { type: "search", name: "q", placeholder: "Input or task ID", "aria-label": "Filter by input or task ID", value: params.get("q") ?? "" });
+  const order = select(
+    "order",
+    "Order",
+    Object.entries(ORDERS).map(([key, [label]]) => [key, label]),
+  );
+  const text = h("input", {
+    type: "search",
+    name: "q",
+    placeholder: "Input or task ID",
+    "aria-label": "Filter by input or task ID",
+    value: params.get("q") ?? "",
+  });
   const count = h("p", { class: "task-count", role: "status" });
   const more = h("button", { type: "button" }, "Show more");
   const body = h("div", { class: "scroll" }, h("table"));
-  const columns = [["Input"], ["State"], ["Executor"], ["Wait", "n"], ["Run time", "n"], ["Price", "n"]];
+  const columns = [
+    ["Input"],
+    ["State"],
+    ["Executor"],
+    ["Wait", "n"],
+    ["Run time", "n"],
+    ["Price", "n"],
+  ];
   let limit = PAGE_SIZE;
 
   const draw = (isForced = true) => {
     const query = text.value.trim().toLowerCase();
     const tasks = job.tasks.filter(
       (task) =>
-        (!state.value || (state.value === "straggler" ? task.isStraggler : task.state === state.value)) &&
-        (!executor.value || task.executor === executor.value || task.executions.some((execution) => execution.executor === executor.value)) &&
+        (!state.value ||
+          (state.value === "straggler" ? task.isStraggler : task.state === state.value)) &&
+        (!executor.value ||
+          task.executor === executor.value ||
+          task.executions.some((execution) => execution.executor === executor.value)) &&
         `${task.label} ${task.taskId}`.toLowerCase().includes(query),
     );
     const key = ORDERS[order.value][1];
     if (key) tasks.sort((a, b) => key(b) - key(a));
-    const table = dataTable(columns, tasks.slice(0, limit).map((task) => taskRow(job, task)), "job-tasks");
+    const table = dataTable(
+      columns,
+      tasks.slice(0, limit).map((task) => taskRow(job, task)),
+      "job-tasks",
+    );
     if (isForced) body.replaceChildren(table);
     else refreshElement(body.firstElementChild, table);
-    count.textContent = tasks.length === job.tasks.length ? plural(tasks.length, "task") : `${number(tasks.length)} of ${plural(job.tasks.length, "task")}`;
+    count.textContent =
+      tasks.length === job.tasks.length
+        ? plural(tasks.length, "task")
+        : `${number(tasks.length)} of ${plural(job.tasks.length, "task")}`;
     more.hidden = tasks.length <= limit;
   };
   /** @param {Job} latest */
@@ -308,11 +525,26 @@ function taskList(page, job) {
     job = latest;
     const listed = new Set([...executor.options].map((option) => option.value));
     for (const { peerId, service } of job.executors) {
-      if (!listed.has(peerId)) executor.append(h("option", { value: peerId, selected: !executor.value && peerId === params.get("executor") }, `${truncate(service ?? "", 30)} ${shortPeer(peerId)}`));
+      if (!listed.has(peerId))
+        executor.append(
+          h(
+            "option",
+            { value: peerId, selected: !executor.value && peerId === params.get("executor") },
+            `${truncate(service ?? "", 30)} ${shortPeer(peerId)}`,
+          ),
+        );
     }
     draw(job.state !== "running");
   };
-  const controls = h("form", { class: "task-filter", role: "search", "aria-label": "Filter tasks" }, state, executor, order, text, count);
+  const controls = h(
+    "form",
+    { class: "task-filter", role: "search", "aria-label": "Filter tasks" },
+    state,
+    executor,
+    order,
+    text,
+    count,
+  );
   controls.addEventListener("submit", (event) => event.preventDefault());
   controls.addEventListener("input", () => {
     const url = new URL(page.url);
@@ -329,7 +561,17 @@ function taskList(page, job) {
     draw();
   });
   update(job);
-  return { element: h("section", { class: "card", "data-testid": "tasks" }, h("h2", {}, "Tasks"), controls, body, more), update };
+  return {
+    element: h(
+      "section",
+      { class: "card", "data-testid": "tasks" },
+      h("h2", {}, "Tasks"),
+      controls,
+      body,
+      more,
+    ),
+    update,
+  };
 }
 
 /**
@@ -340,11 +582,26 @@ function taskRow(job, task) {
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, taskLink(job, task), task.attempt > 1 && h("small", {}, ` attempt ${task.attempt}`)),
-    h("td", { "data-label": "State" }, stateMark(task.state), task.error && h("small", {}, " ", untrustedText(task.error.type)), task.isStraggler && h("small", {}, " straggler")),
+    h(
+      "th",
+      { scope: "row" },
+      taskLink(job, task),
+      task.attempt > 1 && h("small", {}, ` attempt ${task.attempt}`),
+    ),
+    h(
+      "td",
+      { "data-label": "State" },
+      stateMark(task.state),
+      task.error && h("small", {}, " ", untrustedText(task.error.type)),
+      task.isStraggler && h("small", {}, " straggler"),
+    ),
     h("td", { "data-label": "Executor" }, executorName(job, task)),
     h("td", { class: "n", "data-label": "Wait" }, time(task.waitNano)),
     h("td", { class: "n", "data-label": "Run time" }, time(task.runNano)),
-    h("td", { class: "n", "data-label": "Price" }, task.price === null ? "–" : groupDigits(task.price)),
+    h(
+      "td",
+      { class: "n", "data-label": "Price" },
+      task.price === null ? "–" : groupDigits(task.price),
+    ),
   );
 }

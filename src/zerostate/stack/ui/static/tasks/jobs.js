@@ -34,8 +34,15 @@ export function stateMark(state) {
  * @param {string} className
  */
 export function dataTable(columns, rows, className) {
-  const headers = columns.map(([name, cellClass]) => h("th", { scope: "col", class: cellClass ?? "" }, name));
-  return h("table", { class: `data blocks ${className}` }, h("thead", {}, h("tr", {}, ...headers)), h("tbody", {}, ...rows));
+  const headers = columns.map(([name, cellClass]) =>
+    h("th", { scope: "col", class: cellClass ?? "" }, name),
+  );
+  return h(
+    "table",
+    { class: `data blocks ${className}` },
+    h("thead", {}, h("tr", {}, ...headers)),
+    h("tbody", {}, ...rows),
+  );
 }
 
 /**
@@ -46,16 +53,30 @@ export function dataTable(columns, rows, className) {
  * @param {() => Promise<{jobs: JobSummary[]}>} reload
  */
 export function jobsCard(page, { jobs, partial }, reload) {
-  const columns = [["Job"], ["State"], ["Completed", "n"], ["Duration", "n"], ["Cost", "n"], ["Requester"], ["Started"]];
+  const columns = [
+    ["Job"],
+    ["State"],
+    ["Completed", "n"],
+    ["Duration", "n"],
+    ["Cost", "n"],
+    ["Requester"],
+    ["Started"],
+  ];
   const table = (/** @type {JobSummary[]} */ rows) => dataTable(columns, rows.map(jobRow), "jobs");
-  const isRunning = (/** @type {JobSummary[]} */ rows) => rows.some((job) => job.state === "running");
+  const isRunning = (/** @type {JobSummary[]} */ rows) =>
+    rows.some((job) => job.state === "running");
   const refresh = async () => {
     const latest = (await reload()).jobs;
     const isCurrent = card.querySelector("table")?.textContent === table(latest).textContent;
     refreshElement(card.querySelector("table"), table(latest));
     return isRunning(latest) || !isCurrent;
   };
-  const card = h("section", { class: "card scroll job-list", tabindex: 0, "aria-label": "Jobs" }, table(jobs), partial && h("p", { class: "hint" }, "Older jobs are not shown; narrow the time range."));
+  const card = h(
+    "section",
+    { class: "card scroll job-list", tabindex: 0, "aria-label": "Jobs" },
+    table(jobs),
+    partial && h("p", { class: "hint" }, "Older jobs are not shown; narrow the time range."),
+  );
   if (isRunning(jobs)) card.append(keepFresh(page, refresh));
   return card;
 }
@@ -67,9 +88,19 @@ function jobRow(job) {
   return h(
     "tr",
     {},
-    h("th", { scope: "row" }, h("a", { href: jobUrl(job), "data-nav": true }, untrustedText(job.name, "", "job")), " ", h("small", { class: "mono" }, shortId(job.traceId))),
+    h(
+      "th",
+      { scope: "row" },
+      h("a", { href: jobUrl(job), "data-nav": true }, untrustedText(job.name, "", "job")),
+      " ",
+      h("small", { class: "mono" }, shortId(job.traceId)),
+    ),
     h("td", { "data-label": "State" }, stateMark(job.state)),
-    h("td", { class: "n", "data-label": "Completed" }, job.inputs === null ? completed : `${completed} of ${number(job.inputs)}`),
+    h(
+      "td",
+      { class: "n", "data-label": "Completed" },
+      job.inputs === null ? completed : `${completed} of ${number(job.inputs)}`,
+    ),
     h("td", { class: "n", "data-label": "Duration" }, duration(Number(job.durationNano))),
     h("td", { class: "n", "data-label": "Cost" }, job.cost === null ? "–" : groupDigits(job.cost)),
     h("td", { "data-label": "Requester" }, peerName(job.requester)),

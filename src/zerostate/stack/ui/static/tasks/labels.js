@@ -19,7 +19,11 @@ export const JUDGEMENTS = {
 /** @type {Record<State, {label: string, mark: string, title: string}>} */
 export const STATES = {
   running: { label: "Running", mark: "warn", title: "The task is in progress" },
-  unfinished: { label: "Unfinished", mark: "warn", title: "The requester stopped reporting this task" },
+  unfinished: {
+    label: "Unfinished",
+    mark: "warn",
+    title: "The requester stopped reporting this task",
+  },
   failed: { label: "Failed", mark: "error", title: "The task ended with an error" },
   cancelled: { label: "Cancelled", mark: "quiet", title: "Cancelled by the requester" },
   done: { label: "Completed", mark: "good", title: "Succeeded; no verified payment" },

@@ -18,7 +18,12 @@ const MAX_LIST_CHARS = 60;
  * @param {number} maxChars Longer lines are shown by their end, which is the newest part.
  */
 function lastLines({ stderr }, count, maxChars) {
-  const lines = stderr?.trim() ? stderr.trimEnd().split(/\r\n|[\r\n]/).slice(-count) : [];
+  const lines = stderr?.trim()
+    ? stderr
+        .trimEnd()
+        .split(/\r\n|[\r\n]/)
+        .slice(-count)
+    : [];
   return lines.map((line) => (line.length > maxChars ? `…${line.slice(-maxChars)}` : line));
 }
 
@@ -33,7 +38,8 @@ export function progressSummary(progress) {
     "small",
     { class: "task-phase" },
     ` ${progress.isStopped ? "stopped while " : ""}${progress.phase}`,
-    progress.reason && h("span", {}, ": ", untrustedText(truncate(progress.reason, MAX_LIST_CHARS))),
+    progress.reason &&
+      h("span", {}, ": ", untrustedText(truncate(progress.reason, MAX_LIST_CHARS))),
     line && h("code", {}, untrustedText(line)),
   );
 }
@@ -41,11 +47,26 @@ export function progressSummary(progress) {
 /** @param {TaskSummary} task */
 export function progressCard({ progress, executor, traceId }) {
   if (!progress) return h("div", { hidden: true });
-  const phase = h("a", { href: `/trace/${traceId}?span=${progress.spanId}`, "data-nav": true }, progress.phase);
+  const phase = h(
+    "a",
+    { href: `/trace/${traceId}?span=${progress.spanId}`, "data-nav": true },
+    progress.phase,
+  );
   return h(
     "section",
     { class: "card task-progress", "data-testid": "progress" },
-    h("h2", {}, progress.isStopped ? "Stopped while " : "Current phase: ", phase, " ", h("small", {}, `${progress.isStopped ? "last reported after" : "for"} ${duration(Number(progress.elapsedNano))}`)),
+    h(
+      "h2",
+      {},
+      progress.isStopped ? "Stopped while " : "Current phase: ",
+      phase,
+      " ",
+      h(
+        "small",
+        {},
+        `${progress.isStopped ? "last reported after" : "for"} ${duration(Number(progress.elapsedNano))}`,
+      ),
+    ),
     progress.reason && h("p", {}, "Waiting: ", untrustedText(progress.reason)),
     !progress.reason && executor && h("p", {}, "Executor: ", peerName(executor)),
     stderrFigure(progress, MAX_LINES),
@@ -58,7 +79,19 @@ export function progressCard({ progress, executor, traceId }) {
  */
 export function stderrFigure(source, count = Infinity) {
   const lines = lastLines(source, count, MAX_LINE_CHARS);
-  return lines.length > 0 && h("figure", { class: "task-stderr" }, h("figcaption", { class: "hint" }, "Standard error (tail)"), h("pre", {}, ...lines.flatMap((line) => [untrustedText(line.replaceAll("\t", "    "), "", ""), "\n"])));
+  return (
+    lines.length > 0 &&
+    h(
+      "figure",
+      { class: "task-stderr" },
+      h("figcaption", { class: "hint" }, "Standard error (tail)"),
+      h(
+        "pre",
+        {},
+        ...lines.flatMap((line) => [untrustedText(line.replaceAll("\t", "    "), "", ""), "\n"]),
+      ),
+    )
+  );
 }
 
 /**
@@ -69,7 +102,9 @@ export function stderrFigure(source, count = Infinity) {
  */
 export function keepFresh(page, refresh) {
   const status = h("p", { class: "hint", "aria-live": "polite" });
-  void poll(page.signal, refresh, (error) => status.replaceChildren(error ? `Refresh failed: ${error.message}` : ""));
+  void poll(page.signal, refresh, (error) =>
+    status.replaceChildren(error ? `Refresh failed: ${error.message}` : ""),
+  );
   return status;
 }
 
@@ -89,5 +124,9 @@ export function showOnArrival(page, load, show) {
   };
   // Failures are expected until then, and the page already shows the first one.
   void poll(page.signal, refresh, () => {});
-  return h("p", {}, "Its spans have not arrived yet or have expired. This page refreshes when they arrive.");
+  return h(
+    "p",
+    {},
+    "Its spans have not arrived yet or have expired. This page refreshes when they arrive.",
+  );
 }

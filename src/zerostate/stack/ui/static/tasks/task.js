@@ -13,7 +13,14 @@ import { routePath } from "../base/prefix.js";
 import { getTask, jobUrl } from "./api.js";
 import { guildCard, messagesCard, phasesCard, stagesCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
-import { JUDGEMENTS, STATES, figureLabel, figureValue, groupDigits, splitFigures } from "./labels.js";
+import {
+  JUDGEMENTS,
+  STATES,
+  figureLabel,
+  figureValue,
+  groupDigits,
+  splitFigures,
+} from "./labels.js";
 import { keepFresh, progressCard, showOnArrival, stderrFigure } from "./progress.js";
 
 /** Longer values are truncated; the tooltip has the full value. */
@@ -36,7 +43,17 @@ export async function show(page) {
         "Task not found",
         h("p", {}, `Server response: ${error.message}.`),
         showOnArrival(page, load, show),
-        h("p", {}, h("a", { href: "/tasks", "data-nav": true }, "All tasks"), " · ", h("a", { href: `/trace/${encodeURIComponent(traceId)}`, "data-nav": true }, "Open as trace")),
+        h(
+          "p",
+          {},
+          h("a", { href: "/tasks", "data-nav": true }, "All tasks"),
+          " · ",
+          h(
+            "a",
+            { href: `/trace/${encodeURIComponent(traceId)}`, "data-nav": true },
+            "Open as trace",
+          ),
+        ),
       ),
     );
     return;
@@ -57,7 +74,11 @@ export async function show(page) {
         isCurrent &&= shown[index].textContent === next.textContent;
       }
       // The executor's last spans may arrive after the requester's.
-      return !isCurrent || latest.state === "running" || latest.stages.some(({ state }) => state === "running" || state === "ended");
+      return (
+        !isCurrent ||
+        latest.state === "running" ||
+        latest.stages.some(({ state }) => state === "running" || state === "ended")
+      );
     }),
   );
 }
@@ -65,7 +86,10 @@ export async function show(page) {
 /** @param {Task} task */
 function sections(task) {
   // Until there is a receipt, there is nothing to verify.
-  const verdict = task.state === "running" && task.verdict === "no evidence" ? h("div", { hidden: true }) : verdictCard(task);
+  const verdict =
+    task.state === "running" && task.verdict === "no evidence"
+      ? h("div", { hidden: true })
+      : verdictCard(task);
   const stages = h("div", { class: "cards" }, stagesCard(task), guildCard(task));
   return [
     head(task),
@@ -82,13 +106,43 @@ function sections(task) {
 /** @param {Task} task */
 function head(task) {
   const state = STATES[task.state];
-  const took = task.durationNano === null ? task.elapsedNano && ` · Elapsed: ${duration(Number(task.elapsedNano))}` : ` · Duration: ${duration(Number(task.durationNano))}`;
+  const took =
+    task.durationNano === null
+      ? task.elapsedNano && ` · Elapsed: ${duration(Number(task.elapsedNano))}`
+      : ` · Duration: ${duration(Number(task.durationNano))}`;
   return h(
     "div",
     { class: "view-head task-head" },
-    h("h1", {}, untrustedText(task.program ?? "", "", "Task"), " ", h("span", { class: `mark ${state.mark}`, title: state.title }, state.label)),
+    h(
+      "h1",
+      {},
+      untrustedText(task.program ?? "", "", "Task"),
+      " ",
+      h("span", { class: `mark ${state.mark}`, title: state.title }, state.label),
+    ),
     h("a", { class: "button", href: `/trace/${task.traceId}`, "data-nav": true }, "View trace"),
-    h("p", {}, task.jobId && new URLSearchParams(location.search).has("task") && h("span", {}, task.label && untrustedText(task.label), task.label ? " in " : "Part of ", h("a", { href: jobUrl(task), "data-nav": true }, "this job"), " · "), "Requester: ", peerName(task.requester), " · Executor: ", peerName(task.executor), " · ", h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))), took, task.price && ` · Price: ${groupDigits(task.price)}`),
+    h(
+      "p",
+      {},
+      task.jobId &&
+        new URLSearchParams(location.search).has("task") &&
+        h(
+          "span",
+          {},
+          task.label && untrustedText(task.label),
+          task.label ? " in " : "Part of ",
+          h("a", { href: jobUrl(task), "data-nav": true }, "this job"),
+          " · ",
+        ),
+      "Requester: ",
+      peerName(task.requester),
+      " · Executor: ",
+      peerName(task.executor),
+      " · ",
+      h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))),
+      took,
+      task.price && ` · Price: ${groupDigits(task.price)}`,
+    ),
   );
 }
 
@@ -99,7 +153,13 @@ function failureCard({ error }) {
     "section",
     { class: "card task-failure", "data-testid": "failure" },
     h("h2", {}, "Failure"),
-    h("p", { class: "task-error" }, h("strong", {}, untrustedText(error.type, "", "error")), " ", untrustedText(error.message, "", "")),
+    h(
+      "p",
+      { class: "task-error" },
+      h("strong", {}, untrustedText(error.type, "", "error")),
+      " ",
+      untrustedText(error.message, "", ""),
+    ),
     stderrFigure(error),
   );
 }
@@ -121,11 +181,28 @@ function verdictCard(task) {
   return h(
     "section",
     { class: `card verdict ${task.judgement}`, "data-testid": "verdict" },
-    h("h2", {}, h("span", { class: `mark ${mark}` }, label), " ", VERDICT_DESCRIPTIONS[task.verdict] ?? task.verdict),
+    h(
+      "h2",
+      {},
+      h("span", { class: `mark ${mark}` }, label),
+      " ",
+      VERDICT_DESCRIPTIONS[task.verdict] ?? task.verdict,
+    ),
     task.receipt && h("p", { class: "rerun" }, task.rerunText),
-    task.reasons.length > 0 && h("ul", { class: "reasons" }, ...task.reasons.map((reason) => h("li", {}, untrustedText(reason)))),
+    task.reasons.length > 0 &&
+      h(
+        "ul",
+        { class: "reasons" },
+        ...task.reasons.map((reason) => h("li", {}, untrustedText(reason))),
+      ),
     figuresTable(main, task, "Resource usage and cost"),
-    others.length > 0 && h("details", {}, h("summary", {}, `${others.length} more fields compared`), figuresTable(others, task, "Other fields")),
+    others.length > 0 &&
+      h(
+        "details",
+        {},
+        h("summary", {}, `${others.length} more fields compared`),
+        figuresTable(others, task, "Other fields"),
+      ),
     h(
       "p",
       { class: "hint" },
@@ -161,7 +238,10 @@ function figuresTable(figures, task, caption) {
  */
 function figureRow(figure, task) {
   const { label, mark } = JUDGEMENTS[figure.judgement];
-  const sources = [figure.claimed, ...[figure.signed, figure.paid].map((value) => (value === null ? [] : [value]))];
+  const sources = [
+    figure.claimed,
+    ...[figure.signed, figure.paid].map((value) => (value === null ? [] : [value])),
+  ];
   const columns = ["Spans", "Receipt", "Payment"];
   // Values from a forged receipt or payment are shown, but flagged.
   const isProven = [true, task.receipt !== null, task.payment !== null];
@@ -171,9 +251,19 @@ function figureRow(figure, task) {
     h("th", { scope: "row" }, figureLabel(figure.name)),
     ...sources.map((values, index) => {
       const isForged = values.length > 0 && !isProven[index];
-      return h("td", { "data-label": columns[index], class: isForged ? "unproven" : "" }, ...cells(figure.name, values), isForged && h("small", {}, " invalid signature"));
+      return h(
+        "td",
+        { "data-label": columns[index], class: isForged ? "unproven" : "" },
+        ...cells(figure.name, values),
+        isForged && h("small", {}, " invalid signature"),
+      );
     }),
-    h("td", { class: "why" }, h("span", { class: `mark ${mark}` }, label), figure.why && h("small", {}, " ", untrustedText(figure.why))),
+    h(
+      "td",
+      { class: "why" },
+      h("span", { class: `mark ${mark}` }, label),
+      figure.why && h("small", {}, " ", untrustedText(figure.why)),
+    ),
   );
 }
 
@@ -184,7 +274,11 @@ function figureRow(figure, task) {
 function cells(name, values) {
   if (!values.length) return [h("span", { class: "nothing" }, "–")];
   return values.flatMap((value, index) => {
-    const shown = h("span", { title: value }, untrustedText(truncate(figureValue(name, value), MAX_VALUE_CHARS)));
+    const shown = h(
+      "span",
+      { title: value },
+      untrustedText(truncate(figureValue(name, value), MAX_VALUE_CHARS)),
+    );
     return index ? [", ", shown] : [shown];
   });
 }

@@ -34,14 +34,16 @@ export const getOutline = (traceId, signal) => getJson(traceApiUrl(traceId, "out
  * @param {AbortSignal} signal
  * @returns {Promise<PathColumns>}
  */
-export const getPath = (traceId, signal) => getJson(traceApiUrl(traceId, "critical-path?form=columns"), signal);
+export const getPath = (traceId, signal) =>
+  getJson(traceApiUrl(traceId, "critical-path?form=columns"), signal);
 
 /**
  * @param {string} traceId
  * @param {AbortSignal} signal
  * @returns {Promise<ErrorOrigin | null>}
  */
-export const getErrorOrigin = async (traceId, signal) => (await getJson(traceApiUrl(traceId, "error-origin"), signal)).origin;
+export const getErrorOrigin = async (traceId, signal) =>
+  (await getJson(traceApiUrl(traceId, "error-origin"), signal)).origin;
 
 /**
  * @param {string} traceId
@@ -71,7 +73,8 @@ export async function getValues(traceId, attribute, signal) {
  * @param {AbortSignal} signal
  * @returns {Promise<Conversation>}
  */
-export const getConversation = (traceId, signal, spanId = "") => getJson(traceApiUrl(traceId, `conversation${spanId && `?spanId=${spanId}`}`), signal);
+export const getConversation = (traceId, signal, spanId = "") =>
+  getJson(traceApiUrl(traceId, `conversation${spanId && `?spanId=${spanId}`}`), signal);
 
 /**
  * @param {Trace} trace
@@ -82,16 +85,23 @@ export const getConversation = (traceId, signal, spanId = "") => getJson(traceAp
 export async function getContents(trace, span, signal) {
   const [body, conversation] = await Promise.all([
     getJson(traceApiUrl(trace.traceId, `spans/${span.storedId}`), signal),
-    trace.hasMessages || trace.summariesOmitted ? getConversation(trace.traceId, signal, span.storedId) : null,
+    trace.hasMessages || trace.summariesOmitted
+      ? getConversation(trace.traceId, signal, span.storedId)
+      : null,
   ]);
   const candidates = [...contentsOf(body.result?.resourceSpans ?? [])];
   const startNs = rawStartNs(trace, span);
   // IDs may be shared by a client/server pair or by malformed spans.
-  const match = candidates.find(({ raw }) => nanos(raw.startTimeUnixNano) === startNs && kindName(raw.kind) === span.kind);
+  const match = candidates.find(
+    ({ raw }) => nanos(raw.startTimeUnixNano) === startNs && kindName(raw.kind) === span.kind,
+  );
   const contents = { ...(match ?? candidates[0]), messages: conversation?.calls[0] };
   if (!contents.raw?.events?.some((event) => event.name === PROFILE_EVENT)) return contents;
   // Malformed samples are shown as an ordinary event.
-  const profile = await getJson(traceApiUrl(trace.traceId, `spans/${span.storedId}/profile`), signal).catch(() => undefined);
+  const profile = await getJson(
+    traceApiUrl(trace.traceId, `spans/${span.storedId}/profile`),
+    signal,
+  ).catch(() => undefined);
   return { ...contents, profile };
 }
 
@@ -102,7 +112,11 @@ export async function getContents(trace, span, signal) {
  * @returns {Promise<Logs>} The first page of the span's logs.
  */
 export function getLogs(trace, span, signal) {
-  const query = new URLSearchParams({ traceId: trace.traceId, spanId: span.storedId, order: "oldest" });
+  const query = new URLSearchParams({
+    traceId: trace.traceId,
+    spanId: span.storedId,
+    order: "oldest",
+  });
   return getJson(`/api/zs/logs?${query}`, signal);
 }
 
@@ -113,7 +127,8 @@ export function getLogs(trace, span, signal) {
 function* contentsOf(blocks) {
   for (const { resource, scopeSpans } of blocks) {
     for (const { scope, spans } of scopeSpans ?? []) {
-      for (const raw of spans ?? []) yield { raw, resource: resource?.attributes ?? [], scope: scope ?? {} };
+      for (const raw of spans ?? [])
+        yield { raw, resource: resource?.attributes ?? [], scope: scope ?? {} };
     }
   }
 }

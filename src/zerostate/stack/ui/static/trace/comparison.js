@@ -8,7 +8,15 @@
 import { getServices, getSummaries } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
 import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
-import { dateTime, duration, number, parseTraceId, percent, plural, shortId } from "../base/format.js";
+import {
+  dateTime,
+  duration,
+  number,
+  parseTraceId,
+  percent,
+  plural,
+  shortId,
+} from "../base/format.js";
 import { errorNotice, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { buildUrl } from "../base/timerange.js";
@@ -29,7 +37,13 @@ const MAX_ROWS = 400;
 const MAX_NAMED = 3;
 const MIN_NAMED_SHARE = 0.05;
 
-const CHANGE_LABELS = { new: "added", gone: "removed", slower: "slower", faster: "faster", alike: "" };
+const CHANGE_LABELS = {
+  new: "added",
+  gone: "removed",
+  slower: "slower",
+  faster: "faster",
+  alike: "",
+};
 
 /** @param {Page} page URL parameters `a` and `b` are the trace IDs; `b` defaults to a typical trace. */
 export async function show(page) {
@@ -42,9 +56,14 @@ export async function show(page) {
   }
   page.view.replaceChildren(h("p", { class: "loading" }, "Loading traces…"));
   try {
-    const [current, services] = await Promise.all([read(a, page), getServices(page.signal).catch(() => [])]);
+    const [current, services] = await Promise.all([
+      read(a, page),
+      getServices(page.signal).catch(() => []),
+    ]);
     const others = await candidates(current, page);
-    const plain = new Map([...current.services].map(([name, count]) => [current.plainNames.get(name) ?? name, count]));
+    const plain = new Map(
+      [...current.services].map(([name, count]) => [current.plainNames.get(name) ?? name, count]),
+    );
     const chosen = b ?? defaultBaseline(others, plain)?.traceId;
     if (!chosen) {
       page.view.replaceChildren(...noBaseline(current, page));
@@ -52,11 +71,21 @@ export async function show(page) {
     }
     const baseline = await read(chosen, page);
     if (page.signal.aborted) return;
-    if (!b) history.replaceState(null, "", withPrefix(buildUrl("/compare", { a: current.traceId, b: chosen })));
-    const colour = serviceColours([...services, ...current.services.keys(), ...baseline.services.keys()]);
+    if (!b)
+      history.replaceState(
+        null,
+        "",
+        withPrefix(buildUrl("/compare", { a: current.traceId, b: chosen })),
+      );
+    const colour = serviceColours([
+      ...services,
+      ...current.services.keys(),
+      ...baseline.services.keys(),
+    ]);
     page.view.replaceChildren(...drawComparison(page, current, baseline, others, colour));
   } catch (error) {
-    if (!page.signal.aborted) page.view.replaceChildren(errorNotice(error, page, "Failed to compare traces"));
+    if (!page.signal.aborted)
+      page.view.replaceChildren(errorNotice(error, page, "Failed to compare traces"));
   }
 }
 
@@ -86,19 +115,37 @@ async function candidates(trace, page) {
   });
   const found = await getSummaries(query, page.signal);
   // A very large trace has no title, and is compared by its root span.
-  return baselineCandidates(trace.title ? found : found.map((each) => ({ ...each, title: undefined })), { name: trace.title?.name ?? root.name, service, traceId: trace.traceId });
+  return baselineCandidates(
+    trace.title ? found : found.map((each) => ({ ...each, title: undefined })),
+    { name: trace.title?.name ?? root.name, service, traceId: trace.traceId },
+  );
 }
 
 /** @param {Page} page */
 function traceIdForm(page) {
   const fields = ["a", "b"].map((name, at) =>
-    h("label", {}, at ? "Baseline trace ID (optional) " : "Trace ID ", h("input", { name, class: "mono", spellcheck: "false", required: !at })),
+    h(
+      "label",
+      {},
+      at ? "Baseline trace ID (optional) " : "Trace ID ",
+      h("input", { name, class: "mono", spellcheck: "false", required: !at }),
+    ),
   );
-  const form = h("form", { class: "pair-form" }, ...fields, h("button", { type: "submit", class: "primary" }, "Compare"));
+  const form = h(
+    "form",
+    { class: "pair-form" },
+    ...fields,
+    h("button", { type: "submit", class: "primary" }, "Compare"),
+  );
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     const formData = new FormData(form);
-    page.navigate(buildUrl("/compare", { a: String(formData.get("a")).trim(), b: String(formData.get("b")).trim() }));
+    page.navigate(
+      buildUrl("/compare", {
+        a: String(formData.get("a")).trim(),
+        b: String(formData.get("b")).trim(),
+      }),
+    );
   });
   return h("section", { class: "card" }, h("h1", {}, "Compare traces"), form);
 }
@@ -108,9 +155,13 @@ function traceIdForm(page) {
  * @param {Page} page
  */
 function noBaseline(trace, page) {
-  const text = "No other trace has the same root operation within one hour of this trace. Enter a baseline trace ID.";
+  const text =
+    "No other trace has the same root operation within one hour of this trace. Enter a baseline trace ID.";
   const back = h("a", { href: `/trace/${trace.traceId}`, "data-nav": true }, "Back to trace");
-  return [traceIdForm(page), notice("empty", "No baseline trace found", h("p", {}, text), h("p", {}, back))];
+  return [
+    traceIdForm(page),
+    notice("empty", "No baseline trace found", h("p", {}, text), h("p", {}, back)),
+  ];
 }
 
 /**
@@ -124,10 +175,33 @@ function drawComparison(page, current, baseline, others, colour) {
   const [whole, other] = [operationsOf(current), operationsOf(baseline)];
   const differences = differencesOf(whole, other);
   const name = current.title?.name ?? titleSpan(current)?.name ?? "";
-  const swap = h("a", { href: buildUrl("/compare", { a: baseline.traceId, b: current.traceId }), "data-nav": true }, "Swap");
-  const head = h("header", { class: "view-head" }, h("h1", {}, "Compare ", untrustedName(name)), swap);
-  const pair = h("div", { class: "cards pair" }, card("This trace", current), card("Baseline", baseline, chooser(page, current, baseline, others)));
-  return [head, pair, h("p", { class: "where", "data-testid": "difference" }, ...summary(current, baseline, differences)), table(differences, current, baseline, colour)];
+  const swap = h(
+    "a",
+    { href: buildUrl("/compare", { a: baseline.traceId, b: current.traceId }), "data-nav": true },
+    "Swap",
+  );
+  const head = h(
+    "header",
+    { class: "view-head" },
+    h("h1", {}, "Compare ", untrustedName(name)),
+    swap,
+  );
+  const pair = h(
+    "div",
+    { class: "cards pair" },
+    card("This trace", current),
+    card("Baseline", baseline, chooser(page, current, baseline, others)),
+  );
+  return [
+    head,
+    pair,
+    h(
+      "p",
+      { class: "where", "data-testid": "difference" },
+      ...summary(current, baseline, differences),
+    ),
+    table(differences, current, baseline, colour),
+  ];
 }
 
 /**
@@ -140,8 +214,23 @@ function card(title, trace, more = null) {
     "section",
     { class: "card" },
     h("h2", {}, title),
-    h("p", {}, h("b", {}, duration(trace.durationNs)), ` · ${plural(trace.spans.length, "span")} · ${plural(trace.errorCount, "error")}`),
-    h("p", { class: "aside" }, dateTime(trace.startNs), " · ", h("a", { href: `/trace/${trace.traceId}`, "data-nav": true, class: "mono" }, shortId(trace.traceId))),
+    h(
+      "p",
+      {},
+      h("b", {}, duration(trace.durationNs)),
+      ` · ${plural(trace.spans.length, "span")} · ${plural(trace.errorCount, "error")}`,
+    ),
+    h(
+      "p",
+      { class: "aside" },
+      dateTime(trace.startNs),
+      " · ",
+      h(
+        "a",
+        { href: `/trace/${trace.traceId}`, "data-nav": true, class: "mono" },
+        shortId(trace.traceId),
+      ),
+    ),
     more,
   );
 }
@@ -161,10 +250,18 @@ function chooser(page, current, baseline, others) {
     return h("option", { value: item.traceId, selected: item.traceId === baseline.traceId }, label);
   });
   if (!others.some((item) => item.traceId === baseline.traceId)) {
-    options.unshift(h("option", { value: baseline.traceId, selected: true }, `${shortId(baseline.traceId)} (selected by ID)`));
+    options.unshift(
+      h(
+        "option",
+        { value: baseline.traceId, selected: true },
+        `${shortId(baseline.traceId)} (selected by ID)`,
+      ),
+    );
   }
   const choose = h("select", { "aria-label": "Baseline trace" }, ...options);
-  choose.addEventListener("change", () => page.navigate(buildUrl("/compare", { a: current.traceId, b: choose.value })));
+  choose.addEventListener("change", () =>
+    page.navigate(buildUrl("/compare", { a: current.traceId, b: choose.value })),
+  );
   return choose;
 }
 
@@ -177,10 +274,20 @@ function summary(current, baseline, differences) {
   const deltaNs = current.durationNs - baseline.durationNs;
   const text = deltaNs ? difference(deltaNs, baseline.durationNs) : "the same time";
   const most = [...differences]
-    .filter((item) => item.selfDeltaNs * deltaNs > 0 && Math.abs(item.selfDeltaNs) >= MIN_NAMED_SHARE * Math.abs(deltaNs))
+    .filter(
+      (item) =>
+        item.selfDeltaNs * deltaNs > 0 &&
+        Math.abs(item.selfDeltaNs) >= MIN_NAMED_SHARE * Math.abs(deltaNs),
+    )
     .sort((a, b) => Math.abs(b.selfDeltaNs) - Math.abs(a.selfDeltaNs))
     .slice(0, MAX_NAMED);
-  const parts = most.flatMap((item, at) => [at ? ", " : ", mostly due to ", untrustedText(item.service), ": ", untrustedName(item.name), ` (${signed(item.selfDeltaNs)})`]);
+  const parts = most.flatMap((item, at) => [
+    at ? ", " : ", mostly due to ",
+    untrustedText(item.service),
+    ": ",
+    untrustedName(item.name),
+    ` (${signed(item.selfDeltaNs)})`,
+  ]);
   return ["This trace took ", h("b", {}, text), ...parts, "."];
 }
 
@@ -207,9 +314,21 @@ const signed = (ns) => (ns ? `${ns > 0 ? "+" : "−"}${duration(Math.abs(ns))}` 
  */
 function table(differences, current, baseline, colour) {
   const titles = ["Change", "This trace", "Baseline", "Duration diff", "Self time diff"];
-  const head = h("tr", {}, h("th", { scope: "col" }, "Operation"), ...titles.map((item, at) => h("th", { scope: "col", class: at ? "n" : "" }, item)));
+  const head = h(
+    "tr",
+    {},
+    h("th", { scope: "col" }, "Operation"),
+    ...titles.map((item, at) => h("th", { scope: "col", class: at ? "n" : "" }, item)),
+  );
   const rows = differences.slice(0, MAX_ROWS).map((item) => {
-    const name = h("th", { scope: "row" }, h("i", { class: `dot ${colour(item.service)}` }), untrustedName(item.name), " ", untrustedText(item.service, "aside"));
+    const name = h(
+      "th",
+      { scope: "row" },
+      h("i", { class: `dot ${colour(item.service)}` }),
+      untrustedName(item.name),
+      " ",
+      untrustedText(item.service, "aside"),
+    );
     name.style.setProperty("--depth", String(Math.min(item.depth, 20)));
     return h(
       "tr",
@@ -233,7 +352,10 @@ function table(differences, current, baseline, colour) {
 
 /** @param {Difference} difference */
 function marks({ change, current, baseline }) {
-  const [currentFailed, baselineFailed] = [Boolean(current?.errorCount), Boolean(baseline?.errorCount)];
+  const [currentFailed, baselineFailed] = [
+    Boolean(current?.errorCount),
+    Boolean(baseline?.errorCount),
+  ];
   return [
     CHANGE_LABELS[change] && h("span", { class: `mark ${change}` }, CHANGE_LABELS[change]),
     currentFailed && !baselineFailed && h("span", { class: "mark error" }, "new error"),
@@ -250,5 +372,10 @@ function cell(title, trace, operation) {
   if (!operation?.longest) return h("td", { class: "n nothing", "data-label": title }, "–");
   const href = buildUrl(`/trace/${trace.traceId}`, { span: operation.longest.spanId });
   const times = operation.spanCount > 1 ? ` in ${plural(operation.spanCount, "span")}` : "";
-  return h("td", { class: "n", "data-label": title }, h("a", { href, "data-nav": true }, duration(operation.durationNs)), h("small", {}, times));
+  return h(
+    "td",
+    { class: "n", "data-label": title },
+    h("a", { href, "data-nav": true }, duration(operation.durationNs)),
+    h("small", {}, times),
+  );
 }

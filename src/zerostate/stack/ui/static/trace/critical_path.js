@@ -28,7 +28,8 @@ export function readPath(trace, columns) {
     const fromNs = columns.start[at] + laterNs - (trace.isUnadjusted ? span.clockOffsetNs : 0);
     const segment = { fromNs, toNs: fromNs + columns.duration[at] };
     // A running span has grown since the trace was loaded.
-    if (span.state) segment.toNs = Math.max(fromNs, Math.min(segment.toNs, span.offsetNs + span.durationNs));
+    if (span.state)
+      segment.toNs = Math.max(fromNs, Math.min(segment.toNs, span.offsetNs + span.durationNs));
     const known = path.get(span);
     if (known) known.push(segment);
     else path.set(span, [segment]);

@@ -35,7 +35,10 @@ const WARNINGS_KEY = "@jaeger@warnings";
  */
 
 /** @type {Record<string, string>} */
-const STATE_NOTES = { running: "still running", abandoned: "at its last report; its process may have died" };
+const STATE_NOTES = {
+  running: "still running",
+  abandoned: "at its last report; its process may have died",
+};
 
 /**
  * @param {DetailProps} props
@@ -43,20 +46,50 @@ const STATE_NOTES = { running: "still running", abandoned: "at its last report; 
  */
 export function spanDetail(props, listener) {
   const { trace, span, colour } = props;
-  const close = h("button", { type: "button", class: "close", "aria-label": "Close details", onclick: listener.onClose }, "×");
-  const rest = h("div", { "aria-busy": "true" }, h("p", { class: "aside" }, "Loading attributes and events…"));
+  const close = h(
+    "button",
+    { type: "button", class: "close", "aria-label": "Close details", onclick: listener.onClose },
+    "×",
+  );
+  const rest = h(
+    "div",
+    { "aria-busy": "true" },
+    h("p", { class: "aside" }, "Loading attributes and events…"),
+  );
   const logs = h("div");
-  props.logs.then((response) => logs.replaceChildren(...logsPart(trace, span, response)), () => {});
+  props.logs.then(
+    (response) => logs.replaceChildren(...logsPart(trace, span, response)),
+    () => {},
+  );
   props.contents
-    .then((contents) => rest.replaceChildren(...contentsParts(trace, span, contents, logs, listener.onSelect)))
-    .catch((error) => rest.replaceChildren(h("p", { class: "field-error" }, `Failed to load span details: ${error.message}`)))
+    .then((contents) =>
+      rest.replaceChildren(...contentsParts(trace, span, contents, logs, listener.onSelect)),
+    )
+    .catch((error) =>
+      rest.replaceChildren(
+        h("p", { class: "field-error" }, `Failed to load span details: ${error.message}`),
+      ),
+    )
     .finally(() => rest.removeAttribute("aria-busy"));
   const linkedFrom = h("div");
-  props.links.then((links) => linkedFrom.replaceChildren(...linksTo(span, links)), () => {});
+  props.links.then(
+    (links) => linkedFrom.replaceChildren(...linksTo(span, links)),
+    () => {},
+  );
   return h(
     "aside",
-    { class: `detail ${colour}`, "data-testid": "span-detail", "data-span-id": span.spanId, "aria-label": "Span details" },
-    h("header", {}, h("h2", {}, h("i", { class: "stripe" }), longText(span.name, "unnamed")), close),
+    {
+      class: `detail ${colour}`,
+      "data-testid": "span-detail",
+      "data-span-id": span.spanId,
+      "aria-label": "Span details",
+    },
+    h(
+      "header",
+      {},
+      h("h2", {}, h("i", { class: "stripe" }), longText(span.name, "unnamed")),
+      close,
+    ),
     facts(props, listener.onSelect),
     rest,
     linkedFrom,
@@ -75,7 +108,10 @@ function contentsParts(trace, span, { raw, resource, scope, profile, messages },
   const { links = [] } = raw;
   const events = (raw.events ?? []).filter((event) => !profile || event.name !== PROFILE_EVENT);
   const attributes = (raw.attributes ?? []).filter((kv) => kv.key !== WARNINGS_KEY);
-  const origin = [processLine(resource), `${scope.name ?? ""} ${scope.version ?? ""}`.trim()].filter(Boolean);
+  const origin = [
+    processLine(resource),
+    `${scope.name ?? ""} ${scope.version ?? ""}`.trim(),
+  ].filter(Boolean);
   const parts = [
     reporter(resource),
     errors(span, raw),
@@ -84,9 +120,26 @@ function contentsParts(trace, span, { raw, resource, scope, profile, messages },
     messages ? messageSection(messages) : null,
     logs,
     section("Attributes", attributeTable(attributes), attributes.length),
-    section("Events", batchedList(events, (event) => eventItem(trace, span, event)), events.length),
-    section("Links", batchedList(links, (link) => linkItem(trace, link, onSelect)), links.length),
-    section("Resource", h("div", {}, h("p", { class: "aside" }, untrustedText(origin.join(" · "), "", "")), attributeTable(resource)), resource.length),
+    section(
+      "Events",
+      batchedList(events, (event) => eventItem(trace, span, event)),
+      events.length,
+    ),
+    section(
+      "Links",
+      batchedList(links, (link) => linkItem(trace, link, onSelect)),
+      links.length,
+    ),
+    section(
+      "Resource",
+      h(
+        "div",
+        {},
+        h("p", { class: "aside" }, untrustedText(origin.join(" · "), "", "")),
+        attributeTable(resource),
+      ),
+      resource.length,
+    ),
     dropped(raw),
   ];
   return parts.filter((part) => part !== null);
@@ -99,9 +152,14 @@ function contentsParts(trace, span, { raw, resource, scope, profile, messages },
  */
 function logsPart(trace, span, { logs, nextPageToken }) {
   const startNs = rawStartNs(trace, span);
-  const time = (/** @type {Log} */ log) => signedDuration(Number(nanos(log.timeUnixNano) - startNs));
+  const time = (/** @type {Log} */ log) =>
+    signedDuration(Number(nanos(log.timeUnixNano) - startNs));
   const list = logList(logs, { time, hasService: false, link: () => false });
-  const all = h("a", { href: `/trace/${trace.traceId}?view=logs`, "data-nav": true }, nextPageToken ? "More in trace logs" : "View trace logs");
+  const all = h(
+    "a",
+    { href: `/trace/${trace.traceId}?view=logs`, "data-nav": true },
+    nextPageToken ? "More in trace logs" : "View trace logs",
+  );
   const part = section("Logs", h("div", { class: "span-logs" }, list, all), logs.length);
   return part ? [part] : [];
 }
@@ -117,17 +175,38 @@ function facts({ trace, span, path }, onSelect) {
   add("Service", untrustedText(span.service));
   add("Kind", span.kind);
   add("Status", h("span", { class: span.status === "ERROR" ? "mark error" : "" }, span.status));
-  add("Start", `+${duration(span.offsetNs)}`, h("small", {}, dateTime(trace.startNs + BigInt(span.offsetNs))));
+  add(
+    "Start",
+    `+${duration(span.offsetNs)}`,
+    h("small", {}, dateTime(trace.startNs + BigInt(span.offsetNs))),
+  );
   if (queueWaitNs(span)) add("Queue wait", duration(queueWaitNs(span)));
   if (span.clockOffsetNs) add("Clock skew", clockText(trace, span));
-  add(span.state in STATE_NOTES ? "Elapsed" : "Duration", h("span", { class: "elapsed" }, elapsedText(span)), h("small", {}, STATE_NOTES[span.state] ?? ""));
-  if (span.children.length && !span.state) add("Self time", duration(selfNs(span)), h("small", {}, "excluding children"));
+  add(
+    span.state in STATE_NOTES ? "Elapsed" : "Duration",
+    h("span", { class: "elapsed" }, elapsedText(span)),
+    h("small", {}, STATE_NOTES[span.state] ?? ""),
+  );
+  if (span.children.length && !span.state)
+    add("Self time", duration(selfNs(span)), h("small", {}, "excluding children"));
   const preceding = list.lastElementChild;
   // The path loads after the first paint, so possibly after these details.
-  path.then((segments) => {
-    const ns = lengthNs(segments.get(span));
-    if (ns && !span.state) preceding?.after(h("dt", {}, "Critical path"), h("dd", {}, duration(ns), h("small", {}, percent(ns / (segments.summary?.pathDuration ?? ns)))));
-  }, () => {});
+  path.then(
+    (segments) => {
+      const ns = lengthNs(segments.get(span));
+      if (ns && !span.state)
+        preceding?.after(
+          h("dt", {}, "Critical path"),
+          h(
+            "dd",
+            {},
+            duration(ns),
+            h("small", {}, percent(ns / (segments.summary?.pathDuration ?? ns))),
+          ),
+        );
+    },
+    () => {},
+  );
   add("Span ID", h("span", { class: "mono" }, span.spanId), copyButton(span.spanId, "span ID"));
   if (span.parentSpanId) add("Parent", parentLink(trace, span.parentSpanId, onSelect));
   return list;
@@ -151,8 +230,16 @@ function reporter(resource) {
   const peerId = attribute(resource, "zerostate.reported.by");
   if (!peerId) return null;
   const offsetNs = Number(attribute(resource, "zerostate.reported.clock_offset_ns") ?? 0);
-  const clock = offsetNs ? ` Its clock is ${duration(Math.abs(offsetNs))} ${offsetNs > 0 ? "ahead" : "behind"}; timestamps are corrected.` : "";
-  return h("p", { class: "aside", "data-testid": "reported-by" }, "Reported by ", untrustedText(peerId, "mono"), `, as a signed claim.${clock}`);
+  const clock = offsetNs
+    ? ` Its clock is ${duration(Math.abs(offsetNs))} ${offsetNs > 0 ? "ahead" : "behind"}; timestamps are corrected.`
+    : "";
+  return h(
+    "p",
+    { class: "aside", "data-testid": "reported-by" },
+    "Reported by ",
+    untrustedText(peerId, "mono"),
+    `, as a signed claim.${clock}`,
+  );
 }
 
 /** @param {KeyValue[]} resource */
@@ -173,7 +260,17 @@ function processLine(resource) {
  */
 function parentLink(trace, parentId, onSelect) {
   const parent = trace.bySpanId.get(parentId);
-  if (!parent) return h("span", { class: "absent" }, h("span", { class: "mono" }, parentId), trace.roots.some((root) => root.type === "missing" && root.isUnshared && root.spanId === parentId) ? " (not shared)" : " (missing)");
+  if (!parent)
+    return h(
+      "span",
+      { class: "absent" },
+      h("span", { class: "mono" }, parentId),
+      trace.roots.some(
+        (root) => root.type === "missing" && root.isUnshared && root.spanId === parentId,
+      )
+        ? " (not shared)"
+        : " (missing)",
+    );
   const button = h("button", { type: "button", class: "link", onclick: () => onSelect(parentId) });
   button.append(untrustedName(parent.name));
   return button;
@@ -186,7 +283,9 @@ function parentLink(trace, parentId, onSelect) {
  * @param {OtlpSpan} raw
  */
 function errors(span, raw) {
-  const exceptions = (raw.events ?? []).filter((event) => event.name === "exception").slice(0, MAX_ITEMS);
+  const exceptions = (raw.events ?? [])
+    .filter((event) => event.name === "exception")
+    .slice(0, MAX_ITEMS);
   if (span.status !== "ERROR" && !exceptions.length) return null;
   const type = attribute(raw.attributes, "error.type");
   return h(
@@ -200,7 +299,8 @@ function errors(span, raw) {
 
 /** @param {OtlpSpan} raw */
 function warnings(raw) {
-  const values = raw.attributes?.find((kv) => kv.key === WARNINGS_KEY)?.value?.arrayValue?.values ?? [];
+  const values =
+    raw.attributes?.find((kv) => kv.key === WARNINGS_KEY)?.value?.arrayValue?.values ?? [];
   return values.map((value) => h("p", { class: "warning" }, longText(displayValue(value).text)));
 }
 
@@ -210,8 +310,13 @@ function exceptionItem(attributes) {
   return h(
     "div",
     { class: "exception" },
-    h("p", {}, h("code", {}, untrustedText(attribute(attributes, "exception.type") || "exception")), " ",
-      longText(attribute(attributes, "exception.message") ?? "", "no message")),
+    h(
+      "p",
+      {},
+      h("code", {}, untrustedText(attribute(attributes, "exception.type") || "exception")),
+      " ",
+      longText(attribute(attributes, "exception.message") ?? "", "no message"),
+    ),
     stack && stackTrace(stack),
   );
 }
@@ -224,13 +329,20 @@ function exceptionItem(attributes) {
 function eventItem(trace, span, event) {
   const sinceSpan = Number(nanos(event.timeUnixNano) - rawStartNs(trace, span));
   // The section on errors has the stack trace.
-  const attributes = (event.attributes ?? []).filter((kv) => event.name !== "exception" || kv.key !== "exception.stacktrace");
+  const attributes = (event.attributes ?? []).filter(
+    (kv) => event.name !== "exception" || kv.key !== "exception.stacktrace",
+  );
   const title = `${duration(sinceSpan + span.offsetNs)} after trace start`;
   return h(
     "li",
     { class: "event" },
-    h("p", {}, h("span", { class: "mono offset", title }, signedDuration(sinceSpan)), " ",
-      untrustedText(event.name ?? "", "event-name")),
+    h(
+      "p",
+      {},
+      h("span", { class: "mono offset", title }, signedDuration(sinceSpan)),
+      " ",
+      untrustedText(event.name ?? "", "event-name"),
+    ),
     attributes.length ? attributeTable(attributes) : null,
   );
 }
@@ -244,11 +356,23 @@ function linkItem(trace, link, onSelect) {
   const isSameTrace = link.traceId === trace.traceId;
   const target = isSameTrace && trace.bySpanId.get(link.spanId);
   const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-  const label = target ? untrustedName(target.name) : `trace ${shortId(link.traceId)} · span ${link.spanId}`;
+  const label = target
+    ? untrustedName(target.name)
+    : `trace ${shortId(link.traceId)} · span ${link.spanId}`;
   const go = isSameTrace
-    ? h("button", { type: "button", class: "link", onclick: () => onSelect(link.spanId) }, label, " (this trace)")
+    ? h(
+        "button",
+        { type: "button", class: "link", onclick: () => onSelect(link.spanId) },
+        label,
+        " (this trace)",
+      )
     : h("a", { href, "data-nav": true, class: "mono" }, label);
-  return h("li", { class: "span-link" }, go, link.attributes?.length ? attributeTable(link.attributes) : null);
+  return h(
+    "li",
+    { class: "span-link" },
+    go,
+    link.attributes?.length ? attributeTable(link.attributes) : null,
+  );
 }
 
 /**
@@ -256,11 +380,21 @@ function linkItem(trace, link, onSelect) {
  * @param {Link[]} links
  */
 function linksTo(span, links) {
-  const incoming = links.filter((link) => link.direction === "in" && link.ownSpanIds?.includes(span.storedId));
+  const incoming = links.filter(
+    (link) => link.direction === "in" && link.ownSpanIds?.includes(span.storedId),
+  );
   const item = (/** @type {Link} */ link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
-    const name = link.rootServiceName ? untrustedName(link.title ?? link.rootOperationName) : `trace ${shortId(link.traceId)}`;
-    return h("li", { class: "span-link" }, h("a", { href, "data-nav": true }, name), " ", untrustedText(link.rootServiceName, "aside", ""));
+    const name = link.rootServiceName
+      ? untrustedName(link.title ?? link.rootOperationName)
+      : `trace ${shortId(link.traceId)}`;
+    return h(
+      "li",
+      { class: "span-link" },
+      h("a", { href, "data-nav": true }, name),
+      " ",
+      untrustedText(link.rootServiceName, "aside", ""),
+    );
   };
   const part = section("Linked from", batchedList(incoming, item), incoming.length);
   return part ? [part] : [];
@@ -268,7 +402,11 @@ function linksTo(span, links) {
 
 /** @param {OtlpSpan} raw */
 function dropped(raw) {
-  const { droppedAttributesCount: a = 0, droppedEventsCount: e = 0, droppedLinksCount: l = 0 } = raw;
+  const {
+    droppedAttributesCount: a = 0,
+    droppedEventsCount: e = 0,
+    droppedLinksCount: l = 0,
+  } = raw;
   if (!a && !e && !l) return null;
   const text = `Dropped by SDK limits: ${plural(a, "attribute")}, ${plural(e, "event")}, ${plural(l, "link")}.`;
   return h("p", { class: "dropped" }, text);

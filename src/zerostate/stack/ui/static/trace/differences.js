@@ -58,7 +58,16 @@ function difference(current, baseline) {
   const { name, service, depth } = /** @type {Operation} */ (current ?? baseline);
   const deltaNs = (current?.durationNs ?? 0) - (baseline?.durationNs ?? 0);
   const selfDeltaNs = (current?.selfNs ?? 0) - (baseline?.selfNs ?? 0);
-  return { name, service, depth: depth - 1, current, baseline, deltaNs, selfDeltaNs, change: changeOf(current, baseline) };
+  return {
+    name,
+    service,
+    depth: depth - 1,
+    current,
+    baseline,
+    deltaNs,
+    selfDeltaNs,
+    change: changeOf(current, baseline),
+  };
 }
 
 /**
@@ -70,12 +79,14 @@ function changeOf(current, baseline) {
   if (!baseline) return "new";
   if (!current) return "gone";
   const deltaNs = current.durationNs - baseline.durationNs;
-  if (Math.abs(deltaNs) <= MIN_CHANGE * Math.max(current.durationNs, baseline.durationNs)) return "alike";
+  if (Math.abs(deltaNs) <= MIN_CHANGE * Math.max(current.durationNs, baseline.durationNs))
+    return "alike";
   return deltaNs > 0 ? "slower" : "faster";
 }
 
 /** @param {Summary} trace */
-export const summaryNs = (trace) => Number(BigInt(trace.maxEndTimeUnixNano) - BigInt(trace.minStartTimeUnixNano));
+export const summaryNs = (trace) =>
+  Number(BigInt(trace.maxEndTimeUnixNano) - BigInt(trace.minStartTimeUnixNano));
 
 /**
  * Pick the default baseline: the trace of median duration, preferring traces with the same services
@@ -86,8 +97,14 @@ export const summaryNs = (trace) => Number(BigInt(trace.maxEndTimeUnixNano) - Bi
  * @returns {Summary | undefined}
  */
 export function defaultBaseline(others, services) {
-  const same = others.filter((summary) => summary.services.length === services.size && summary.services.every(({ name }) => services.has(name)));
-  const [among = []] = [same.filter((summary) => !summary.errorSpanCount), same, others].filter((group) => group.length);
+  const same = others.filter(
+    (summary) =>
+      summary.services.length === services.size &&
+      summary.services.every(({ name }) => services.has(name)),
+  );
+  const [among = []] = [same.filter((summary) => !summary.errorSpanCount), same, others].filter(
+    (group) => group.length,
+  );
   return among[among.length >> 1];
 }
 
@@ -100,6 +117,11 @@ export function defaultBaseline(others, services) {
  */
 export function baselineCandidates(traces, { traceId, service, name }) {
   return traces
-    .filter((summary) => summary.rootServiceName === service && (summary.title?.name ?? summary.rootOperationName) === name && summary.traceId !== traceId)
+    .filter(
+      (summary) =>
+        summary.rootServiceName === service &&
+        (summary.title?.name ?? summary.rootOperationName) === name &&
+        summary.traceId !== traceId,
+    )
     .sort((a, b) => summaryNs(a) - summaryNs(b));
 }

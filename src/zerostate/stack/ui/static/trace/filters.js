@@ -64,7 +64,8 @@ export function withAncestors(spans) {
   /** @type {Set<TreeNode>} */
   const kept = new Set();
   for (const span of spans) {
-    for (let at = /** @type {TreeNode | null} */ (span); at && !kept.has(at); at = at.parent) kept.add(at);
+    for (let at = /** @type {TreeNode | null} */ (span); at && !kept.has(at); at = at.parent)
+      kept.add(at);
   }
   return kept;
 }
@@ -93,5 +94,7 @@ export function findByName(trace, text) {
  */
 export function inTreeOrder(trace, spans) {
   if (!spans.size) return [];
-  return rowsOf(trace.roots, new Set()).flatMap(({ node }) => (node.type === "span" && spans.has(node) ? node : []));
+  return rowsOf(trace.roots, new Set()).flatMap(({ node }) =>
+    node.type === "span" && spans.has(node) ? node : [],
+  );
 }

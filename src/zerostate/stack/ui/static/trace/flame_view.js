@@ -19,13 +19,28 @@ const MAX_LEVELS = 80;
 /** Narrower frames have no label. */
 const MIN_TEXT_PX = 28;
 
-const HELP = "Click a frame or press Enter to zoom in, Escape to zoom out, and the arrow keys to navigate.";
+const HELP =
+  "Click a frame or press Enter to zoom in, Escape to zoom out, and the arrow keys to navigate.";
 
 /** @param {TraceContext} traceContext */
 export function draw({ trace, colour }) {
   const whole = operationsOf(trace);
-  if (!whole.totalNs) return { nodes: [notice("empty", "No flame graph available", h("p", {}, "All spans in this trace have zero duration."))] };
-  const canvas = h("canvas", { class: "flame", tabindex: 0, role: "img", "aria-label": `Flame graph of the trace. ${HELP}` });
+  if (!whole.totalNs)
+    return {
+      nodes: [
+        notice(
+          "empty",
+          "No flame graph available",
+          h("p", {}, "All spans in this trace have zero duration."),
+        ),
+      ],
+    };
+  const canvas = h("canvas", {
+    class: "flame",
+    tabindex: 0,
+    role: "img",
+    "aria-label": `Flame graph of the trace. ${HELP}`,
+  });
   const status = h("div", { class: "flame-status", role: "status" });
   let top = whole;
   let chosen = whole;
@@ -48,10 +63,18 @@ export function draw({ trace, colour }) {
     context.scale(scale, scale);
     context.font = `12px ${getComputedStyle(canvas).fontFamily}`;
     context.textBaseline = "middle";
-    const colours = new Map([...trace.services.keys()].map((key) => [key, canvasColour("--service", colour(key))]));
-    const [surface, text, quiet, bad] = ["--surface", "--text", "--raised", "--bad"].map((key) => canvasColour(key));
+    const colours = new Map(
+      [...trace.services.keys()].map((key) => [key, canvasColour("--service", colour(key))]),
+    );
+    const [surface, text, quiet, bad] = ["--surface", "--text", "--raised", "--bad"].map((key) =>
+      canvasColour(key),
+    );
     for (const { operation, from, to } of frames) {
-      const [x, y, length] = [from * width, (operation.depth - skipped) * FRAME_PX, (to - from) * width];
+      const [x, y, length] = [
+        from * width,
+        (operation.depth - skipped) * FRAME_PX,
+        (to - from) * width,
+      ];
       // Ancestors are dimmed; clicking one zooms out.
       const isAbove = operation.depth < top.depth;
       context.globalAlpha = isAbove ? 0.35 : 1;
@@ -62,7 +85,8 @@ export function draw({ trace, colour }) {
         context.fillStyle = bad;
         context.fillRect(x, y + FRAME_PX - 4, Math.max(0.5, length - 1), 3);
       }
-      if (length >= MIN_TEXT_PX) write(context, operation, x, y, length, operation.parent && !isAbove ? surface : text);
+      if (length >= MIN_TEXT_PX)
+        write(context, operation, x, y, length, operation.parent && !isAbove ? surface : text);
       if (operation !== chosen) continue;
       context.strokeStyle = text;
       context.lineWidth = 2;
@@ -81,13 +105,24 @@ export function draw({ trace, colour }) {
   function describe(operation) {
     const share = `${duration(operation.totalNs)} (${percent(operation.totalNs / whole.totalNs)})`;
     const overlap = whole.totalNs > trace.durationNs ? "; concurrent spans are summed" : "";
-    if (!operation.parent) return [h("b", {}, "Total"), ` ${share} across ${plural(trace.spans.length, "span")}${overlap}`];
+    if (!operation.parent)
+      return [
+        h("b", {}, "Total"),
+        ` ${share} across ${plural(trace.spans.length, "span")}${overlap}`,
+      ];
     const href = buildUrl(`/trace/${trace.traceId}`, { span: operation.longest?.spanId });
     return [
-      untrustedText(operation.service), ": ", h("b", {}, untrustedName(operation.name)),
+      untrustedText(operation.service),
+      ": ",
+      h("b", {}, untrustedName(operation.name)),
       ` · total ${share}, self ${duration(operation.selfNs)}, ${plural(operation.spanCount, "span")}`,
       operation.errorCount ? `, ${plural(operation.errorCount, "error")}` : "",
-      ". ", h("a", { href, "data-nav": true }, operation.spanCount > 1 ? "View longest span" : "View in timeline"),
+      ". ",
+      h(
+        "a",
+        { href, "data-nav": true },
+        operation.spanCount > 1 ? "View longest span" : "View in timeline",
+      ),
     ];
   }
 
@@ -100,9 +135,14 @@ export function draw({ trace, colour }) {
   /** @param {MouseEvent} event */
   function frameAt(event) {
     const { left, top: above, width } = canvas.getBoundingClientRect();
-    const [share, level] = [(event.clientX - left) / width, Math.floor((event.clientY - above) / FRAME_PX)];
+    const [share, level] = [
+      (event.clientX - left) / width,
+      Math.floor((event.clientY - above) / FRAME_PX),
+    ];
     const first = frames[0]?.operation.depth ?? 0;
-    return frames.find(({ operation, from, to }) => operation.depth - first === level && from <= share && share < to)?.operation;
+    return frames.find(
+      ({ operation, from, to }) => operation.depth - first === level && from <= share && share < to,
+    )?.operation;
   }
 
   canvas.addEventListener("mousemove", (event) => {
@@ -136,7 +176,23 @@ export function draw({ trace, colour }) {
   });
   keepDrawn(canvas, paint);
   status.append(...describe(whole));
-  return { nodes: [status, canvas, h("p", { class: "note" }, `${HELP} A red line marks errors. `, h("a", { href: buildUrl(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true }, "Statistics"), " shows the same data as a table.")] };
+  return {
+    nodes: [
+      status,
+      canvas,
+      h(
+        "p",
+        { class: "note" },
+        `${HELP} A red line marks errors. `,
+        h(
+          "a",
+          { href: buildUrl(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true },
+          "Statistics",
+        ),
+        " shows the same data as a table.",
+      ),
+    ],
+  };
 }
 
 /**
@@ -149,12 +205,18 @@ export function draw({ trace, colour }) {
  */
 function write(context, operation, x, y, length, colour) {
   context.fillStyle = colour;
-  const name = operation.parent ? escapeName(readableName(operation.name).slice(0, 200)) || "unnamed" : "Total";
+  const name = operation.parent
+    ? escapeName(readableName(operation.name).slice(0, 200)) || "unnamed"
+    : "Total";
   const availablePx = length - 10;
   const errors = operation.errorCount ? ` · ${plural(operation.errorCount, "error")}` : "";
   let text = operation.parent ? `${name} · ${duration(operation.durationNs)}${errors}` : name;
   if (context.measureText(text).width > availablePx) text = name;
-  for (let px = context.measureText(text).width; px > availablePx && text.length > 2; px = context.measureText(text).width) {
+  for (
+    let px = context.measureText(text).width;
+    px > availablePx && text.length > 2;
+    px = context.measureText(text).width
+  ) {
     text = `${text.slice(0, Math.max(1, Math.min(text.length - 2, Math.floor((text.length * availablePx) / px))))}…`;
   }
   context.fillText(text, x + 6, y + FRAME_PX / 2, availablePx);

@@ -29,10 +29,12 @@ export function foldRepeats(preOrder, templates) {
     const below = children.map((child) => shapes[child.key]);
     for (let from = 0, to = 1; to <= below.length; to++) {
       if (below[to] === below[from]) continue;
-      if (below[from] && to - from >= MIN_RUN) folds.push(foldOf(children.slice(from, to), preOrder.length + folds.length));
+      if (below[from] && to - from >= MIN_RUN)
+        folds.push(foldOf(children.slice(from, to), preOrder.length + folds.length));
       from = to;
     }
-    if (node.type !== "span" || node.status === "ERROR" || node.state || below.includes(0)) continue;
+    if (node.type !== "span" || node.status === "ERROR" || node.state || below.includes(0))
+      continue;
     const shape = `${node.service.length} ${node.kind} ${templates[node.spanId]} ${below};${node.service}${node.name}`;
     if (!shapeIds.has(shape)) shapeIds.set(shape, shapeIds.size + 1);
     shapes[node.key] = shapeIds.get(shape) ?? 0;
@@ -48,8 +50,19 @@ export function foldRepeats(preOrder, templates) {
 function foldOf(members, key) {
   const [first] = members;
   const endNs = members.reduce((end, span) => Math.max(end, span.offsetNs + span.durationNs), 0);
-  const summary = members.every((span) => span.summary === first.summary) ? first.summary : `${first.summary}, …`;
-  const fold = { ...first, key, spanId: `fold-${first.spanId}`, isFold: true, summary, events: [], durationNs: endNs - first.offsetNs, children: members };
+  const summary = members.every((span) => span.summary === first.summary)
+    ? first.summary
+    : `${first.summary}, …`;
+  const fold = {
+    ...first,
+    key,
+    spanId: `fold-${first.spanId}`,
+    isFold: true,
+    summary,
+    events: [],
+    durationNs: endNs - first.offsetNs,
+    children: members,
+  };
   for (const span of members) span.fold = fold;
   return fold;
 }
@@ -60,11 +73,14 @@ function foldOf(members, key) {
  */
 export function foldedChildren(node) {
   if (node.type === "span" && node.isFold) return node.children;
-  return node.children.flatMap((child) => (!child.fold ? child : child.fold.children[0] === child ? child.fold : []));
+  return node.children.flatMap((child) =>
+    !child.fold ? child : child.fold.children[0] === child ? child.fold : [],
+  );
 }
 
 /** @param {Span} span */
-export const hasOnlyDuplicates = ({ children }) => children.length > 0 && children.every((child) => child.isDuplicate);
+export const hasOnlyDuplicates = ({ children }) =>
+  children.length > 0 && children.every((child) => child.isDuplicate);
 
 /**
  * @param {Trace} trace

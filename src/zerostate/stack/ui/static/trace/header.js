@@ -5,7 +5,16 @@
 /** @import { Span, Trace } from "./model.js" */
 /** @import { TraceContext } from "./trace.js" */
 import { afterPaint, copyButton, h, untrustedName, untrustedText } from "../base/dom.js";
-import { dateTime, duration, escapeName, number, percent, plural, shortId, truncate } from "../base/format.js";
+import {
+  dateTime,
+  duration,
+  escapeName,
+  number,
+  percent,
+  plural,
+  shortId,
+  truncate,
+} from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { refreshElement } from "../base/poll.js";
 import { readableName } from "../base/readable_names.js";
@@ -41,8 +50,13 @@ export function head(traceContext) {
     "div",
     {},
     heading(trace, root),
-    h("p", { class: "trace-id-line" }, h("span", { class: "mono", "data-testid": "trace-id" }, trace.traceId),
-      copyButton(trace.traceId, "trace ID"), ...viewLinks(trace)),
+    h(
+      "p",
+      { class: "trace-id-line" },
+      h("span", { class: "mono", "data-testid": "trace-id" }, trace.traceId),
+      copyButton(trace.traceId, "trace ID"),
+      ...viewLinks(trace),
+    ),
   );
   return h(
     "header",
@@ -59,8 +73,15 @@ export function head(traceContext) {
 
 /** On a phone, the timeline comes first, and this button shows the rest; see trace.css. */
 function detailsToggle() {
-  const button = h("button", { type: "button", class: "head-toggle", "aria-expanded": "false" }, "Details");
-  button.addEventListener("click", () => (button.ariaExpanded = String(button.ariaExpanded !== "true")));
+  const button = h(
+    "button",
+    { type: "button", class: "head-toggle", "aria-expanded": "false" },
+    "Details",
+  );
+  button.addEventListener(
+    "click",
+    () => (button.ariaExpanded = String(button.ariaExpanded !== "true")),
+  );
   return button;
 }
 
@@ -92,7 +113,9 @@ export async function headUpdate(header, traceContext, previous) {
       header.querySelector(".head-top")?.after(errorSummary(traceContext) ?? "");
     }
     if (previous.unfinished.length && !trace.unfinished.length) {
-      header.querySelector(".trace-findings")?.replaceWith(traceFindings(trace.traceId, traceContext.page.signal));
+      header
+        .querySelector(".trace-findings")
+        ?.replaceWith(traceFindings(trace.traceId, traceContext.page.signal));
     }
     if (trace.clocks.length !== previous.clocks.length) {
       header.querySelector(".clocks")?.remove();
@@ -109,8 +132,17 @@ function heading(trace, root) {
   const hasRoot = root !== null && !root.parentSpanId;
   const name = trace.title?.name ?? root?.name ?? "";
   const title = root ? untrustedName(name, "title-name") : "Empty trace";
-  setTitle(`${truncate(escapeName(readableName(name)), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`);
-  return h("h1", {}, title, statusMark(trace.title), root && untrustedText(titleService(trace.title, root.service), "title-service"), !hasRoot && h("span", { class: "mark orphan" }, "Root span missing"));
+  setTitle(
+    `${truncate(escapeName(readableName(name)), MAX_TITLE_CHARS) || "Trace"} · ${shortId(trace.traceId)}`,
+  );
+  return h(
+    "h1",
+    {},
+    title,
+    statusMark(trace.title),
+    root && untrustedText(titleService(trace.title, root.service), "title-service"),
+    !hasRoot && h("span", { class: "mark orphan" }, "Root span missing"),
+  );
 }
 
 /**
@@ -123,7 +155,9 @@ function viewLinks(trace) {
   const isJob = trace.spans.some((span) => span.name === "job.run");
   return [
     isJob && h("a", { href: `/job/${trace.traceId}`, "data-nav": true }, "Job details"),
-    isTask && !isJob && h("a", { href: `/task/${trace.traceId}`, "data-nav": true }, "Task details"),
+    isTask &&
+      !isJob &&
+      h("a", { href: `/task/${trace.traceId}`, "data-nav": true }, "Task details"),
     h("a", { href: buildUrl("/compare", { a: trace.traceId }), "data-nav": true }, "Compare"),
   ];
 }
@@ -133,15 +167,23 @@ function viewLinks(trace) {
  * @param {Span | null} root
  */
 function facts(trace, root) {
-  const outlastsRoot = root && !root.parentSpanId && root.durationNs < trace.durationNs * (1 - TOTAL_DURATION_SHARE);
-  const [running, abandoned] = ["running", "abandoned"].map((state) => trace.unfinished.filter((span) => span.state === state).length);
+  const outlastsRoot =
+    root && !root.parentSpanId && root.durationNs < trace.durationNs * (1 - TOTAL_DURATION_SHARE);
+  const [running, abandoned] = ["running", "abandoned"].map(
+    (state) => trace.unfinished.filter((span) => span.state === state).length,
+  );
   return h(
     "dl",
     { class: "head-facts" },
     fact("Start", dateTime(trace.startNs), "minor"),
     root && queueWaitNs(root) ? fact("Queue wait", duration(queueWaitNs(root))) : null,
-    outlastsRoot ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs)) : null,
-    fact(running ? "Elapsed" : outlastsRoot ? "Total duration" : "Duration", duration(trace.durationNs)),
+    outlastsRoot
+      ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs))
+      : null,
+    fact(
+      running ? "Elapsed" : outlastsRoot ? "Total duration" : "Duration",
+      duration(trace.durationNs),
+    ),
     fact("Services", number(trace.services.size), "minor"),
     fact("Depth", number(trace.depth), "minor"),
     fact("Spans", number(trace.spans.length)),
@@ -175,10 +217,29 @@ function criticalPathSummary({ trace, path }) {
       if (!span) return;
       const { spanCount, share, idleRatio } = summary;
       const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
-      const name = h("a", { href, "data-nav": true }, untrustedName(spanCount === 1 && span.summary ? `${readableName(span.name)} ${truncate(span.summary, MAX_TITLE_CHARS)}` : span.name));
+      const name = h(
+        "a",
+        { href, "data-nav": true },
+        untrustedName(
+          spanCount === 1 && span.summary
+            ? `${readableName(span.name)} ${truncate(span.summary, MAX_TITLE_CHARS)}`
+            : span.name,
+        ),
+      );
       const many = spanCount > 1 ? `, ${plural(spanCount, "span")}` : "";
-      line.append("Critical path: ", h("b", {}, percent(share)), ` (${duration(summary.duration)}${many}) in `, untrustedText(span.service), ": ", name, ".");
-      if (idleRatio) line.prepend(h("span", {}, `Idle time: ${percent(idleRatio)} of the trace (for example, queueing). `));
+      line.append(
+        "Critical path: ",
+        h("b", {}, percent(share)),
+        ` (${duration(summary.duration)}${many}) in `,
+        untrustedText(span.service),
+        ": ",
+        name,
+        ".",
+      );
+      if (idleRatio)
+        line.prepend(
+          h("span", {}, `Idle time: ${percent(idleRatio)} of the trace (for example, queueing). `),
+        );
     },
     () => {},
   );
@@ -188,14 +249,21 @@ function criticalPathSummary({ trace, path }) {
 /** @param {TraceContext} traceContext */
 function errorSummary({ page, trace }) {
   if (!trace.errorCount) return null;
-  const line = h("p", { class: `where failed ${hasFailed(trace) ? "" : "within"}`, "data-testid": "where-it-failed" });
+  const line = h("p", {
+    class: `where failed ${hasFailed(trace) ? "" : "within"}`,
+    "data-testid": "where-it-failed",
+  });
   // Fetch after the first paint, so that a large trace is not delayed.
   afterPaint()
     .then(() => getErrorOrigin(trace.traceId, page.signal))
     .then((origin) => {
       if (!origin) return;
       const href = buildUrl(`/trace/${trace.traceId}`, { span: origin.spanId });
-      const name = h("a", { href, "data-nav": true }, untrustedText(truncate(readableName(origin.operation), MAX_TITLE_CHARS)));
+      const name = h(
+        "a",
+        { href, "data-nav": true },
+        untrustedText(truncate(readableName(origin.operation), MAX_TITLE_CHARS)),
+      );
       line.append(h("b", {}, untrustedText(origin.headline)), ": ", name);
       if (origin.message) line.append(" – ", untrustedText(origin.message));
     })
@@ -213,14 +281,18 @@ function errorSummary({ page, trace }) {
 function reporters({ page, trace }) {
   if (!trace.spans.some((span) => span.name === TASK_SPAN)) return null;
   const line = h("p", { class: "where", "data-testid": "reporters" });
-  const values = (/** @type {string} */ key) => getValues(trace.traceId, `resource.zerostate.reported.${key}`, page.signal);
+  const values = (/** @type {string} */ key) =>
+    getValues(trace.traceId, `resource.zerostate.reported.${key}`, page.signal);
   afterPaint()
     .then(() => Promise.all([values("by"), values("omitted_spans")]))
     .then(([signers, omitted]) => {
-      const services = new Set(trace.spans.filter((span) => signers.get(span.spanId)).map((span) => span.service));
+      const services = new Set(
+        trace.spans.filter((span) => signers.get(span.spanId)).map((span) => span.service),
+      );
       if (!services.size) return;
       line.append("Spans reported by other peers: ", untrustedText([...services].join(", ")), ".");
-      if ([...omitted.values()].some(Boolean)) line.append(" ", h("b", {}, "Incomplete:"), " a peer omitted spans.");
+      if ([...omitted.values()].some(Boolean))
+        line.append(" ", h("b", {}, "Incomplete:"), " a peer omitted spans.");
     })
     .catch((error) => {
       if (!page.signal.aborted) line.append(`Failed to load the reporting peers: ${error.message}`);
@@ -233,16 +305,31 @@ function clocks({ page, trace }) {
   if (!trace.clocks.length) return null;
   const named = trace.clocks.slice(0, MAX_CLOCKS).map(({ host, offset, spanCount }) => {
     const off = `${duration(Math.abs(offset))} ${offset > 0 ? "behind" : "ahead"}`;
-    return h("li", {}, "Estimated clock skew: ", untrustedText(host), ` is ${off} (${plural(spanCount, "span")})`);
+    return h(
+      "li",
+      {},
+      "Estimated clock skew: ",
+      untrustedText(host),
+      ` is ${off} (${plural(spanCount, "span")})`,
+    );
   });
   const rest = trace.clocks.length - named.length;
   if (rest > 0) named.push(h("li", {}, `and ${plural(rest, "more host")}`));
   const url = new URL(page.url);
   if (trace.isUnadjusted) url.searchParams.delete("times");
   else url.searchParams.set("times", "sent");
-  const other = h("a", { href: url.pathname + url.search, "data-nav": true }, trace.isUnadjusted ? "Adjust for skew" : "Show raw timestamps");
+  const other = h(
+    "a",
+    { href: url.pathname + url.search, "data-nav": true },
+    trace.isUnadjusted ? "Adjust for skew" : "Show raw timestamps",
+  );
   const note = trace.isUnadjusted ? "Showing raw timestamps." : "Timestamps are adjusted.";
-  return h("div", { class: "clocks", "data-testid": "clocks" }, h("ul", {}, ...named), h("p", {}, `${note} `, other));
+  return h(
+    "div",
+    { class: "clocks", "data-testid": "clocks" },
+    h("ul", {}, ...named),
+    h("p", {}, `${note} `, other),
+  );
 }
 
 /** @param {TraceContext} traceContext */
@@ -251,12 +338,21 @@ function linkedTraces({ page, links }) {
   links
     .then((loaded) => {
       target.append(
-        ...linkList("Linked from", loaded.filter((link) => link.direction === "in")),
-        ...linkList("Links to", loaded.filter((link) => link.direction === "out")),
+        ...linkList(
+          "Linked from",
+          loaded.filter((link) => link.direction === "in"),
+        ),
+        ...linkList(
+          "Links to",
+          loaded.filter((link) => link.direction === "out"),
+        ),
       );
     })
     .catch((error) => {
-      if (!page.signal.aborted) target.append(h("p", { class: "field-error" }, `Failed to load linked traces: ${error.message}`));
+      if (!page.signal.aborted)
+        target.append(
+          h("p", { class: "field-error" }, `Failed to load linked traces: ${error.message}`),
+        );
     });
   return target;
 }
@@ -272,7 +368,9 @@ function linkList(title, links) {
   const items = traces.slice(0, MAX_LINKS).map((link) => {
     const href = `/trace/${encodeURIComponent(link.traceId)}?span=${encodeURIComponent(link.spanId)}`;
     const absent = link.spanNames.length ? "Root span missing" : "Trace not found";
-    const name = link.rootServiceName ? untrustedName(link.title ?? link.rootOperationName) : absent;
+    const name = link.rootServiceName
+      ? untrustedName(link.title ?? link.rootOperationName)
+      : absent;
     return h(
       "li",
       { "data-testid": "linked-trace", "data-trace-id": link.traceId },

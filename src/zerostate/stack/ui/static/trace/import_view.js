@@ -38,9 +38,14 @@ export function show(page) {
       "section",
       { class: "card drop" },
       h("label", {}, "Drop files anywhere on the page, or browse", input),
-      h("p", { class: "note" }, "Supported formats: OTLP (JSON or protobuf), Jaeger JSON and Zipkin JSON, optionally gzip- or zstd-compressed, ",
-        "up to 64 MiB uncompressed. For larger files, use ", h("code", {}, "zerostate trace import FILE"),
-        ". Imported traces follow the normal retention policy."),
+      h(
+        "p",
+        { class: "note" },
+        "Supported formats: OTLP (JSON or protobuf), Jaeger JSON and Zipkin JSON, optionally gzip- or zstd-compressed, ",
+        "up to 64 MiB uncompressed. For larger files, use ",
+        h("code", {}, "zerostate trace import FILE"),
+        ". Imported traces follow the normal retention policy.",
+      ),
     ),
     results,
   );
@@ -58,7 +63,12 @@ export function show(page) {
  */
 async function openAll(files, results, page) {
   for (const file of files) {
-    const line = h("li", { class: "card", "data-testid": "imported-file" }, untrustedText(file.name), ": importing…");
+    const line = h(
+      "li",
+      { class: "card", "data-testid": "imported-file" },
+      untrustedText(file.name),
+      ": importing…",
+    );
     results.prepend(line);
     try {
       const result = await send(file, page.signal);
@@ -81,7 +91,11 @@ async function openAll(files, results, page) {
  * @returns {Promise<Imported>}
  */
 async function send(file, signal) {
-  const response = await fetch(withPrefix("/api/zs/import"), { method: "POST", body: file, signal });
+  const response = await fetch(withPrefix("/api/zs/import"), {
+    method: "POST",
+    body: file,
+    signal,
+  });
   const text = await response.text();
   if (!response.ok) throw new ApiError(response.status, errorMessage(text, response.status));
   return JSON.parse(text);
@@ -92,11 +106,25 @@ async function send(file, signal) {
  * @param {Imported} result
  */
 function importSummary(file, { format, spanCount, leftOut, traceCount, traceIds }) {
-  const links = traceIds.map((id) => h("li", {}, h("a", { href: `/trace/${id}`, "data-nav": true, class: "mono" }, shortId(id))));
+  const links = traceIds.map((id) =>
+    h("li", {}, h("a", { href: `/trace/${id}`, "data-nav": true, class: "mono" }, shortId(id))),
+  );
   const rest = traceCount - traceIds.length;
   return [
-    h("p", {}, untrustedText(file.name), ` (${format || "empty"}): ${plural(spanCount, "span")} in ${plural(traceCount, "trace")} imported`),
-    ...leftOut.map(({ count, what, because }) => h("p", { class: "field-error" }, `${plural(count, what)} skipped: ${because}`)),
-    h("ul", { class: "chips" }, ...links, rest > 0 && h("li", {}, `and ${plural(rest, "more trace")}`)),
+    h(
+      "p",
+      {},
+      untrustedText(file.name),
+      ` (${format || "empty"}): ${plural(spanCount, "span")} in ${plural(traceCount, "trace")} imported`,
+    ),
+    ...leftOut.map(({ count, what, because }) =>
+      h("p", { class: "field-error" }, `${plural(count, what)} skipped: ${because}`),
+    ),
+    h(
+      "ul",
+      { class: "chips" },
+      ...links,
+      rest > 0 && h("li", {}, `and ${plural(rest, "more trace")}`),
+    ),
   ];
 }

@@ -25,11 +25,16 @@ export function draw({ page, trace }) {
     link({ spanId }) {
       const span = spanOf.get(spanId ?? "");
       const href = buildUrl(`/trace/${trace.traceId}`, { span: span?.spanId });
-      return span ? h("a", { href, "data-nav": true, class: "log-trace" }, untrustedName(span.name)) : false;
+      return span
+        ? h("a", { href, "data-nav": true, class: "log-trace" }, untrustedName(span.name))
+        : false;
     },
   };
-  const list = asyncSection(page, getJson(buildUrl("/api/zs/logs", params), page.signal), (response) =>
-    response.logs.length ? logPages(page, params, response, rowOptions) : [emptyState()],
+  const list = asyncSection(
+    page,
+    getJson(buildUrl("/api/zs/logs", params), page.signal),
+    (response) =>
+      response.logs.length ? logPages(page, params, response, rowOptions) : [emptyState()],
   );
   return { nodes: [list] };
 }
@@ -38,6 +43,12 @@ function emptyState() {
   return notice(
     "empty",
     "No logs for this trace",
-    h("p", {}, "Log records that carry this trace ID appear here. In many SDKs, you can enable log export with ", h("code", {}, "OTEL_LOGS_EXPORTER=otlp"), "."),
+    h(
+      "p",
+      {},
+      "Log records that carry this trace ID appear here. In many SDKs, you can enable log export with ",
+      h("code", {}, "OTEL_LOGS_EXPORTER=otlp"),
+      ".",
+    ),
   );
 }

@@ -75,7 +75,11 @@ export class Minimap {
     context.scale(scale, scale);
     const rows = rowsOf(this.trace.roots, new Set());
     const rowPx = Math.min(4, HEIGHT_PX / rows.length);
-    for (const [colour, lines] of this.#lines(rows.map(({ node }) => node), width, rowPx)) {
+    for (const [colour, lines] of this.#lines(
+      rows.map(({ node }) => node),
+      width,
+      rowPx,
+    )) {
       context.fillStyle = colour;
       for (const [x, y, length] of lines) context.fillRect(x, y, length, Math.max(1, rowPx * 0.8));
     }
@@ -89,7 +93,12 @@ export class Minimap {
    *   style is the main cost.
    */
   #lines(nodes, width, rowPx) {
-    const colours = new Map([...this.trace.services.keys()].map((key) => [key, canvasColour("--service", this.colour(key))]));
+    const colours = new Map(
+      [...this.trace.services.keys()].map((key) => [
+        key,
+        canvasColour("--service", this.colour(key)),
+      ]),
+    );
     const failed = canvasColour("--bad");
     /** @type {Map<string, [number, number, number][]>} */
     const lines = new Map([...new Set(colours.values()), failed].map((key) => [key, []]));
@@ -99,11 +108,13 @@ export class Minimap {
     for (let at = 0; at < nodes.length; at++) {
       const node = nodes[at];
       if (node.type !== "span") continue;
-      const colour = node.status === "ERROR" ? failed : /** @type {string} */ (colours.get(node.service));
+      const colour =
+        node.status === "ERROR" ? failed : /** @type {string} */ (colours.get(node.service));
       const x = node.offsetNs * pxPerNs;
       const y = at * rowPx;
       const length = Math.max(1, node.durationNs * pxPerNs);
-      const place = (Math.floor(y) * width + Math.floor(x)) * 4096 + Math.min(4095, Math.ceil(length));
+      const place =
+        (Math.floor(y) * width + Math.floor(x)) * 4096 + Math.min(4095, Math.ceil(length));
       if (drawn.has(place)) continue;
       drawn.add(place);
       lines.get(colour)?.push([x, Math.floor(y), length]);
@@ -124,7 +135,11 @@ export class Minimap {
     const done = new AbortController();
     const { signal } = done;
     this.element.addEventListener("pointermove", (move) => this.#mark(between(move)), { signal });
-    this.element.addEventListener("pointercancel", () => (this.#mark(this.#viewport), done.abort()), { signal });
+    this.element.addEventListener(
+      "pointercancel",
+      () => (this.#mark(this.#viewport), done.abort()),
+      { signal },
+    );
     this.element.addEventListener(
       "pointerup",
       (up) => {

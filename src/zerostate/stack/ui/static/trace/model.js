@@ -94,7 +94,12 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
     const job = bySpanId.get(spanId);
     if (job) job.recordedWaitNs = waitNs;
   }
-  const { roots, orphanCount } = linkParents(spans, bySpanId, new Set(outline.unshared), outline.duplicates ?? {});
+  const { roots, orphanCount } = linkParents(
+    spans,
+    bySpanId,
+    new Set(outline.unshared),
+    outline.duplicates ?? {},
+  );
   const preOrder = rowsOf(roots, new Set()).map(({ node }) => node);
   const depth = measureDepth(preOrder);
   return {
@@ -144,7 +149,7 @@ function readSpans(outline, isUnadjusted) {
       key: at,
       spanId,
       storedId: outline.storedIds[at] ?? spanId,
-      parentSpanId: typeof parent === "string" ? parent : ids[parent] ?? "",
+      parentSpanId: typeof parent === "string" ? parent : (ids[parent] ?? ""),
       name: outline.names[outline.name[at]],
       summary: outline.summaries?.[spanId] ?? "",
       service: outline.services[outline.service[at]],
@@ -193,7 +198,8 @@ function linkParents(spans, bySpanId, unshared, duplicates) {
   for (const span of spans) {
     const original = bySpanId.get(duplicates[span.spanId]);
     // Folding must not hide a failure.
-    span.isDuplicate = original !== undefined && (span.status !== "ERROR" || original.status === "ERROR");
+    span.isDuplicate =
+      original !== undefined && (span.status !== "ERROR" || original.status === "ERROR");
     const parent = span.isDuplicate ? original : bySpanId.get(span.parentSpanId);
     if (parent && !isAncestor(span, parent)) {
       span.parent = parent;
@@ -211,7 +217,10 @@ function linkParents(spans, bySpanId, unshared, duplicates) {
       }
       span.parent = placeholder;
       placeholder.children.push(span);
-      const endNs = Math.max(placeholder.offsetNs + placeholder.durationNs, span.offsetNs + span.durationNs);
+      const endNs = Math.max(
+        placeholder.offsetNs + placeholder.durationNs,
+        span.offsetNs + span.durationNs,
+      );
       placeholder.durationNs = endNs - placeholder.offsetNs;
     }
   }
@@ -266,7 +275,11 @@ export function idsOf(joined) {
 function countByService({ services, service }) {
   const counts = new Array(services.length).fill(0);
   for (const index of service) counts[index] += 1;
-  return new Map(services.map((name, at) => /** @type {[string, number]} */ ([name, counts[at]])).sort(([a], [b]) => (a < b ? -1 : 1)));
+  return new Map(
+    services
+      .map((name, at) => /** @type {[string, number]} */ ([name, counts[at]]))
+      .sort(([a], [b]) => (a < b ? -1 : 1)),
+  );
 }
 
 /**
@@ -325,6 +338,11 @@ export function titleSpan(trace) {
  */
 export function queueWaitNs({ parent, kind, service, offsetNs, recordedWaitNs }) {
   if (recordedWaitNs) return recordedWaitNs;
-  if (parent?.type !== "span" || parent.kind !== "PRODUCER" || (kind !== "CONSUMER" && service === parent.service)) return 0;
+  if (
+    parent?.type !== "span" ||
+    parent.kind !== "PRODUCER" ||
+    (kind !== "CONSUMER" && service === parent.service)
+  )
+    return 0;
   return Math.max(0, offsetNs - parent.offsetNs - parent.durationNs);
 }

@@ -46,7 +46,11 @@ export class SpanRow {
   #state = h("span", {}, "");
   #kind = h("span", { class: "kind" }, "");
   #service = h("bdi", { class: "span-service" }, "");
-  #duplicates = h("span", { class: "duplicates", title: "Another instrumentation recorded the same call" }, "");
+  #duplicates = h(
+    "span",
+    { class: "duplicates", title: "Another instrumentation recorded the same call" },
+    "",
+  );
   #wait = h("span", { class: "queue-wait" }, "");
   #bar = h("span");
   #label = h("span", {}, "");
@@ -56,7 +60,21 @@ export class SpanRow {
   element = h(
     "div",
     { class: "row", role: "row", "data-testid": "span-row" },
-    h("div", { class: "cell name", role: "gridcell" }, this.#indent, this.#toggle, this.#stripe, this.#count, this.#name, this.#summary, this.#duplicates, this.#mark, this.#state, this.#kind, this.#service),
+    h(
+      "div",
+      { class: "cell name", role: "gridcell" },
+      this.#indent,
+      this.#toggle,
+      this.#stripe,
+      this.#count,
+      this.#name,
+      this.#summary,
+      this.#duplicates,
+      this.#mark,
+      this.#state,
+      this.#kind,
+      this.#service,
+    ),
     this.#track,
   );
 
@@ -71,14 +89,26 @@ export class SpanRow {
     this.#stripe.className = `stripe ${colour}`;
     this.#bar.className = `bar ${colour} ${span.isFold ? "fold" : span.state}`;
     this.element.setAttribute("aria-level", String(span.depth + 1));
-    Object.assign(this.element.dataset, { testid: span.isFold ? "fold-row" : "span-row", key: span.key, spanId: span.spanId, spanName: span.name });
+    Object.assign(this.element.dataset, {
+      testid: span.isFold ? "fold-row" : "span-row",
+      key: span.key,
+      spanId: span.spanId,
+      spanName: span.name,
+    });
     this.#indent.style.width = `${Math.min(span.depth, MAX_INDENT) * LEVEL_PX}px`;
     this.#toggle.classList.toggle("leaf", !span.children.length);
     writeName(this.#name, span.name);
     write(this.#count, span.isFold ? `${number(span.children.length)} ×` : "");
     this.#summary.title = displayName(span.summary);
     write(this.#summary, this.#summary.title);
-    write(this.#duplicates, span.isDuplicate ? "duplicate" : hasOnlyDuplicates(span) ? `+${plural(span.children.length, "duplicate")}` : "");
+    write(
+      this.#duplicates,
+      span.isDuplicate
+        ? "duplicate"
+        : hasOnlyDuplicates(span)
+          ? `+${plural(span.children.length, "duplicate")}`
+          : "",
+    );
     write(this.#mark, failed ? "ERROR" : "");
     write(this.#state, span.state === "ended" ? "" : span.state.toUpperCase());
     this.#state.className = `state ${span.state}`;
@@ -92,23 +122,39 @@ export class SpanRow {
    */
   drawTrack(span, { viewport, durationNs, path, pathNs = durationNs }) {
     /** @param {number} ns */
-    const place = (ns) => ((durationNs ? ns / durationNs : 0) - viewport.from) / (viewport.to - viewport.from);
+    const place = (ns) =>
+      ((durationNs ? ns / durationNs : 0) - viewport.from) / (viewport.to - viewport.from);
     const start = place(span.offsetNs);
     const waitNs = span.isFold ? 0 : queueWaitNs(span);
     const queued = this.#drawWait(place(span.offsetNs - waitNs), start, waitNs);
-    this.#drawBar(start, durationNs ? place(span.offsetNs + span.durationNs) : 1, span.isFold ? foldText(span) : elapsedText(span), queued);
+    this.#drawBar(
+      start,
+      durationNs ? place(span.offsetNs + span.durationNs) : 1,
+      span.isFold ? foldText(span) : elapsedText(span),
+      queued,
+    );
     const events = span.events.filter(([ns]) => Math.abs(place(span.offsetNs + ns) - 0.5) <= 0.5);
     for (const spare of this.#markers.splice(events.length)) spare.remove();
     for (const [at, [ns, name]] of events.entries()) {
-      const marker = (this.#markers[at] ??= this.#track.appendChild(h("span", { "data-testid": "event-marker" })));
-      Object.assign(marker, { className: name === "exception" ? "event-marker thrown" : "event-marker", title: `${displayName(name)} at +${duration(ns)}` });
+      const marker = (this.#markers[at] ??= this.#track.appendChild(
+        h("span", { "data-testid": "event-marker" }),
+      ));
+      Object.assign(marker, {
+        className: name === "exception" ? "event-marker thrown" : "event-marker",
+        title: `${displayName(name)} at +${duration(ns)}`,
+      });
       marker.style.left = length(place(span.offsetNs + ns), MARGIN_PX);
     }
-    const segments = path && durationNs ? mergeSegments(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)])) : [];
+    const segments =
+      path && durationNs
+        ? mergeSegments(path.map(({ fromNs, toNs }) => [place(fromNs), place(toNs)]))
+        : [];
     const title = `${percent(lengthNs(path) / pathNs)} of the critical path`;
     for (const spare of this.#underlines.splice(segments.length)) spare.remove();
     for (const [at, [from, to]] of segments.entries()) {
-      this.#underlines[at] ??= this.#track.appendChild(h("span", { class: "on-path", "data-testid": "on-path" }));
+      this.#underlines[at] ??= this.#track.appendChild(
+        h("span", { class: "on-path", "data-testid": "on-path" }),
+      );
       this.#underlines[at].title = title;
       stretch(this.#underlines[at], from, to);
     }
@@ -149,9 +195,16 @@ export class SpanRow {
     // Put the label on the side with more space, which matters on narrow screens.
     const [before, after] = [queued, 1 - to];
     const isShort = to - from < 0.15;
-    if (Math.max(before, after) < 0.3 && isShort) this.#drawLabel(text, "inside", { right: beside(Math.max(1 - from, 0)) });
-    else if (Math.max(before, after) < 0.3) this.#drawLabel(text, "inside", { left: beside(Math.max(from, 0)) });
-    else this.#drawLabel(text, "", after >= before ? { left: beside(to) } : { right: beside(1 - queued) });
+    if (Math.max(before, after) < 0.3 && isShort)
+      this.#drawLabel(text, "inside", { right: beside(Math.max(1 - from, 0)) });
+    else if (Math.max(before, after) < 0.3)
+      this.#drawLabel(text, "inside", { left: beside(Math.max(from, 0)) });
+    else
+      this.#drawLabel(
+        text,
+        "",
+        after >= before ? { left: beside(to) } : { right: beside(1 - queued) },
+      );
   }
 
   /**
@@ -181,7 +234,14 @@ export function missingRow(node) {
   const reason = node.isUnshared ? UNSHARED : MISSING;
   return h(
     "div",
-    { class: "row missing", role: "row", "aria-level": 1, "data-key": node.key, "data-testid": "missing-parent-row", "data-parent-id": node.spanId },
+    {
+      class: "row missing",
+      role: "row",
+      "aria-level": 1,
+      "data-key": node.key,
+      "data-testid": "missing-parent-row",
+      "data-parent-id": node.spanId,
+    },
     h(
       "div",
       { class: "cell name", role: "gridcell" },
@@ -190,7 +250,11 @@ export function missingRow(node) {
       h("span", { class: "span-name" }, node.isUnshared ? "Not shared" : "Missing parent"),
       h("span", { class: "mono span-id" }, node.spanId),
     ),
-    h("div", { class: "cell", role: "gridcell" }, h("span", { class: "missing-text", title: reason }, reason)),
+    h(
+      "div",
+      { class: "cell", role: "gridcell" },
+      h("span", { class: "missing-text", title: reason }, reason),
+    ),
   );
 }
 

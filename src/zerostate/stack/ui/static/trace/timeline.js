@@ -32,7 +32,8 @@ const WHEEL_FACTOR = 1.25;
  */
 
 /** @param {Trace} trace The keys of missing parents, which are roots, and of folds follow the span keys. */
-const rowIndicesOf = ({ spans, roots, folds }) => new Int32Array(spans.length + roots.length + folds.length);
+const rowIndicesOf = ({ spans, roots, folds }) =>
+  new Int32Array(spans.length + roots.length + folds.length);
 
 export class Timeline {
   /** @type {Set<number>} */ #collapsed = new Set();
@@ -66,11 +67,17 @@ export class Timeline {
     this.#collapsed = new Set(foldedRows(trace).map(({ key }) => key));
     const name = h("div", { class: "cell name", role: "columnheader" }, "Span");
     const ruler = h("div", { class: "ruler", role: "row", "aria-rowindex": 1 }, name, this.#ticks);
-    this.element = h("div", { class: "grid", role: "treegrid", "aria-label": "Trace spans" }, ruler, this.#body);
+    this.element = h(
+      "div",
+      { class: "grid", role: "treegrid", "aria-label": "Trace spans" },
+      ruler,
+      this.#body,
+    );
     this.#body.addEventListener("click", (event) => this.#onClick(event));
     this.#body.addEventListener("keydown", (event) => this.#onKey(event));
     this.element.addEventListener("wheel", (event) => this.#onWheel(event), { passive: false });
-    for (const type of ["scroll", "resize"]) window.addEventListener(type, () => this.#scheduleDraw(), { signal, passive: true });
+    for (const type of ["scroll", "resize"])
+      window.addEventListener(type, () => this.#scheduleDraw(), { signal, passive: true });
     // The timeline's position is known only once attached, and shifts with the content above it.
     const sizes = new ResizeObserver(() => this.#scheduleDraw());
     for (const target of [this.element, document.body]) sizes.observe(target);
@@ -88,13 +95,20 @@ export class Timeline {
    */
   setTrace(trace, alongside) {
     const synthetic = new Map([...trace.roots, ...trace.folds].map((node) => [node.spanId, node]));
-    const successor = (/** @type {TreeNode | null} */ node) => (node && (trace.bySpanId.get(node.spanId) ?? synthetic.get(node.spanId))) ?? null;
+    const successor = (/** @type {TreeNode | null} */ node) =>
+      (node && (trace.bySpanId.get(node.spanId) ?? synthetic.get(node.spanId))) ?? null;
     const anchor = this.#anchor();
     const anchorPx = this.#topPx(anchor);
     const hadFocus = this.#body.contains(document.activeElement);
-    const collapsed = [...this.trace.spans, ...this.trace.roots, ...this.trace.folds].filter((node) => this.#collapsed.has(node.key));
+    const collapsed = [...this.trace.spans, ...this.trace.roots, ...this.trace.folds].filter(
+      (node) => this.#collapsed.has(node.key),
+    );
     // A new fold starts collapsed only if that hides no existing row.
-    collapsed.push(...foldedRows(trace).filter((fold) => !fold.children.some(({ spanId }) => this.trace.bySpanId.has(spanId))));
+    collapsed.push(
+      ...foldedRows(trace).filter(
+        (fold) => !fold.children.some(({ spanId }) => this.trace.bySpanId.has(spanId)),
+      ),
+    );
     this.#collapsed = new Set(collapsed.flatMap((node) => successor(node)?.key ?? []));
     this.#active = successor(this.#active);
     this.#selected = this.#selected && (trace.bySpanId.get(this.#selected.spanId) ?? null);
@@ -114,7 +128,7 @@ export class Timeline {
     const selectedPx = this.#topPx(this.#selected);
     if (selectedPx >= 0 && selectedPx < innerHeight) return this.#selected;
     const top = this.#body.getBoundingClientRect().top;
-    return top < 0 ? this.#rows[Math.ceil(-top / this.#rowPx)]?.node ?? null : null;
+    return top < 0 ? (this.#rows[Math.ceil(-top / this.#rowPx)]?.node ?? null) : null;
   }
 
   /**
@@ -136,7 +150,12 @@ export class Timeline {
     this.#elements = new Map();
     for (const [node, element] of previous) {
       const next = successor(node);
-      if (node.type === "span" && next?.type === "span" && next.depth === node.depth && !this.#elements.has(next)) {
+      if (
+        node.type === "span" &&
+        next?.type === "span" &&
+        next.depth === node.depth &&
+        !this.#elements.has(next)
+      ) {
         this.#spanRows.get(element)?.show(next, this.colour(next.service));
         this.#elements.set(next, element);
       } else element.remove();
@@ -158,8 +177,10 @@ export class Timeline {
   /** @param {Iterable<TreeNode>} matches Search matches to highlight. */
   markFound(matches) {
     this.#matches = new Set(matches);
-    for (const node of withAncestors(this.#matches)) if (node.type === "span" && node.fold) this.#matches.add(node.fold);
-    for (const node of this.#matches) if (node.type === "span" && node.isDuplicate && node.parent) this.#matches.add(node.parent);
+    for (const node of withAncestors(this.#matches))
+      if (node.type === "span" && node.fold) this.#matches.add(node.fold);
+    for (const node of this.#matches)
+      if (node.type === "span" && node.isDuplicate && node.parent) this.#matches.add(node.parent);
     this.#draw();
   }
 
@@ -201,7 +222,8 @@ export class Timeline {
     this.#selected = span;
     if (!span) return this.#draw();
     for (let at = span.parent; at; at = at.parent) this.#collapsed.delete(at.key);
-    for (const node of withAncestors([span])) if (node.type === "span" && node.fold) this.#collapsed.delete(node.fold.key);
+    for (const node of withAncestors([span]))
+      if (node.type === "span" && node.fold) this.#collapsed.delete(node.fold.key);
     // An explicitly selected span is shown even if the filter excludes it.
     if (this.#kept) for (const target of withAncestors([span])) this.#kept.add(target);
     this.#active = span;
@@ -219,7 +241,8 @@ export class Timeline {
     this.#rows = rowsOf(this.trace.roots, this.#collapsed, this.#kept, !this.#kept);
     this.#rowIndices.fill(HIDDEN);
     this.#rows.forEach(({ node }, at) => (this.#rowIndices[node.key] = at));
-    if (!this.#active || this.#rowIndices[this.#active.key] === HIDDEN) this.#active = this.#rows[0]?.node ?? null;
+    if (!this.#active || this.#rowIndices[this.#active.key] === HIDDEN)
+      this.#active = this.#rows[0]?.node ?? null;
     this.element.setAttribute("aria-rowcount", String(this.#rows.length + 1));
     this.#body.style.height = `${this.#rows.length * this.#rowPx}px`;
     this.#draw();
@@ -263,8 +286,13 @@ export class Timeline {
     let first = Math.max(0, Math.floor(-top / this.#rowPx));
     let end = Math.min(this.#rows.length, Math.ceil((innerHeight - top) / this.#rowPx));
     // After a jump every row is new, so defer the off-screen rows to the next frame.
-    if (first < end && ![first, end - 1].some((at) => this.#elements.has(this.#rows[at].node))) this.#scheduleDraw();
-    else [first, end] = [Math.max(0, first - OVERSCAN_ROWS), Math.min(this.#rows.length, end + OVERSCAN_ROWS)];
+    if (first < end && ![first, end - 1].some((at) => this.#elements.has(this.#rows[at].node)))
+      this.#scheduleDraw();
+    else
+      [first, end] = [
+        Math.max(0, first - OVERSCAN_ROWS),
+        Math.min(this.#rows.length, end + OVERSCAN_ROWS),
+      ];
     const rowIndices = [];
     for (let at = first; at < end; at++) rowIndices.push(at);
     const active = this.#active ? this.#rowIndices[this.#active.key] : undefined;
@@ -308,7 +336,8 @@ export class Timeline {
     element.tabIndex = node === this.#active ? 0 : -1;
     element.setAttribute("aria-rowindex", String(at + 2));
     element.setAttribute("aria-selected", String(node === this.#selected));
-    if (node.children.length) element.setAttribute("aria-expanded", String(this.#rows[at].expanded));
+    if (node.children.length)
+      element.setAttribute("aria-expanded", String(this.#rows[at].expanded));
     else element.removeAttribute("aria-expanded");
     element.classList.toggle("match", this.#matches.has(node));
   }
@@ -323,8 +352,17 @@ export class Timeline {
    */
   #drawTrack(element, node) {
     if (node.type !== "span") return;
-    const path = node.isFold ? node.children.flatMap((span) => this.#path.get(span) ?? []).sort((a, b) => a.fromNs - b.fromNs) : this.#path.get(node);
-    this.#spanRows.get(element)?.drawTrack(node, { viewport: this.viewport, durationNs: this.trace.durationNs, path, pathNs: this.#path.summary?.pathDuration });
+    const path = node.isFold
+      ? node.children
+          .flatMap((span) => this.#path.get(span) ?? [])
+          .sort((a, b) => a.fromNs - b.fromNs)
+      : this.#path.get(node);
+    this.#spanRows.get(element)?.drawTrack(node, {
+      viewport: this.viewport,
+      durationNs: this.trace.durationNs,
+      path,
+      pathNs: this.#path.summary?.pathDuration,
+    });
   }
 
   /**
@@ -353,7 +391,8 @@ export class Timeline {
     if (!node) return;
     this.#active = node;
     const onToggle = /** @type {Element} */ (event.target).closest(".toggle");
-    if (node.children.length && (onToggle || node.type === "missing" || node.isFold)) this.#toggle(node);
+    if (node.children.length && (onToggle || node.type === "missing" || node.isFold))
+      this.#toggle(node);
     else if (node.type === "span") this.#open(node);
   }
 
@@ -387,7 +426,9 @@ export class Timeline {
     const { left, width } = this.#ticks.getBoundingClientRect();
     if (!event.ctrlKey) return this.listener.onZoom(moved(this.viewport, along / width));
     const at = Math.max(0, Math.min(1, (event.clientX - left) / width));
-    this.listener.onZoom(scaled(this.viewport, event.deltaY > 0 ? WHEEL_FACTOR : 1 / WHEEL_FACTOR, at));
+    this.listener.onZoom(
+      scaled(this.viewport, event.deltaY > 0 ? WHEEL_FACTOR : 1 / WHEEL_FACTOR, at),
+    );
   }
 
   /** @param {KeyboardEvent} event */
@@ -420,7 +461,8 @@ export class Timeline {
       else if (node.children.length) this.#toggle(node);
     } else if (key === "ArrowLeft") {
       if (expanded) this.#toggle(node);
-      else if (node.type === "span" && node.fold && !this.#kept) this.#goTo(this.#rowIndices[node.fold.key]);
+      else if (node.type === "span" && node.fold && !this.#kept)
+        this.#goTo(this.#rowIndices[node.fold.key]);
       else if (node.parent) this.#goTo(this.#rowIndices[node.parent.key]);
     } else if (key === "Enter" || key === " ") {
       if (node.type === "span" && !node.isFold) this.#open(node);

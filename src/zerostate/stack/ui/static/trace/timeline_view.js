@@ -11,7 +11,14 @@ import { h } from "../base/dom.js";
 import { isInUse, refreshElement } from "../base/poll.js";
 import { getContents, getLogs, getMentions } from "./api.js";
 import { spanDetail } from "./detail.js";
-import { filterParams, filterSpans, findByName, inTreeOrder, readFilter, withAncestors } from "./filters.js";
+import {
+  filterParams,
+  filterSpans,
+  findByName,
+  inTreeOrder,
+  readFilter,
+  withAncestors,
+} from "./filters.js";
 import { Minimap } from "./minimap.js";
 import { elapsedText } from "./span_row.js";
 import { Timeline } from "./timeline.js";
@@ -21,7 +28,8 @@ import { clampViewport, formatViewport, isFullViewport, parseViewport } from "./
 /** Debounce delay for the server-side attribute search. */
 const DEBOUNCE_MS = 250;
 
-const SUMMARIES_OMITTED = "This trace is too large for statements and URLs in its rows, and for token totals. Select a span to see its attributes.";
+const SUMMARIES_OMITTED =
+  "This trace is too large for statements and URLs in its rows, and for token totals. Select a span to see its attributes.";
 
 /** @param {TraceContext} traceContext */
 export function draw({ page, trace, colour, path: whenPath, links }) {
@@ -35,10 +43,20 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   /** @type {Span[]} */
   let matches = [];
 
-  const timeline = new Timeline(trace, colour, { onOpen: open, onClose: close, onZoom: zoom }, signal);
+  const timeline = new Timeline(
+    trace,
+    colour,
+    { onOpen: open, onClose: close, onZoom: zoom },
+    signal,
+  );
   const minimap = new Minimap(trace, colour, zoom, signal);
   const search = finder(params.get("find") ?? "", { onSearch: find, onStep: step });
-  const layout = h("div", { class: "trace-layout" }, h("div", { class: "timeline" }, minimap.element, timeline.element), side);
+  const layout = h(
+    "div",
+    { class: "trace-layout" },
+    h("div", { class: "timeline" }, minimap.element, timeline.element),
+    side,
+  );
 
   /** @type {{span: Span, contents: Promise<Contents>} | null} */
   let opened = null;
@@ -49,7 +67,10 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
    */
   function detailOf(span, contents, logs = getLogs(trace, span, signal)) {
     opened = { span, contents };
-    return spanDetail({ trace, span, colour: colour(span.service), path: whenPath, links, contents, logs }, { onClose: close, onSelect: jump });
+    return spanDetail(
+      { trace, span, colour: colour(span.service), path: whenPath, links, contents, logs },
+      { onClose: close, onSelect: jump },
+    );
   }
   /** Update the details of an unfinished span. They are rebuilt only if their content has changed. */
   async function refreshDetail() {
@@ -58,8 +79,13 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     if (!shown || !span) return;
     side.querySelector(".elapsed")?.replaceChildren(elapsedText(span));
     const [contents, logs] = [getContents(trace, span, signal), getLogs(trace, span, signal)];
-    const [before, after] = await Promise.all([shown.contents.catch(() => null), contents, logs.catch(() => null)]);
-    const content = (/** @type {Contents | null} */ loaded) => JSON.stringify({ ...loaded?.raw, endTimeUnixNano: "" });
+    const [before, after] = await Promise.all([
+      shown.contents.catch(() => null),
+      contents,
+      logs.catch(() => null),
+    ]);
+    const content = (/** @type {Contents | null} */ loaded) =>
+      JSON.stringify({ ...loaded?.raw, endTimeUnixNano: "" });
     const old = side.firstElementChild;
     if (opened !== shown || !old || content(before) === content(after) || isInUse(old)) return;
     const detail = detailOf(span, contents, logs);
@@ -68,7 +94,8 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     const { scrollTop } = old;
     const sections = old.querySelectorAll("details");
     const newSections = detail.querySelectorAll("details");
-    if (sections.length === newSections.length) newSections.forEach((section, at) => (section.open = sections[at].open));
+    if (sections.length === newSections.length)
+      newSections.forEach((section, at) => (section.open = sections[at].open));
     old.replaceWith(detail);
     detail.scrollTop = scrollTop;
   }
@@ -91,7 +118,8 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   function jump(spanId) {
     const span = trace.bySpanId.get(spanId);
     if (span) show(span);
-    else message.textContent = `Span ${spanId} not found in this trace: it has not been exported yet, or its process crashed.`;
+    else
+      message.textContent = `Span ${spanId} not found in this trace: it has not been exported yet, or its process crashed.`;
   }
   /** @param {Span} span */
   function show(span, focus = true) {
@@ -148,7 +176,8 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
       if (every.size > result.size) mark(every);
       search.showCount(every.size, true);
     } catch (error) {
-      if (!until.aborted) message.textContent = `Attribute search failed: ${error instanceof Error ? error.message : error}`;
+      if (!until.aborted)
+        message.textContent = `Attribute search failed: ${error instanceof Error ? error.message : error}`;
     }
   }
   /** @param {1 | -1} by */
@@ -168,7 +197,13 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     h("button", { type: "button", onclick: () => timeline.expandAll() }, "Expand all"),
     h("button", { type: "button", onclick: () => timeline.collapseAll() }, "Collapse all"),
   );
-  const tools = h("div", { class: "tool-line" }, search.element, zoomButtons(() => timeline.viewport, zoom), folding);
+  const tools = h(
+    "div",
+    { class: "tool-line" },
+    search.element,
+    zoomButtons(() => timeline.viewport, zoom),
+    folding,
+  );
   whenPath.then(
     (result) => {
       if (path.size) return;
@@ -180,7 +215,13 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     () => {},
   );
   return {
-    nodes: [legend(trace, colour, filter, applyFilter), tools, message, layout, ...(trace.summariesOmitted ? [h("p", { class: "note" }, SUMMARIES_OMITTED)] : [])],
+    nodes: [
+      legend(trace, colour, filter, applyFilter),
+      tools,
+      message,
+      layout,
+      ...(trace.summariesOmitted ? [h("p", { class: "note" }, SUMMARIES_OMITTED)] : []),
+    ],
     /**
      * @param {TraceContext} next
      * @param {() => void} updateHeader
@@ -190,8 +231,11 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
       const { from, to } = timeline.viewport;
       // A zoomed view keeps its time range while the trace grows.
       const startNs = Number(trace.startNs - next.trace.startNs);
-      const share = (/** @type {number} */ part) => (startNs + part * trace.durationNs) / (next.trace.durationNs || 1);
-      const viewport = isFullViewport(timeline.viewport) ? timeline.viewport : { from: share(from), to: share(to) };
+      const share = (/** @type {number} */ part) =>
+        (startNs + part * trace.durationNs) / (next.trace.durationNs || 1);
+      const viewport = isFullViewport(timeline.viewport)
+        ? timeline.viewport
+        : { from: share(from), to: share(to) };
       [trace, whenPath, path] = [next.trace, next.path, nextPath];
       timeline.setTrace(trace, () => {
         updateHeader();
@@ -200,7 +244,10 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
         const selected = opened && trace.bySpanId.get(opened.span.spanId);
         if (matching) timeline.keep(withAncestors(selected ? [...matching, selected] : matching));
         const text = new URL(location.href).searchParams.get("find");
-        const found = new Set([...matches.flatMap((span) => trace.bySpanId.get(span.spanId) ?? []), ...(text ? findByName(trace, text) : [])]);
+        const found = new Set([
+          ...matches.flatMap((span) => trace.bySpanId.get(span.spanId) ?? []),
+          ...(text ? findByName(trace, text) : []),
+        ]);
         if (found.size !== matches.length) search.showCount(found.size, true);
         matches = inTreeOrder(trace, found);
         timeline.markFound(found);

@@ -31,9 +31,21 @@ export function legend(trace, colour, filter, onFilter) {
     return h("li", {}, chip);
   });
   const rest = chips.splice(MAX_SERVICES);
-  const list = h("ul", { class: "chips", "data-testid": "service-legend", "aria-label": "Filter by service" }, ...chips);
+  const list = h(
+    "ul",
+    { class: "chips", "data-testid": "service-legend", "aria-label": "Filter by service" },
+    ...chips,
+  );
   if (rest.length) {
-    const more = h("li", {}, h("button", { type: "button", class: "chip", onclick: () => more.replaceWith(...rest) }, `${rest.length} more`));
+    const more = h(
+      "li",
+      {},
+      h(
+        "button",
+        { type: "button", class: "chip", onclick: () => more.replaceWith(...rest) },
+        `${rest.length} more`,
+      ),
+    );
     list.append(more);
   }
   const errors = toggleButton("chip", isErrors, (isOn) => ((isErrors = isOn), change()));
@@ -41,7 +53,8 @@ export function legend(trace, colour, filter, onFilter) {
   errors.disabled = !trace.errorCount && !isErrors;
   const path = toggleButton("chip", isOnPath, (isOn) => ((isOnPath = isOn), change()));
   path.append(h("i", { class: "path-key" }), "Critical path only");
-  path.title = "Spans that determine the trace duration; their critical path segments are underlined";
+  path.title =
+    "Spans that determine the trace duration; their critical path segments are underlined";
   return h("div", { class: "legend-line" }, list, h("span", { class: "chips" }, errors, path));
 }
 
@@ -75,11 +88,29 @@ function toggleButton(className, isOn, onChange) {
  * @returns {Finder}
  */
 export function finder(text, { onSearch, onStep }) {
-  const input = h("input", { type: "search", value: text, placeholder: "Find in trace", "aria-label": "Find in trace" });
+  const input = h("input", {
+    type: "search",
+    value: text,
+    placeholder: "Find in trace",
+    "aria-label": "Find in trace",
+  });
   const counter = h("output", { class: "find-count" });
-  const step = (/** @type {1 | -1} */ by, /** @type {string} */ label, /** @type {string} */ sign) =>
-    h("button", { type: "button", "aria-label": label, title: label, onclick: () => onStep(by) }, sign);
-  const steps = h("span", { hidden: !text }, step(-1, "Previous match", "↑"), step(1, "Next match", "↓"));
+  const step = (
+    /** @type {1 | -1} */ by,
+    /** @type {string} */ label,
+    /** @type {string} */ sign,
+  ) =>
+    h(
+      "button",
+      { type: "button", "aria-label": label, title: label, onclick: () => onStep(by) },
+      sign,
+    );
+  const steps = h(
+    "span",
+    { hidden: !text },
+    step(-1, "Previous match", "↑"),
+    step(1, "Next match", "↓"),
+  );
   let count = 0;
   input.addEventListener("input", () => {
     steps.hidden = !input.value;
@@ -108,8 +139,16 @@ export function finder(text, { onSearch, onStep }) {
  * @param {(viewport: Viewport) => void} onZoom
  */
 export function zoomButtons(viewport, onZoom) {
-  const button = (/** @type {string} */ label, /** @type {string} */ sign, /** @type {() => Viewport} */ next) =>
-    h("button", { type: "button", "aria-label": label, title: label, onclick: () => onZoom(next()) }, sign);
+  const button = (
+    /** @type {string} */ label,
+    /** @type {string} */ sign,
+    /** @type {() => Viewport} */ next,
+  ) =>
+    h(
+      "button",
+      { type: "button", "aria-label": label, title: label, onclick: () => onZoom(next()) },
+      sign,
+    );
   return h(
     "span",
     { class: "tools", role: "group", "aria-label": "Zoom" },

@@ -73,12 +73,15 @@ export const KEYS = [
 export async function show(page) {
   const id = parseTraceId(routePath(page.url).split("/")[2]);
   if (!id) {
-    page.view.replaceChildren(notice("error", "Invalid trace ID", h("p", {}, "Expected 1 to 32 hex digits.")));
+    page.view.replaceChildren(
+      notice("error", "Invalid trace ID", h("p", {}, "Expected 1 to 32 hex digits.")),
+    );
     return;
   }
   const { traceId } = id;
   const isOpen = page.view.querySelector(".trace-head")?.getAttribute("data-trace-id") === traceId;
-  if (!isOpen || last?.outline.states || performance.now() - (last?.atMs ?? 0) > REUSE_MS) last = null;
+  if (!isOpen || last?.outline.states || performance.now() - (last?.atMs ?? 0) > REUSE_MS)
+    last = null;
   if (!isOpen) {
     setTitle(`Trace ${shortId(traceId)}`);
     page.view.replaceChildren(h("p", { class: "loading" }, "Loading trace…"));
@@ -103,7 +106,10 @@ export async function show(page) {
  */
 async function read(traceId, signal) {
   // The service list only keeps colours consistent with the search results.
-  const [outline, services] = await Promise.all([getOutline(traceId, signal), getServices(signal).catch(() => [])]);
+  const [outline, services] = await Promise.all([
+    getOutline(traceId, signal),
+    getServices(signal).catch(() => []),
+  ]);
   return { outline, services, atMs: performance.now() };
 }
 
@@ -114,7 +120,9 @@ async function read(traceId, signal) {
  */
 function drawTrace(page, view, draw) {
   const { outline, services } = /** @type {NonNullable<typeof last>} */ (last);
-  const trace = buildTrace(outline, { isUnadjusted: page.url.searchParams.get("times") === "sent" });
+  const trace = buildTrace(outline, {
+    isUnadjusted: page.url.searchParams.get("times") === "sent",
+  });
   const { traceId } = trace;
   const url = new URL(page.url);
   url.pathname = withPrefix(`/trace/${traceId}`);
@@ -130,25 +138,36 @@ function drawTrace(page, view, draw) {
     page,
     trace,
     // A service that arrives later must not change the colours of the others.
-    colour: (/** @type {string} */ service) => (known.has(service) ? initialColour : serviceColours([...names, service]))(service),
+    colour: (/** @type {string} */ service) =>
+      (known.has(service) ? initialColour : serviceColours([...names, service]))(service),
     path,
     links: getLinks(traceId, page.signal),
   };
-  const tabs = Object.entries(TABS).filter(([name]) => name !== "conversation" || outline.hasMessages).map(([name, [label]]) => {
-    const href = buildUrl(url.pathname, { view: name, times: url.searchParams.get("times") });
-    return h("a", { href, "data-nav": true, "aria-current": name === view && "page" }, label);
-  });
+  const tabs = Object.entries(TABS)
+    .filter(([name]) => name !== "conversation" || outline.hasMessages)
+    .map(([name, [label]]) => {
+      const href = buildUrl(url.pathname, { view: name, times: url.searchParams.get("times") });
+      return h("a", { href, "data-nav": true, "aria-current": name === view && "page" }, label);
+    });
   const { nodes, start, update } = draw(traceContext);
   const header = head(traceContext);
-  page.view.replaceChildren(header, h("nav", { class: "tabs", "aria-label": "Trace views" }, ...tabs), ...nodes);
+  page.view.replaceChildren(
+    header,
+    h("nav", { class: "tabs", "aria-label": "Trace views" }, ...tabs),
+    ...nodes,
+  );
   start?.();
   if (update && isLive(trace)) follow(traceContext, header, update);
 }
 
 /** @param {Trace} trace */
 function isLive(trace) {
-  const isRecent = Math.abs(Date.now() - Number(trace.startNs / 1_000_000n) - trace.durationNs / 1e6) < RECENT_MS;
-  return trace.unfinished.some((span) => span.state !== "abandoned") || (isRecent && trace.orphanCount + trace.unfinished.length > 0);
+  const isRecent =
+    Math.abs(Date.now() - Number(trace.startNs / 1_000_000n) - trace.durationNs / 1e6) < RECENT_MS;
+  return (
+    trace.unfinished.some((span) => span.state !== "abandoned") ||
+    (isRecent && trace.orphanCount + trace.unfinished.length > 0)
+  );
 }
 
 /**
@@ -159,12 +178,18 @@ function isLive(trace) {
  * @param {NonNullable<TabContent["update"]>} update
  */
 function follow(traceContext, header, update) {
-  const { page, trace: { traceId, isUnadjusted } } = traceContext;
+  const {
+    page,
+    trace: { traceId, isUnadjusted },
+  } = traceContext;
   const status = header.appendChild(h("p", { class: "field-error", role: "status", hidden: true }));
   let previous = traceContext.trace;
   let remaining = SETTLING_REFRESHES;
   const refresh = async () => {
-    const [outline, columns] = await Promise.all([getOutline(traceId, page.signal), getPath(traceId, page.signal)]);
+    const [outline, columns] = await Promise.all([
+      getOutline(traceId, page.signal),
+      getPath(traceId, page.signal),
+    ]);
     const trace = buildTrace(outline, { isUnadjusted });
     const next = { ...traceContext, trace, path: Promise.resolve(readPath(trace, columns)) };
     if (last) last.outline = outline;
@@ -186,7 +211,11 @@ function follow(traceContext, header, update) {
  * @param {bigint} oldest
  */
 function failure(error, page, traceId, oldest) {
-  const retry = h("button", { type: "button", onclick: () => page.navigate(page.url.href) }, "Retry");
+  const retry = h(
+    "button",
+    { type: "button", onclick: () => page.navigate(page.url.href) },
+    "Retry",
+  );
   const id = h("p", { class: "mono" }, traceId);
   if (error instanceof ApiError && error.status === 404) {
     const reach = oldest ? ` The oldest stored trace is from ${dateMinute(oldest)}.` : "";
@@ -196,7 +225,9 @@ function failure(error, page, traceId, oldest) {
   }
   const message = error instanceof Error ? error.message : String(error);
   if (error instanceof ApiError && error.candidates) {
-    const links = error.candidates.map((each) => h("li", {}, h("a", { href: `/trace/${each}`, "data-nav": true, class: "mono" }, each)));
+    const links = error.candidates.map((each) =>
+      h("li", {}, h("a", { href: `/trace/${each}`, "data-nav": true, class: "mono" }, each)),
+    );
     return notice("error", `Multiple traces match the prefix ${traceId}`, h("ul", {}, ...links));
   }
   return notice("error", "Failed to load trace", id, h("p", {}, message), retry);

@@ -83,8 +83,16 @@ export function rulerTicks({ from, to }, durationNs) {
   const [fromNs, lengthNs] = [from * durationNs, (to - from) * durationNs || 1];
   const stepNs = Math.max(1, roundStep(lengthNs / MAX_TICKS));
   const firstNs = Math.ceil(fromNs / stepNs) * stepNs;
-  const times = Array.from({ length: MAX_TICKS + 1 }, (_, at) => firstNs + at * stepNs).filter((ns, at) => !at || ns - fromNs <= lengthNs);
-  return { ticks: times.map((ns) => ({ at: (ns - fromNs) / lengthNs, label: tickLabel(ns, stepNs, times.at(-1)) })), step: stepNs / lengthNs };
+  const times = Array.from({ length: MAX_TICKS + 1 }, (_, at) => firstNs + at * stepNs).filter(
+    (ns, at) => !at || ns - fromNs <= lengthNs,
+  );
+  return {
+    ticks: times.map((ns) => ({
+      at: (ns - fromNs) / lengthNs,
+      label: tickLabel(ns, stepNs, times.at(-1)),
+    })),
+    step: stepNs / lengthNs,
+  };
 }
 
 /**
