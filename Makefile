@@ -111,6 +111,7 @@ lint-platforms: $(FULL) ## Check the types of the portable code for macOS and Wi
 fmt: $(FULL) ## Format the code and fix what can be fixed safely
 	$(VENV)/bin/ruff format .
 	$(VENV)/bin/ruff check --fix .
+	PYTHONPATH=tests $(VENV)/bin/python -m interop.prettier
 
 bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks
 	@for bench in benchmarks/{ingest,queries,many_clients,trace_store,page,stack_sampling,execution,programs,payment,chain,p2p,returned_spans,demo}.py; do \

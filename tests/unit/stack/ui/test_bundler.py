@@ -13,7 +13,13 @@ MODULES = {
     "first.mjs": """
 import plot from "./library/plot.mjs";
 import { Graph, util as tools } from "./library/graph.mjs";
-import { SIZE, Shape, double as twice, each, later } from "./base/parts.mjs";
+import {
+  SIZE,
+  Shape,
+  double as twice,
+  each,
+  later,
+} from "./base/parts.mjs";
 const TEXT = `
 import { nothing } from a text
 export NAME=value`;

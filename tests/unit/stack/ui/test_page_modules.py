@@ -4,10 +4,10 @@ from importlib import resources
 from pathlib import Path
 
 from interop.npm_packages import install_locked
+from interop.prettier import PACKAGES, run_prettier
 from kit.processes.requirements import require
 
 STATIC = Path(str(resources.files("zerostate.stack.ui"))) / "static"
-PACKAGES = Path(__file__).parents[3] / "interop" / "page"
 
 
 def test_javascript_unit_tests_pass(tmp_path: Path) -> None:
@@ -47,6 +47,10 @@ def test_javascript_modules_pass_type_check() -> None:
         check=False,
     )
     assert run.returncode == 0, run.stdout + run.stderr
+
+
+def test_javascript_is_formatted() -> None:
+    assert run_prettier("--check") == 0, "run `make fmt`"
 
 
 def test_no_module_uses_html_injection_sinks() -> None:
