@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from architecture.repository import ROOT, committed_files, package_files, python_files
+from interop.prettier import javascript_files
 
 MAX_FILE_LINES = 450
 MAX_TODOS = 0
@@ -58,7 +59,7 @@ def test_silent_handler_is_detected() -> None:
 def test_no_file_exceeds_the_line_limit() -> None:
     too_long = {
         name(path): lines
-        for path in python_files()
+        for path in (*python_files(), *javascript_files())
         if (lines := len(path.read_text().splitlines())) > MAX_FILE_LINES
     }
 

@@ -9,20 +9,15 @@ import { h } from "../base/dom.js";
 import { withAncestors } from "./filters.js";
 import { foldedRows } from "./folds.js";
 import { rowsOf } from "./model.js";
+import { Ruler } from "./ruler.js";
 import { SpanRow, missingRow } from "./span_row.js";
-import { FULL_VIEWPORT, byKey, clampViewport, moved, rulerTicks, scaled } from "./zoom.js";
+import { FULL_VIEWPORT, byKey, clampViewport } from "./zoom.js";
 
 /** Extra rows above and below the viewport, so that scrolling shows no gaps. */
 const OVERSCAN_ROWS = 6;
 
-/** Beyond this fraction of the ruler, a label precedes its tick, so that it is not clipped. */
-const LAST_LABEL = 0.88;
-
 /** Row index of a node that is collapsed or filtered out. */
 const HIDDEN = -1;
-
-/** Zoom factor per mouse wheel notch. */
-const WHEEL_FACTOR = 1.25;
 
 /**
  * @typedef {object} Listener
@@ -48,7 +43,7 @@ export class Timeline {
   /** @type {Span | null} */ #selected = null;
   /** @type {TreeNode | null} */ #active = null;
   #rowPx = parseFloat(getComputedStyle(document.documentElement).getPropertyValue("--row"));
-  #ticks = h("div", { class: "cell track", role: "columnheader", "aria-label": "Time" });
+  #ruler = new Ruler();
   #body = h("div", { role: "rowgroup", class: "rows" });
   #isScheduled = false;
 
@@ -65,17 +60,17 @@ export class Timeline {
     this.viewport = FULL_VIEWPORT;
     this.#rowIndices = rowIndicesOf(trace);
     this.#collapsed = new Set(foldedRows(trace).map(({ key }) => key));
-    const name = h("div", { class: "cell name", role: "columnheader" }, "Span");
-    const ruler = h("div", { class: "ruler", role: "row", "aria-rowindex": 1 }, name, this.#ticks);
     this.element = h(
       "div",
       { class: "grid", role: "treegrid", "aria-label": "Trace spans" },
-      ruler,
+      this.#ruler.element,
       this.#body,
     );
     this.#body.addEventListener("click", (event) => this.#onClick(event));
     this.#body.addEventListener("keydown", (event) => this.#onKey(event));
-    this.element.addEventListener("wheel", (event) => this.#onWheel(event), { passive: false });
+    const onWheel = (/** @type {WheelEvent} */ event) =>
+      this.#ruler.onWheel(event, this.viewport, listener);
+    this.element.addEventListener("wheel", onWheel, { passive: false });
     for (const type of ["scroll", "resize"])
       window.addEventListener(type, () => this.#scheduleDraw(), { signal, passive: true });
     // The timeline's position is known only once attached, and shifts with the content above it.
@@ -187,16 +182,7 @@ export class Timeline {
   /** @param {Viewport} viewport The time range that fills the width. */
   zoom(viewport) {
     this.viewport = clampViewport(viewport, this.trace.durationNs);
-    const { ticks, step } = rulerTicks(this.viewport, this.trace.durationNs);
-    this.#ticks.replaceChildren(
-      ...ticks.map(({ at, label }) => {
-        const tick = h("span", { class: at > LAST_LABEL ? "tick end" : "tick" }, label);
-        tick.style.setProperty("--at", String(at));
-        return tick;
-      }),
-    );
-    this.#body.style.setProperty("--first-tick", String(ticks[0].at));
-    this.#body.style.setProperty("--tick-step", String(step));
+    this.#ruler.draw(this.viewport, this.trace.durationNs, this.#body);
     this.#drawTracks();
   }
 
@@ -416,19 +402,6 @@ export class Timeline {
     if (!row) return;
     this.#active = row.node;
     this.#reveal(row.node, true);
-  }
-
-  /** @param {WheelEvent} event */
-  #onWheel(event) {
-    const along = event.deltaX || (event.shiftKey ? event.deltaY : 0);
-    if (!event.ctrlKey && (!along || Math.abs(along) < Math.abs(event.deltaY))) return;
-    event.preventDefault();
-    const { left, width } = this.#ticks.getBoundingClientRect();
-    if (!event.ctrlKey) return this.listener.onZoom(moved(this.viewport, along / width));
-    const at = Math.max(0, Math.min(1, (event.clientX - left) / width));
-    this.listener.onZoom(
-      scaled(this.viewport, event.deltaY > 0 ? WHEEL_FACTOR : 1 / WHEEL_FACTOR, at),
-    );
   }
 
   /** @param {KeyboardEvent} event */
