@@ -22,7 +22,7 @@ import {
   equals,
   spansWith,
   tracesUrl,
-} from "./static/services/queries.js";
+} from "./static/services/span_filters.js";
 import { fillGaps, fitSteps, stepsOf } from "./static/services/steps.js";
 import { sorted } from "./static/services/table.js";
 import { chosenVersions } from "./static/services/versions.js";

@@ -17,7 +17,7 @@ import {
   formatRate,
   formatRatio,
 } from "../services/format.js";
-import { conditionsOf } from "../services/queries.js";
+import { conditionsOf } from "../services/span_filters.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
 import { link } from "./lists.js";

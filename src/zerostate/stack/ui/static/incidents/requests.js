@@ -11,7 +11,7 @@ import { ofService, quoted } from "../base/queries.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 import { differences } from "../services/differences.js";
-import { spansWith } from "../services/queries.js";
+import { spansWith } from "../services/span_filters.js";
 import { rangeAround } from "./model.js";
 
 /** @typedef {{all: string, affected: string, failed: string, isStored: boolean}} Conditions Empty if no span can match. */

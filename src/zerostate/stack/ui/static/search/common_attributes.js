@@ -9,7 +9,7 @@ import { h } from "../base/dom.js";
 import { asyncSection } from "../base/page.js";
 import { scanWindow } from "../services/comparisons.js";
 import { differences } from "../services/differences.js";
-import { spansWith } from "../services/queries.js";
+import { spansWith } from "../services/span_filters.js";
 import { COMPARISON_COST, maxScanWindow, truncationHint } from "../services/root_cause.js";
 import { SERVICE, readConditions } from "./conditions.js";
 

@@ -2,7 +2,7 @@
 // Client for the service metrics API. Times in responses are in microseconds.
 
 /** @import { DurationHistory, Edge, Operations, ServiceGraph } from "../../responses.js" */
-/** @import { Scope } from "./queries.js" */
+/** @import { Scope } from "./span_filters.js" */
 /** @import { Steps } from "./steps.js" */
 import { getJson } from "../base/api.js";
 import { fitSteps } from "./steps.js";

@@ -12,7 +12,7 @@ import { rate } from "../base/format.js";
 import { bandsOf, deploymentMarks } from "../incidents/model.js";
 import { deploymentCommits } from "./deployments.js";
 import { RED_RATIO, formatMicros, formatRatio } from "./format.js";
-import { duration, spansWith, tracesUrl } from "./queries.js";
+import { duration, spansWith, tracesUrl } from "./span_filters.js";
 import { fillGaps } from "./steps.js";
 
 /**

@@ -6,7 +6,7 @@
 /** @import { Region } from "./heat.js" */
 import { formatMicros, formatRatio } from "./format.js";
 import { readRegion } from "./heat.js";
-import { duration, equals, spansWith } from "./queries.js";
+import { duration, equals, spansWith } from "./span_filters.js";
 
 /** @typedef {{startMs: number, endMs: number}} Interval */
 

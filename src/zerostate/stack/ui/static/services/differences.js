@@ -8,7 +8,7 @@ import { number, plural, rate } from "../base/format.js";
 import { reasonList } from "../incidents/reasons.js";
 import { headline, plainName } from "./comparisons.js";
 import { formatMicros, formatRatio } from "./format.js";
-import { equals, spansWith, tracesUrl } from "./queries.js";
+import { equals, spansWith, tracesUrl } from "./span_filters.js";
 
 /** Display limits for attributes, values per attribute and operations. */
 const LIMITS = { attributes: 8, values: 3, operations: 20 };

@@ -9,7 +9,7 @@ import { escapeName, truncate } from "../base/format.js";
 import { RED_RATIO, formatMicros, formatRate, formatRatio } from "./format.js";
 import { databaseParts, durationsOf, nameMatches } from "./graph.js";
 import { curve, drawingOf, nameChars } from "./layout.js";
-import { callQuery, tracesUrl } from "./queries.js";
+import { callQuery, tracesUrl } from "./span_filters.js";
 import { centreOn, enablePanZoom, fitView } from "./zoom.js";
 
 /** A map is shown whole down to this scale. Larger maps are panned, at `PANNED_SCALE`. */

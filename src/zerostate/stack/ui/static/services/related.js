@@ -3,7 +3,7 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Interval } from "./comparisons.js" */
-/** @import { Scope } from "./queries.js" */
+/** @import { Scope } from "./span_filters.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { number, plural } from "../base/format.js";
@@ -11,7 +11,7 @@ import { asyncSection } from "../base/page.js";
 import { scanWindow } from "./comparisons.js";
 import { formatMicros, formatRatio, formatTimestamp } from "./format.js";
 import { serviceUrl } from "./urls.js";
-import { conditionsOf, spansWith } from "./queries.js";
+import { conditionsOf, spansWith } from "./span_filters.js";
 import { sortedTable } from "./table.js";
 import { maxScanWindow } from "./root_cause.js";
 

@@ -6,7 +6,7 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Choice, Interval } from "./comparisons.js" */
 /** @import { History } from "./api.js" */
-/** @import { Scope } from "./queries.js" */
+/** @import { Scope } from "./span_filters.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { asyncSection } from "../base/page.js";
@@ -15,7 +15,7 @@ import { differences } from "./differences.js";
 import { formatTimestamp } from "./format.js";
 import { readRegion } from "./heat.js";
 import { withParams } from "./urls.js";
-import { conditionsOf } from "./queries.js";
+import { conditionsOf } from "./span_filters.js";
 import {
   chosenVersions,
   versionFigures,

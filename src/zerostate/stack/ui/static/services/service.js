@@ -5,7 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { History } from "./api.js" */
-/** @import { Scope } from "./queries.js" */
+/** @import { Scope } from "./span_filters.js" */
 import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
 import { readableName } from "../base/readable_names.js";
@@ -24,9 +24,9 @@ import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
-import { conditionsOf, spansWith, tracesUrl } from "./queries.js";
+import { conditionsOf, spansWith, tracesUrl } from "./span_filters.js";
 import { relatedOperations } from "./related.js";
-import { queriesCard } from "./statements.js";
+import { queriesCard } from "../statements/statements.js";
 import { stepsOf } from "./steps.js";
 import { sortedTable } from "./table.js";
 import { metricColumns, trendColumns } from "./tables.js";

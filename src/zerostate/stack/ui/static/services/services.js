@@ -19,7 +19,7 @@ import { lineStyle, serviceMap } from "./map.js";
 import { readView, serviceUrl, withParams } from "./urls.js";
 import { stepsOf } from "./steps.js";
 import { callsTable, servicesTable } from "./tables.js";
-import { queriesCard } from "./statements.js";
+import { queriesCard } from "../statements/statements.js";
 
 /** Points per sparkline. */
 const POINTS = 40;

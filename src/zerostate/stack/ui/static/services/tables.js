@@ -11,7 +11,7 @@ import { rate } from "../base/format.js";
 import { failureClass, formatMicros, formatRate, formatRatio } from "./format.js";
 import { ENDS, durationsOf, metricsOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
-import { callQuery, conditionsOf, spansWith, tracesUrl } from "./queries.js";
+import { callQuery, conditionsOf, spansWith, tracesUrl } from "./span_filters.js";
 import { fillGaps } from "./steps.js";
 import { sortedTable } from "./table.js";
 

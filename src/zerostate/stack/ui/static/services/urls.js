@@ -2,7 +2,7 @@
 // URLs of the service views. Pure.
 
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Scope } from "./queries.js" */
+/** @import { Scope } from "./span_filters.js" */
 import { rangeParams, readRange } from "../base/timerange.js";
 
 /**

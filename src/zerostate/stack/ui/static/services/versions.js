@@ -7,7 +7,7 @@ import { h, untrustedText } from "../base/dom.js";
 import { escapeName, number, truncate } from "../base/format.js";
 import { formatMicros, formatRatio } from "./format.js";
 import { withParams } from "./urls.js";
-import { spansWith } from "./queries.js";
+import { spansWith } from "./span_filters.js";
 
 const VERSION = "resource.service.version";
 

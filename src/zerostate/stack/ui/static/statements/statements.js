@@ -9,11 +9,11 @@ import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
-import { environmentPicker } from "./environment.js";
-import { formatRatio } from "./format.js";
-import { sortedTable } from "./table.js";
-import { trend } from "./tables.js";
-import { readView, viewParams } from "./urls.js";
+import { environmentPicker } from "../services/environment.js";
+import { formatRatio } from "../services/format.js";
+import { sortedTable } from "../services/table.js";
+import { trend } from "../services/tables.js";
+import { readView, viewParams } from "../services/urls.js";
 
 const MAX_IN_CARD = 5;
 
@@ -91,7 +91,7 @@ function ranking({ queryCount, totalNano, estimated, complete }, rows) {
       "Their spans record no source lines (code.file.path).",
   ];
   const mark = estimated ? "~" : "";
-  /** @type {(key: string, title: string, by: (row: RankedQuery) => number, format: (value: number) => string) => import("./table.js").Column<RankedQuery>} */
+  /** @type {(key: string, title: string, by: (row: RankedQuery) => number, format: (value: number) => string) => import("../services/table.js").Column<RankedQuery>} */
   const figure = (key, title, by, format) => ({
     key,
     title,
