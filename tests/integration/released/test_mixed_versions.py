@@ -23,6 +23,7 @@ pytestmark = pytest.mark.e2e
 
 @pytest.fixture(
     params=[
+        "7c9f78f5",
         "c0f3b40e",
         "b74bf3b1",
         "09cf0318",
