@@ -24,7 +24,7 @@ from zerostate.errors import (
 from zerostate.ids import parse_trace_prefix
 from zerostate.stack.access.variables import TOKEN_VARIABLE
 from zerostate.stack.api.native.schemas import LedgerCounts, Links
-from zerostate.stack.server.public_url import prefix_of
+from zerostate.stack.server.public_url import possible_prefixes
 from zerostate.verification.traces import Trace, parse_trace
 
 if TYPE_CHECKING:
@@ -268,16 +268,38 @@ async def open_query(url: str) -> AsyncIterator[QueryClient]:
     """
     import httpx  # noqa: PLC0415  # would add 0.25 s to --help
 
-    base_url, headers = _split_token(url)
+    base_urls, headers = _split_token(url)
     async with httpx.AsyncClient(
-        base_url=base_url,
         headers=headers,
         timeout=TIMEOUT_S,
-        verify=ssl_context_for(base_url),
+        verify=ssl_context_for(base_urls[0]),
         # A proxy cannot reach this machine's loopback interface.
         trust_env=False,
     ) as client:
+        base_url = await _find_base_url(client, base_urls)
+        client.base_url = httpx.URL(base_url)
         yield QueryClient(client, base_url)
+
+
+async def _find_base_url(client: "httpx.AsyncClient", candidates: list[str]) -> str:
+    """Return the first candidate that serves the API. A single one needs no request."""
+    import httpx  # noqa: PLC0415  # would add 0.25 s to --help
+
+    if len(candidates) == 1:
+        return candidates[0]
+    denied = ""
+    for base_url in candidates:
+        try:
+            async with client.stream("GET", f"{base_url}/api/zs/about") as response:
+                body = await _read_bounded(response, MAX_RESPONSE_BYTES)
+        except httpx.HTTPError:
+            return denied or base_url  # The command's request reports a failure.
+        if response.status_code == _FORBIDDEN and b"lacks the read permission" in body:
+            # Such a token is denied on any path, so the shortest one is the stack's root.
+            denied = base_url
+        elif response.status_code != _NOT_FOUND:
+            return denied or base_url
+    return denied or candidates[-1]
 
 
 def token_headers(
@@ -328,7 +350,7 @@ def connection_error(url: str, error: Exception, message: str) -> QueryError:
     )
 
 
-def _split_token(url: str) -> tuple[str, Mapping[str, str]]:
+def _split_token(url: str) -> tuple[list[str], Mapping[str, str]]:
     problem = f"--url: expected a URL such as {DEFAULT_UI_URL}, got {url[:200]!r}"
     try:
         parts = urlsplit(url if "://" in url else f"http://{url}")
@@ -338,8 +360,9 @@ def _split_token(url: str) -> tuple[str, Mapping[str, str]]:
     if parts.scheme not in {"http", "https"} or not parts.hostname:
         raise ConfigError(problem)
     token = parse_qs(parts.query).get("token", [""])[0]
-    base_url = f"{parts.scheme}://{parts.netloc}{prefix_of(parts.path)}"
-    return base_url, token_headers(token)
+    origin = f"{parts.scheme}://{parts.netloc}"
+    base_urls = [origin + prefix for prefix in possible_prefixes(parts.path)]
+    return base_urls, token_headers(token)
 
 
 async def _read_bounded(response: "httpx.Response", max_bytes: int) -> bytes:

@@ -24,22 +24,49 @@ _UNSAFE_USER_HEADERS: Final = re.compile(
 _PREFIX: Final = re.compile(r"(/[\w~-][\w.~-]*)*", re.ASCII)
 """Path segments that need no escaping in a URL, a header or HTML."""
 
-_ROUTE: Final = re.compile(
-    r"/(?:(?:api|static|tempo|trace|task|job|incidents)(?:/.*)?|about|alerts|compare|errors"
-    r"|healthz|import|logs|metrics|network|queries|readyz|running|search|services?"
-    r"|service-metrics|tasks)$"
+_RESERVED: Final = re.compile(
+    r"/(?:(?:api|static|tempo|trace|task|job)(?:/.*)?|about|alerts|compare|errors|healthz"
+    r"|import|logs|metrics|network|readyz|running|search|services?|service-metrics|tasks)$"
 )
+"""The routes in which no release has allowed a sub-path to end.
+
+Never extend this pattern: that would reject a URL that is in use. Extend `_ROUTE` instead.
+"""
+
+_ROUTE: Final = re.compile(rf"{_RESERVED.pattern}|/(?:incidents(?:/.*)?|queries)$")
 """One of the stack's own routes at the end of a path."""
 
 
-def prefix_of(path: str) -> str:
-    """Return the sub-path in the path of a UI URL: ``/traces`` for ``/traces/search``."""
-    return _ROUTE.sub("", path.rstrip("/"))
+def possible_prefixes(path: str) -> list[str]:
+    """Return the sub-paths that the path of a UI URL may have, longest first.
+
+    ``/traces/search`` has ``/traces``. ``/queries`` is either a sub-path or a view.
+    """
+    path = path.rstrip("/")
+    prefixes = {_ROUTE.sub("", path)}
+    for boundary in re.finditer(r"/|$", path):
+        prefix, rest = path[: boundary.start()], path[boundary.start() :]
+        if is_valid_prefix(prefix) and _is_route(rest):
+            prefixes.add(prefix)
+    return sorted(prefixes, key=len, reverse=True)
+
+
+def has_prefix(path: str, prefix: str) -> bool:
+    """Return whether the path of a request still has `prefix`, which a proxy may strip."""
+    if not f"{path}/".startswith(f"{prefix}/"):
+        return False
+    # Under the prefix /incidents, /incidents/search has it, but /incidents/ID does not.
+    return _is_route(path.removeprefix(prefix)) or not _is_route(path)
+
+
+def _is_route(path: str) -> bool:
+    path = path.rstrip("/")
+    return not path or bool(_ROUTE.fullmatch(path))
 
 
 def is_valid_prefix(prefix: str) -> bool:
     """Return whether the UI can be served under `prefix`, which has no trailing slash."""
-    return bool(_PREFIX.fullmatch(prefix)) and not _ROUTE.search(prefix)
+    return bool(_PREFIX.fullmatch(prefix)) and not _RESERVED.search(prefix)
 
 
 def split_proxies(values: Sequence[str]) -> tuple[str, ...]:

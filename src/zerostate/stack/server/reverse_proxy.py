@@ -10,7 +10,7 @@ from starlette.datastructures import Headers, MutableHeaders
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from zerostate._base.loopback import is_loopback
-from zerostate.stack.server.public_url import is_valid_prefix
+from zerostate.stack.server.public_url import has_prefix, is_valid_prefix
 
 _PREFIX_KEY: Final = "zerostate.prefix"
 _HOSTS_KEY: Final = "zerostate.public_hosts"
@@ -151,7 +151,7 @@ class BehindProxy:
         prefix = public.path or forwarded.get("prefix", "").rstrip("/")
         scope[_PREFIX_KEY] = prefix if is_valid_prefix(prefix) else ""
         # Direct requests, and proxies that do not strip the prefix.
-        if public.path and f"{scope['path']}/".startswith(f"{public.path}/"):
+        if public.path and has_prefix(scope["path"], public.path):
             scope["path"] = scope["path"].removeprefix(public.path) or "/"
             if raw_path := scope.get("raw_path"):
                 scope["raw_path"] = raw_path.removeprefix(public.path.encode()) or b"/"

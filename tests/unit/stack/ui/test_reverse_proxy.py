@@ -11,7 +11,7 @@ from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.server.public_url import (
     LOOPBACK_PROXIES,
     is_valid_prefix,
-    prefix_of,
+    possible_prefixes,
 )
 from zerostate.stack.server.reverse_proxy import BehindProxy
 from zerostate.stack.ui import AccessGuard, ui_routes
@@ -26,6 +26,13 @@ FORWARDED = {
     "x-forwarded-prefix": "/traces/",
 }
 ORIGIN = {"origin": "https://ops.example:8443"}
+
+VIEWS = [re.sub(r"{\w+}", "0af7", view) for view in _VIEWS]
+RESERVED_IN_0_2_0 = re.compile(
+    r"/(|search|(trace|task|job)/.*|compare|import|errors|running|logs|services?"
+    r"|service-metrics|tasks|network|alerts|about)"
+)
+LATER_VIEWS = [view for view in VIEWS if not RESERVED_IN_0_2_0.fullmatch(view)]
 
 
 @pytest.fixture(scope="module")
@@ -99,11 +106,24 @@ async def test_invalid_forwarded_prefix_is_ignored(app, prefix):
 
 @pytest.mark.parametrize("prefix", ["", "/traces", "/services/tracing"])
 def test_prefix_is_recovered_from_the_url_of_any_view(prefix):
-    assert {prefix_of(prefix + view) for view in _VIEWS} == {prefix}
+    assert {possible_prefixes(prefix + view)[-1] for view in VIEWS} == {prefix}
 
 
-def test_no_view_is_a_valid_prefix():
-    assert not [v for v in _VIEWS if is_valid_prefix(v.removesuffix("/{trace_id}"))]
+def test_only_the_views_of_release_0_2_0_are_reserved():
+    assert [view for view in VIEWS if is_valid_prefix(view)] == LATER_VIEWS
+
+
+@pytest.mark.parametrize("prefix", [*LATER_VIEWS, "/ops/queries"])
+@pytest.mark.parametrize("is_stripped", [True, False])
+async def test_all_views_are_served_under_the_path_of_a_view(app, prefix, is_stripped):
+    config = StackConfig(data_dir=Path(), public_url=f"https://ops.example{prefix}")
+    async with client(app, config.public_url) as http:
+        for view in VIEWS:
+            page = await http.get(
+                view if is_stripped else prefix + view, headers=BEARER
+            )
+            assert f'data-prefix="{prefix}"' in page.text, view
+            assert prefix in possible_prefixes(prefix + view)
 
 
 @pytest.mark.parametrize(

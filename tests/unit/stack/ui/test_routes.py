@@ -64,7 +64,9 @@ async def test_all_imported_modules_are_served() -> None:
                 continue
             # Imports in JSDoc comments are only used by the type checker.
             imports = re.findall(
-                r'(?:^import [^;]* from |import\()"(\.[^"]+)"', response.text, re.MULTILINE
+                r'(?:^import [^;]* from |import\()"(\.[^"]+)"',
+                response.text,
+                re.MULTILINE,
             )
             todo += [urljoin(path, name) for name in imports]
     assert {"/static/base/dom.js", "/static/trace/timeline.js"} <= seen

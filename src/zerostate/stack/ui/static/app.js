@@ -77,7 +77,7 @@ async function render() {
   await checkHealth(page.signal);
 }
 
-/** @param {string} target A same-origin URL. */
+/** @param {string} target An absolute same-origin URL, or a path without the prefix. */
 function navigate(target) {
   const url = withPrefix(target);
   // Reloading the current URL must not add a history entry.
@@ -95,7 +95,7 @@ document.addEventListener("click", (event) => {
   if (!link || !plain || event.defaultPrevented) return;
   event.preventDefault();
   // Chart links are SVG elements, whose href property is not a string.
-  navigate(link.getAttribute("href") ?? "/");
+  navigate(new URL(link.getAttribute("href") ?? withPrefix("/"), location.href).href);
 });
 
 // Following the link would fire popstate, which renders the view again.

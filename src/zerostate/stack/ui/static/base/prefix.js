@@ -9,14 +9,15 @@ export const PREFIX = globalThis.document?.documentElement?.dataset.prefix ?? ""
 const hasPrefix = (url) => url.startsWith(PREFIX) && /^(?:[/?#]|$)/.test(url.slice(PREFIX.length));
 
 /**
- * Add the prefix to a root-relative URL that lacks it. Other URLs are returned unchanged.
+ * Add the prefix to a root-relative URL. Other URLs are returned unchanged.
+ *
+ * The prefix may equal the path of a view, so a path does not show whether it has the prefix
+ * already. Pass `routePath(url)`, never `url.pathname`.
  *
  * @param {string} url
  */
 export function withPrefix(url) {
-  return PREFIX && url.startsWith("/") && !url.startsWith("//") && !hasPrefix(url)
-    ? PREFIX + url
-    : url;
+  return PREFIX && url.startsWith("/") && !url.startsWith("//") ? PREFIX + url : url;
 }
 
 /**

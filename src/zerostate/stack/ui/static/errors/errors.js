@@ -9,6 +9,7 @@ import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { ago, dateTime, number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
+import { withPrefix } from "../base/prefix.js";
 import { rangePicker } from "../base/timerange.js";
 import { getAnalysis } from "../findings/refine.js";
 import { environmentPicker } from "../services/environment.js";
@@ -30,7 +31,7 @@ const currentListing = () => readListing(new URL(location.href).searchParams);
 
 /** @param {Record<string, string>} params */
 const setParams = (params) =>
-  history.replaceState(null, "", withParams(new URL(location.href), params));
+  history.replaceState(null, "", withPrefix(withParams(new URL(location.href), params)));
 
 /** @param {Page} page */
 export function show(page) {

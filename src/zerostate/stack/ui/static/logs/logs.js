@@ -10,6 +10,7 @@ import { copyButton, h, notice, untrustedText } from "../base/dom.js";
 import { number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
+import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { environmentPicker } from "../services/environment.js";
 import { MIN_FITTED_MIN } from "../services/steps.js";
@@ -117,7 +118,7 @@ function form(page, search, live) {
     {
       ...page,
       get url() {
-        return new URL(logsUrl(draft()), location.href);
+        return new URL(withPrefix(logsUrl(draft())), location.href);
       },
     },
     search.range,

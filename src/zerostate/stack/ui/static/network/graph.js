@@ -7,6 +7,7 @@
 import { h, svg } from "../base/dom.js";
 import { duration, escapeName, truncate } from "../base/format.js";
 import { shortPeer } from "../base/peers.js";
+import { routePath } from "../base/prefix.js";
 import { HEIGHT, WIDTH, ringLayout } from "./layout.js";
 
 /** Larger graphs are unreadable and are not drawn. */
@@ -103,7 +104,7 @@ function node(page, peer, at, chosen) {
   return svg(
     "a",
     {
-      href: url.pathname + url.search,
+      href: routePath(url) + url.search,
       "data-nav": true,
       "aria-label": `${name} ${shortPeer(peer.peerId)}`,
       "aria-current": isChosen && "true",

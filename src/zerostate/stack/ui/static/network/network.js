@@ -8,6 +8,7 @@ import { h, notice, untrustedText } from "../base/dom.js";
 import { ago, dateTime, duration, plural } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
+import { routePath } from "../base/prefix.js";
 import { rangePicker, readRange } from "../base/timerange.js";
 import { getNetwork } from "./api.js";
 import { gossipCard } from "./gossip.js";
@@ -121,7 +122,7 @@ function connectionsCard(page, peers, connections) {
           "for ",
           peerName(peersById.get(chosen) ?? { peerId: chosen }),
           " · ",
-          h("a", { href: all.pathname + all.search, "data-nav": true }, "show all"),
+          h("a", { href: routePath(all) + all.search, "data-nav": true }, "show all"),
         ),
     ),
     h(

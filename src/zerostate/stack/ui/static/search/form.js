@@ -88,7 +88,7 @@ export function searchForm(page, search, known) {
   const draftPage = {
     ...page,
     get url() {
-      return new URL(draftUrl(), location.href);
+      return new URL(withPrefix(draftUrl()), location.href);
     },
     navigate: submit,
   };

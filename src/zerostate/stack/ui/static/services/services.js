@@ -8,6 +8,7 @@
 import { h, notice, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
+import { withPrefix } from "../base/prefix.js";
 import { rangeParams, rangePicker } from "../base/timerange.js";
 import { doctorCommand } from "../home/commands.js";
 import { getGraph } from "./api.js";
@@ -97,7 +98,7 @@ function drawServices(page, range, response) {
     history.replaceState(
       history.state,
       "",
-      withParams(new URL(location.href), { q: search.value }),
+      withPrefix(withParams(new URL(location.href), { q: search.value })),
     );
     highlight();
   });

@@ -3,6 +3,7 @@
 
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Scope } from "./span_filters.js" */
+import { routePath } from "../base/prefix.js";
 import { rangeParams, readRange } from "../base/timerange.js";
 
 /**
@@ -43,7 +44,7 @@ export function serviceUrl({ service, operation, kind }, range) {
 /**
  * @param {URL} url
  * @param {Record<string, string | number>} params Parameters to set; an empty value removes one.
- * @returns {string} The path and updated query string.
+ * @returns {string} The path without the prefix, and the updated query string.
  */
 export function withParams(url, params) {
   const query = new URLSearchParams(url.searchParams);
@@ -51,5 +52,5 @@ export function withParams(url, params) {
     if (value === "") query.delete(name);
     else query.set(name, String(value));
   }
-  return query.size ? `${url.pathname}?${query}` : url.pathname;
+  return query.size ? `${routePath(url)}?${query}` : routePath(url);
 }

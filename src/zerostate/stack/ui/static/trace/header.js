@@ -17,6 +17,7 @@ import {
 } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { refreshElement } from "../base/poll.js";
+import { routePath } from "../base/prefix.js";
 import { readableName } from "../base/readable_names.js";
 import { buildUrl } from "../base/timerange.js";
 import { statusMark, titleService } from "../base/trace_title.js";
@@ -320,7 +321,7 @@ function clocks({ page, trace }) {
   else url.searchParams.set("times", "sent");
   const other = h(
     "a",
-    { href: url.pathname + url.search, "data-nav": true },
+    { href: routePath(url) + url.search, "data-nav": true },
     trace.isUnadjusted ? "Adjust for skew" : "Show raw timestamps",
   );
   const note = trace.isUnadjusted ? "Showing raw timestamps." : "Timestamps are adjusted.";

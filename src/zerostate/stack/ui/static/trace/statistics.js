@@ -8,6 +8,7 @@ import { getJson } from "../base/api.js";
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, number, percent, plural } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
+import { routePath } from "../base/prefix.js";
 import { buildUrl } from "../base/timerange.js";
 import { getValues } from "./api.js";
 import { COLUMNS, sorted, spanStats } from "./span_stats.js";
@@ -40,7 +41,7 @@ export function draw(traceContext) {
       "a",
       {
         class: "chip",
-        href: buildUrl(page.url.pathname, { view: "statistics", by: name }),
+        href: buildUrl(routePath(page.url), { view: "statistics", by: name }),
         "data-nav": true,
         "aria-current": name === by && "true",
       },

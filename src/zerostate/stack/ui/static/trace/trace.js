@@ -146,7 +146,7 @@ function drawTrace(page, view, draw) {
   const tabs = Object.entries(TABS)
     .filter(([name]) => name !== "conversation" || outline.hasMessages)
     .map(([name, [label]]) => {
-      const href = buildUrl(url.pathname, { view: name, times: url.searchParams.get("times") });
+      const href = buildUrl(routePath(url), { view: name, times: url.searchParams.get("times") });
       return h("a", { href, "data-nav": true, "aria-current": name === view && "page" }, label);
     });
   const { nodes, start, update } = draw(traceContext);
