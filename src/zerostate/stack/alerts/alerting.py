@@ -19,6 +19,7 @@ from zerostate.stack.alerts.evaluation import (
     update_alerts,
 )
 from zerostate.stack.alerts.identity import other_alerts, without_early_resolutions
+from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.measurement import Measurement
 from zerostate.stack.alerts.news import RECENT_NS, Check, without_text
 from zerostate.stack.alerts.notifications import INCIDENT, Notification, log_line
@@ -409,7 +410,7 @@ class Alerting:
         others = other_alerts(self.state_store.alerts, rule_id)
         notifications = without_early_resolutions(notifications, after.values(), others)
         for notification in notifications:
-            _log.warning("%s", log_line(notification))
+            _log.warning("%s", log_line(masked(notification)))
         last_number, now_ns = self.state_store.last_number, self._clock.wall_ns()
         queued = [
             replace(each, queued_ns=now_ns)

@@ -8,10 +8,12 @@ import hashlib
 import json
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import replace
+from itertools import count
 from typing import Final
 
+from zerostate.stack.alerts.masking import masked_values
 from zerostate.stack.alerts.notifications import NAME_LABEL, Notification
 from zerostate.stack.alerts.rules import Rule
 from zerostate.stack.alerts.states import Alert, State
@@ -58,9 +60,10 @@ def distinguished(
     for key in _colliding(labels, map(plain, taken)):
         series = json.loads(key)
         labels[key] |= {to: series[n] for n, to in exported.items() if n in series}
+    used_ids = {each[id_label] for each in taken if id_label in each}
     for key in _colliding(labels, taken):
-        digest = hashlib.sha256(f"{rule.id}{key}".encode())
-        labels[key][id_label] = digest.hexdigest()[:16]
+        labels[key][id_label] = _series_id(rule, key, used_ids)
+        used_ids.add(labels[key][id_label])
     return {
         key: replace(after[key], labels=own)
         for key, own in labels.items()
@@ -104,6 +107,14 @@ def without_early_resolutions(
     ]
 
 
+def _series_id(rule: Rule, key: str, used_ids: Container[str]) -> str:
+    """Return a hash of the series, or a number if a hash would let a receiver guess a secret."""
+    series = json.loads(key)
+    if masked_values(series) == series:
+        return hashlib.sha256(f"{rule.id}{key}".encode()).hexdigest()[:16]
+    return next(str(number) for number in count(1) if str(number) not in used_ids)
+
+
 def _added_names(rule: Rule) -> tuple[dict[str, str], str]:
     """Return a free name for each series label that can be overwritten, and for the id."""
     grouped = sorted(rule.expression.label_names)
@@ -122,9 +133,9 @@ def _added_names(rule: Rule) -> tuple[dict[str, str], str]:
 def _colliding(
     labels: Mapping[str, Mapping[str, str]], taken: Iterable[Mapping[str, str]]
 ) -> list[str]:
-    """Return the keys whose labels occur twice, as they are or as Alertmanager gets them."""
+    """Return the keys whose labels occur twice at a webhook or at Alertmanager."""
     colliding: set[str] = set()
-    everything = [*labels.values(), *taken]
+    everything = [masked_values(each) for each in (*labels.values(), *taken)]
     for convert in (dict, with_classic_names):
         identities = [frozenset(convert(each).items()) for each in everything]
         counts = Counter(identities)

@@ -7,6 +7,7 @@ from typing import Final
 
 import numpy as np
 
+from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
@@ -19,7 +20,7 @@ from zerostate.trace_analysis.incidents.episodes import (
 )
 from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
 from zerostate.trace_analysis.incidents.thresholds import ONSET_S
-from zerostate.trace_analysis.incidents.wording.facts import Fact, without_secrets
+from zerostate.trace_analysis.incidents.wording.facts import Fact
 
 _COMPARED_CHARS: Final = 80
 """A shortened error keeps at least this much of its end."""

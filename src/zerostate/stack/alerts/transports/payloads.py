@@ -6,6 +6,7 @@ from typing import Final
 
 from zerostate.stack.alerts.destinations import Destination
 from zerostate.stack.alerts.identity import with_classic_names
+from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.notifications import Notification, format_time, link_of
 from zerostate.stack.alerts.transports import messages
 from zerostate.units import NS_PER_S
@@ -25,7 +26,8 @@ _FNV_PRIME: Final = 0x100000001B3
 def build_payload(  # noqa: PLR0911  # one for each kind
     destination: Destination, batch: Sequence[Notification], page_url: str, now_ns: int
 ) -> object:
-    """Return the body of a request. A webhook gets one notification at a time."""
+    """Return the body of a request, without secrets. A webhook gets one notification."""
+    batch = [masked(each) for each in batch]
     match destination.kind:
         case "webhook":
             return webhook_payload(batch[0], page_url)

@@ -17,6 +17,7 @@ from zerostate.trace_analysis.call_status import (
 )
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
+from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.trace_analysis.source_lines import frame_of
 from zerostate.trace_analysis.statement_fingerprint import fingerprint_text
@@ -118,6 +119,8 @@ class Origin(NamedTuple):
 def _first_line(message: str) -> str:
     """Shorten an error in the middle, because wrapped errors end with their cause."""
     line, half = message.partition("\n")[0], MAX_TEXT_CHARS // 2
+    if len(line) > MAX_TEXT_CHARS:
+        line = without_secrets(line)
     return line if len(line) <= MAX_TEXT_CHARS else f"{line[:half]}…{line[-half:]}"
 
 

@@ -1,6 +1,5 @@
 """Facts: the statements of a diagnosis as names and figures, and their conversion to text."""
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,7 +10,7 @@ from typing import Any, Final, TypeAlias
 import numpy as np
 from typing_extensions import override
 
-from zerostate.trace_analysis.conventions import CONFIDENTIAL_WORDS
+from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S, format_duration
@@ -26,10 +25,6 @@ _MAX_ERROR_CHARS: Final = 240
 _UNITS: Final = (("days", 86_400, 3), ("h", 3_600, 3), ("min", 60, 2))
 """The units of a duration, their lengths, and the number from which each is used."""
 
-
-_SECRET: Final = re.compile(
-    rf"(?i)((?:{CONFIDENTIAL_WORDS}|[?&]key)=)[^\s&;]+|(://)[^\s/@]+(?=@)"
-)
 
 Value: TypeAlias = "Fact | str | float | tuple[Value, ...] | None"
 
@@ -79,11 +74,6 @@ def define(kind: str, template: str) -> Callable[..., Fact]:
     return partial(fact, kind)
 
 
-def without_secrets(message: str) -> str:
-    """Mask the credentials in the URLs and connection strings that errors tend to quote."""
-    return _SECRET.sub(r"\1\2REDACTED", message)
-
-
 def seconds(time_s: float) -> str:
     if time_s >= _MIN_WHOLE_S:
         return f"{time_s:,.0f} s"
@@ -98,6 +88,7 @@ def shorten(text: str, max_chars: int = _MAX_QUOTED_CHARS) -> str:
 
 def shorten_error(text: str, max_chars: int = _MAX_ERROR_CHARS) -> str:
     """Omit the middle of an error, which starts with its type and ends with its cause."""
+    text = without_secrets(text)
     if len(text) <= max_chars:
         return text
     head_chars = max_chars // 2

@@ -1,0 +1,42 @@
+"""The masking of credentials in every field of a notification.
+
+Notifications are masked as they leave the queue. Until then, silences, routing and deletion
+need their original labels. This also covers the renewals for Alertmanager, which are never
+queued, and the queue of an earlier release.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from urllib.parse import unquote_plus
+
+from zerostate.stack.alerts.notifications import Notification
+from zerostate.trace_analysis.credentials import without_secrets
+
+
+def masked(notification: Notification) -> Notification:
+    """Return the notification as destinations and the server log may see it."""
+    annotations = masked_values(notification.annotations)
+    if notification.is_news and "link" in annotations:
+        annotations["link"] = _masked_link(notification.annotations["link"])
+    return replace(
+        notification,
+        labels=masked_values(notification.labels),
+        annotations=annotations,
+        path=_masked_link(notification.path),
+    )
+
+
+def masked_values(pairs: Mapping[str, str]) -> dict[str, str]:
+    return {name: without_secrets(value) for name, value in pairs.items()}
+
+
+def _masked_link(link: str) -> str:
+    """Omit the parameters with a secret, because a masked filter would match nothing."""
+    path, _, query = link.partition("?")
+    query = "&".join(each for each in query.split("&") if not _has_secret(each))
+    return f"{path}?{query}" if query else path
+
+
+def _has_secret(parameter: str) -> bool:
+    decoded = unquote_plus(parameter)
+    return without_secrets(decoded) != decoded
