@@ -288,7 +288,7 @@ def test_of_period_reads_attributes_without_a_column(query_store):
     calls = [
         (
             *frequent,
-            ("db.system.name", "mysql"),
+            ("db.system.name", "postgresql"),
             ("db.query.text", text),
             ("server.address", "db"),
             ("server.port", 3306),

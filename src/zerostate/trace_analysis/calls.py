@@ -9,11 +9,11 @@ from typing import Final, NamedTuple
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import http_status
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.statements import (
+from zerostate.trace_analysis.statements.reader import statement_of
+from zerostate.trace_analysis.statements.statement import (
     BLOCKING,
     MAX_TEXT_CHARS,
-    read_operation,
-    read_statement,
+    Statement,
 )
 
 _CONNECTION: Final = re.compile(keys.CONNECTION_NAMES)
@@ -61,6 +61,7 @@ class Call:
         is_batched: Whether it already fetches a page or a batch, so that loops are normal.
         is_blocking: Whether it waits by design, like a worker's ``BRPOP``.
         arguments: The values that may stem from an earlier response; None if unknown.
+        statement: The statement of a query.
     """
 
     kind: CallKind
@@ -71,6 +72,12 @@ class Call:
     is_blocking: bool = False
     arguments: frozenset[str] | None = None
     is_write: bool = False
+    statement: Statement | None = None
+
+    @property
+    def fingerprint(self) -> str:
+        """The text by which views count calls as the same."""
+        return self.statement.fingerprint if self.statement else self.template
 
 
 class TimedCall(NamedTuple):
@@ -131,27 +138,11 @@ def duplicate_calls(calls: Iterable[TimedCall]) -> dict[Hashable, Hashable]:
 def _query(
     name: str, attributes: Mapping[str, object], *, is_client: bool
 ) -> Call | None:
-    text = first_text(attributes, *keys.STATEMENT)[: MAX_TEXT_CHARS + 1]
+    text = first_text(attributes, *keys.STATEMENT)
     system = first_text(attributes, *keys.DB_SYSTEM)
     if not text and not (is_client and system):
         return None
-    operation, collection, summary = (
-        first_text(attributes, *spellings)[:MAX_TEXT_CHARS]
-        for spellings in (keys.DB_OPERATION, keys.COLLECTION, keys.DB_SUMMARY)
-    )
-    if text:
-        parameters = sorted(
-            (key, str(value))
-            for key, value in attributes.items()
-            if key.startswith(keys.PARAMETER_PREFIXES)
-        )
-        values = str(parameters or "")[: MAX_TEXT_CHARS + 1]
-        read = read_statement(text, system[:40], operation, collection, values)
-        if len(values) > MAX_TEXT_CHARS:
-            read = read._replace(identity=None)
-    else:
-        collection = collection or summary.partition(" ")[2]
-        read = read_operation(summary or name, operation, collection)
+    read = statement_of(name, attributes)
     return Call(
         CallKind.QUERY,
         read.template,
@@ -160,6 +151,7 @@ def _query(
         read.is_batched,
         read.is_blocking,
         frozenset() if read.is_constant else None,
+        statement=read,
     )
 
 

@@ -60,6 +60,13 @@ COLLECTION: Final = (
 )
 PARAMETER_PREFIXES: Final = ("db.query.parameter.", "db.statement.parameters")
 
+SQL_DIALECTS: Final = {
+    **dict.fromkeys(("postgresql", "postgres", "cockroachdb"), "postgresql"),
+    **dict.fromkeys(("mysql", "mariadb", "tidb"), "mysql"),
+    **dict.fromkeys(("microsoft.sql_server", "mssql", "sqlserver"), "sql_server"),
+    **dict.fromkeys(("sqlite", "sqlite3"), "sqlite"),
+    **dict.fromkeys(("oracle.db", "oracle"), "oracle"),
+}
 KEY_VALUE_SYSTEMS: Final = frozenset(("redis", "valkey", "memcached"))
 DOCUMENT_SYSTEMS: Final = frozenset(
     ("mongodb", "mongoose", "elasticsearch", "opensearch")

@@ -15,6 +15,7 @@ from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation
+from zerostate.trace_analysis.statements.folding import fold_repetitions
 
 MIN_ITERATIONS: Final = 2
 """A new loop counts as N+1 from this many calls, because tests have little data."""
@@ -60,7 +61,9 @@ class Policy:
         if not operation.service:
             names += _names_of_test(operation.name)
         return any(
+            # Earlier reports showed casts and repetitions, which users have pasted.
             _contains(statement, pattern)
+            or _contains(statement, fold_repetitions(pattern))
             for pattern in self.ignore_statements
             for statement in (change.subject, readable_name(change.subject))
         ) or any(

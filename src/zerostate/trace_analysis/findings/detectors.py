@@ -133,7 +133,9 @@ def _n_plus_one(tree: SpanTree, explained: set[int]) -> Iterator[Finding]:
         for i in tree.calls
         if i not in explained and (_is_lookup(tree, i) or _is_opaque(tree, i))
     )
-    for calls in _grouped(lookups, lambda i: (tree.entries[i], tree.calls[i].template)):
+    for calls in _grouped(
+        lookups, lambda i: (tree.entries[i], tree.calls[i].fingerprint)
+    ):
         distinct = {tree.calls[index].identity or index for index in calls}
         if len(distinct) < MIN_SIMILAR_CALLS or not _is_wasteful_loop(
             tree, calls, MIN_SIMILAR_CALLS
@@ -190,7 +192,7 @@ def _slow_queries(tree: SpanTree) -> Iterator[Finding]:
         and not call.is_blocking
         and tree.duration_ns(index) - waits_ns[index] >= SLOW_QUERY_NS
     )
-    for calls in _grouped(slow, lambda i: (tree.entries[i], tree.calls[i].template)):
+    for calls in _grouped(slow, lambda i: (tree.entries[i], tree.calls[i].fingerprint)):
         calls.sort(key=tree.duration_ns, reverse=True)
         attributes = tree.spans[calls[0]].attributes
         system = first_text(attributes, *keys.DB_SYSTEM, *keys.PEER_KEYS["service"])

@@ -5,10 +5,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from zerostate.trace_analysis.calls import call_of
-from zerostate.trace_analysis.conventions import STATEMENT, first_text
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.readable_names import MAX_CHARS, readable_name
 from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.statements.folding import fold_repetitions
 
 MAX_SUBJECT_CHARS: Final = 300
 
@@ -87,11 +86,11 @@ def finding_of(  # noqa: PLR0917  # the fields of a finding
 
 def _template(tree: SpanTree, index: int) -> str:
     """Return the template of a call, with its columns folded if it is too long."""
-    span, call = tree.spans[index], tree.calls[index]
-    statement = first_text(span.attributes, *STATEMENT)
-    if statement and len(call.template) > MAX_SUBJECT_CHARS:
-        # The template covers only a prefix of the statement, which may lack the tables.
-        attributes = {**span.attributes, STATEMENT[0]: readable_name(statement)}
-        call = call_of(span.name, attributes, is_client=True) or call
-    # Lists of values have the same template, whether or not they were folded.
-    return call.template.replace("?, …", "?")
+    call = tree.calls[index]
+    if call.statement is None:
+        return call.template
+    text = fold_repetitions(call.template)
+    if len(text) <= MAX_SUBJECT_CHARS:
+        return text
+    # The tables would be beyond the part of a very long text that is made readable.
+    return readable_name(text if len(text) <= MAX_CHARS else call.fingerprint)

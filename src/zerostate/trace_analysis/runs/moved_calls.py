@@ -22,7 +22,7 @@ MIN_REFRESH_LOSSES: Final = 2
 MAX_REFRESH_RATIO: Final = 3
 """Tests that may gain such a call for each that lost it. A slower run has more refreshes."""
 
-_CACHED_TABLE: Final = re.compile(r"SELECT \W?django_(?:content_type|site)\b")
+_CACHED_TABLE: Final = re.compile(r"SELECT django_(?:content_type|site)\b")
 """Django caches these rows, and the code that loaded them may have run outside any test."""
 
 

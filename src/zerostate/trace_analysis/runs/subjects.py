@@ -1,30 +1,26 @@
 """The statements and requests of calls, without the parts that vary between equal runs."""
 
 import re
-from functools import lru_cache
 from typing import Final, NamedTuple
 
+from zerostate._base.caches import memoise
 from zerostate.trace_analysis.calls import Call, CallKind
+from zerostate.trace_analysis.statements.folding import fold_repetitions, fold_values
+
+_CACHE_BYTES: Final = 8 * 10**6
+"""Enough for the templates of a large test suite."""
 
 _VARYING: Final = (
-    (r"(?i)\b(SAVEPOINT) \S+", r"\1 ?"),
-    (r"(?i)\A(ATTACH(?: DATABASE)?|VACUUM INTO) (?:\"[^\"]*\"|\S+)", r"\1 ?"),
-    (r"(?i)\b(DECLARE|CLOSE|FETCH \w+(?: \S+)? FROM) \"[^\"]*\"", r"\1 ?"),  # a cursor
     (
         r"\btmp(?=[a-z_]*\d)[a-z0-9_]{8}\b|(?<=[/\\])tmp[a-z0-9_]{8}\b",
         "?",
     ),  # `tempfile`
     (r"(?<=[/\\])(?:pytest-\d+|popen-gw\d+)\b", "?"),
-    (r"(?<=[ =(,])([:@][A-Za-z_]+)\d+", r"\1?"),  # a numbered parameter
     (r"(?<=[\w\]]):\d{2,5}\b", ":?"),  # a port
     (r"[0-9a-fA-F]{8}(?:[-_][0-9a-fA-F]{4}){3}[-_][0-9a-fA-F]{12}", "?"),
     (r"(?<![0-9a-f])(?=[a-f]{0,31}\d)[0-9a-f]{8,}|\d{4,}", "?"),  # a generated name
-    (r"(?i)(?<=[=(,] )(?:-\?|true\b|false\b|null\b)|(?<=\()-\?", "?"),
-    (r"\?(?:, ?\?)+", "?"),
-    (r"\(\?\)(?:, ?\(\?\))+", "(?)"),  # the rows of an INSERT
 )
 _PATTERNS: Final = [(re.compile(pattern), text) for pattern, text in _VARYING]
-_TABLE: Final = re.compile(r"(?i)\b(?:FROM|INTO|UPDATE) ([^\s(,]+)")
 
 _SET_UP: Final = re.compile(
     r"""(?ix)
@@ -56,35 +52,23 @@ def subject_of(call: Call) -> Subject | None:
     """
     if call.kind is CallKind.CONNECTION or call.is_blocking:
         return None
-    return _subject(call.kind, call.template)
-
-
-@lru_cache(maxsize=1_024)
-def _subject(kind: CallKind, template: str) -> Subject | None:
-    text = family = stable_text(template)
-    if kind is CallKind.HTTP:
-        family = text.partition("/")[0]
-    elif kind is CallKind.QUERY:
+    text = stable_text(call.template)
+    if call.kind is CallKind.HTTP:
+        return Subject(text, text.partition("/")[0])
+    if statement := call.statement:
         if _SET_UP.fullmatch(text.rstrip("; ")):
             return None
-        # The table of the statement itself, and not that of a subquery among its columns.
-        if table := _TABLE.search(_outside_parentheses(text)) or _TABLE.search(text):
-            family = f"{text.partition(' ')[0].upper()} {table[1]}"
-    return Subject(text, family)
+        if statement.main_table:
+            return Subject(
+                text, f"{statement.verb} {stable_text(statement.main_table)}"
+            )
+    return Subject(text, text)
 
 
-def _outside_parentheses(text: str) -> str:
-    kept, depth = [], 0
-    for part in re.split(r"([()])", text):
-        if depth <= 0:
-            kept.append(part)
-        depth += {"(": 1, ")": -1}.get(part, 0)
-    return "".join(kept)
-
-
-@lru_cache(maxsize=256)
+@memoise(_CACHE_BYTES)
 def stable_text(template: str) -> str:
     """Mask the parts of a call's template that differ between two equal runs."""
+    template = fold_repetitions(template)
     for pattern, replacement in _PATTERNS:
         template = pattern.sub(replacement, template)
-    return template
+    return fold_values(template)

@@ -51,6 +51,12 @@ def test_settings_select_what_fails(check, settings, code):
     assert check(settings, BOOKS) == code
 
 
+def test_statement_from_an_earlier_report_is_still_ignored(check):
+    settings = "ignore-statements = ['id = ?::UUID AND a = :p?']"
+
+    assert check(settings, "SELECT a FROM t WHERE id = $1::UUID AND a = :p1") == 0
+
+
 @pytest.mark.parametrize(("calls", "code"), [(1, 0), (2, 1), (12, 1)])
 def test_short_loop_counts_as_n_plus_one(check, calls, code):
     assert check("fail-on = ['n-plus-one']", *[AUTHOR] * calls) == code

@@ -14,7 +14,6 @@ from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.charges import CHARGE, Series, Signal
 from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.statements import fold_columns, tables_of
 
 
 def _select(table):
@@ -111,25 +110,6 @@ def test_route_that_occupies_its_service_is_blamed_instead_of_the_database():
         " (25 requests took 75 % of its time, instead of 0 %)"
     )
     assert found.traces("route") == list(range(300, 400, 4))
-
-
-@pytest.mark.parametrize(
-    ("statement", "tables"),
-    [
-        (_select("book"), ("book",)),
-        ('select * from "public"."a" left join `b` on a.id = b.id', ("a", "b")),
-        ("SELECT EXTRACT(year FROM day) FROM a FOR UPDATE NOWAIT", ("a",)),
-        ("UPDATE a SET n = ? FROM unnest(?)", ("a",)),
-        (
-            "WITH x AS (SELECT ?), y(n) AS MATERIALIZED (SELECT n FROM x JOIN a) SELECT * FROM y",
-            ("a",),
-        ),
-        ("WITH x AS (UPDATE a SET n = ?) INSERT INTO b(n) SELECT n FROM x", ("a", "b")),
-    ],
-    ids=["columns", "join", "keywords", "function", "with", "writes"],
-)
-def test_tables_of_statement(statement, tables):
-    assert tables_of(fold_columns(statement)[:300]) == tables
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,7 @@ from zerostate.stack.store.capabilities.period_sample import (
 from zerostate.stack.store.capabilities.span_samples import (
     BUCKETS,
 )
+from zerostate.stack.store.capabilities.statement_values import without_values
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import (
     SPANS,
@@ -47,11 +48,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     keys_of,
     span_keys,
 )
-from zerostate.trace_analysis.statements import (
-    COLUMN_LIST,
-    MAX_FINGERPRINT_CHARS,
-    MAX_UNFOLDED_CHARS,
-)
+from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 1_000_000
@@ -85,7 +82,6 @@ _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in ea
 _MASKS: Final = {
     "operation": (ID_IN_NAME, r"\1?"),
     **dict.fromkeys(keys.URL, (r"^(\w+://[^/?#]*)?(?s:.*)", r"\1")),
-    **dict.fromkeys(keys.STATEMENT, (r"'[^']*'|([ =(,:])[0-9][\w.-]*", r"\1?")),
 }
 """Replacements that remove the arguments of calls, so that few distinct values remain."""
 
@@ -320,10 +316,9 @@ def _distinct(
         encoded = dictionary_of(column)
         distinct = encoded.dictionary
         if name in keys.STATEMENT:
-            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_UNFOLDED_CHARS)
-            distinct = pc.replace_substring_regex(distinct, COLUMN_LIST, r"\1…")
+            distinct = without_values(distinct)
         if name in _MASKS:
-            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_FINGERPRINT_CHARS)
+            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_TEXT_CHARS)
             distinct = pc.replace_substring_regex(distinct, *_MASKS[name])
         masked = distinct.dictionary_encode()
         codes[name] = recoded(encoded, masked.indices.to_numpy())

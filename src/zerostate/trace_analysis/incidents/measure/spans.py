@@ -20,13 +20,7 @@ from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.trace_analysis.source_lines import frame_of
-from zerostate.trace_analysis.statement_fingerprint import fingerprint_text
-from zerostate.trace_analysis.statements import (
-    BLOCKING,
-    fold_columns,
-    long_template,
-    tables_of,
-)
+from zerostate.trace_analysis.statements.statement import BLOCKING
 from zerostate.units import NS_PER_S
 
 Array: TypeAlias = np.ndarray[Any, Any]
@@ -146,7 +140,7 @@ class Shape(NamedTuple):
         is_rejected: Whether the callee responded that the request is invalid.
         rejection: The status of a server span that declined its request. Such a span has
             not failed, although some instrumentations mark it as an error.
-        statement: The `fingerprint_text` of a query.
+        statement: The fingerprint of a query.
         location: The source line of a query.
     """
 
@@ -205,23 +199,24 @@ class Shape(NamedTuple):
         if kind == Kind.CONSUMER or (kind, operation) == (Kind.CLIENT, "process"):
             is_blocking = bool(BLOCKING.fullmatch(operation))
             return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
-        if statement := fold_columns(first_text(attributes, *keys.STATEMENT)):
-            attributes = {**attributes, keys.STATEMENT[0]: statement}
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
         if call is None or call.kind is CallKind.TOOL:
             return shape
-        if call.kind is CallKind.QUERY:
+        text = call.template
+        if statement := call.statement:
             frame = frame_of(attributes)
             location = frame.text[-MAX_TEXT_CHARS:] if frame.file else ""
-            template = long_template(statement) or call.template
+            text = statement.label
             shape = shape._replace(
-                statement=fingerprint_text(template), location=location
+                statement=statement.fingerprint,
+                tables=statement.tables,
+                location=location,
             )
         peer = Peer.of(attributes)
         fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))
         return shape._replace(
             kind=Kind.CLIENT,
-            text=call.template[:MAX_TEXT_CHARS],
+            text=text[:MAX_TEXT_CHARS],
             peer=peer.name or fallback,
             server=peer._replace(database="").name,
             is_query=call.kind is CallKind.QUERY,
@@ -229,7 +224,6 @@ class Shape(NamedTuple):
             is_blocking=call.is_blocking or is_stream,
             is_model=call.kind is CallKind.MODEL,
             is_rejected=status.fault is Fault.CALLER,
-            tables=tables_of(call.template) if statement else (),
             relay=first_text(attributes, *keys.RELAY),
         )
 

@@ -1,7 +1,6 @@
 import pytest
 
 from zerostate.trace_analysis.calls import call_of
-from zerostate.trace_analysis.statement_fingerprint import fingerprint_text
 
 LIST = "SELECT a FROM t WHERE id IN ({})"
 INSERT = "INSERT INTO t (a, b) VALUES {} RETURNING id"
@@ -16,7 +15,7 @@ def query(text):
 
 
 def fingerprint(text):
-    return fingerprint_text(query(text).template)
+    return query(text).fingerprint
 
 
 @pytest.mark.parametrize(
@@ -46,7 +45,7 @@ def test_fingerprint_ignores_batch_size_and_names(statement, item, separator, fo
     ("statement", "item"), [(INSERT, "('{}', 1, now())"), (LIST, "'{}'")]
 )
 def test_fingerprint_ignores_where_a_batch_is_truncated(statement, item):
-    rest = [item.format("name")] * 600
+    rest = [item.format("name")] * 7_000
     batches = (", ".join([item.format("x" * size), *rest]) for size in range(25))
 
     assert len({fingerprint(statement.format(batch)) for batch in batches}) == 1
@@ -65,3 +64,9 @@ def test_fingerprint_ignores_where_a_batch_is_truncated(statement, item):
 )
 def test_fingerprint_retains_structure(text):
     assert fingerprint(text) == text
+
+
+def test_columns_with_hashed_aliases_are_folded():
+    text = "SELECT a, b, `9f3c`.`c` AS `07ab`, d, e FROM t"
+
+    assert fingerprint(text) == "SELECT … FROM t"

@@ -1,0 +1,1 @@
+"""The reader of database statements, which Queries, findings, incidents and `diff` share."""
