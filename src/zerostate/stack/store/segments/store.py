@@ -21,6 +21,7 @@ from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.legacy.migration import import_v1_wal
 from zerostate.stack.store.segments.logs.log_store import LogStore
 from zerostate.stack.store.segments.metrics.metric_segments import MetricSegments
+from zerostate.stack.store.segments.read.earlier_spans import EarlierSpans
 from zerostate.stack.store.segments.read.query_runner import SegmentQueryRunner
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import SegmentCache
@@ -62,7 +63,9 @@ class DurableStore:
         """Recover the store's state. Use `open` instead of calling this directly."""
         self._directory = directory
         self._interval_s = min(_MAINTENANCE_INTERVAL_S, max(1.0, bounds.keep_s / 10))
-        self._spans = SegmentStore(directory.path, log, SPANS, bounds, clock)
+        self._spans = SegmentStore(
+            directory.path, log, SPANS, bounds, clock, earlier_spans=EarlierSpans
+        )
         self.journal: Final = self._spans.journal
         import_v1_wal(directory.path, log, self._spans.compactor)
         self.logs = LogStore(

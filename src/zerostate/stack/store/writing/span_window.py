@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from itertools import repeat
 from operator import getitem
 from threading import Condition
-from typing import Final, final
+from typing import Final, Protocol, final
 
 import numpy as np
 
@@ -16,6 +16,9 @@ from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.span_selection import request_of
 from zerostate.stack.store.writing.merge_copies import identities
 from zerostate.units import NS_PER_S
+
+WINDOW_SPANS: Final = 500_000
+"""The number of later spans within which a copy is reliably detected."""
 
 _BUCKETS: Final = 2**17
 _SLOTS: Final = 16
@@ -37,6 +40,14 @@ _UNFINISHED_KEY: Final = REPORTED_UNFINISHED.encode()
 _MINUTE_NS: Final = 60 * NS_PER_S
 
 
+class StoredSpans(Protocol):
+    """The spans that an earlier process has stored, whose hashes are unknown."""
+
+    def may_contain(self, requests: ValidRequests) -> bool: ...
+
+    def contains(self, columns: Columns) -> Numbers: ...
+
+
 @final
 class SpanWindow:
     """A bounded set of the 64-bit hashes of recently stored spans. Thread-safe.
@@ -50,7 +61,8 @@ class SpanWindow:
     the later copy is dropped if it belongs to another. Such a span takes three slots.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, earlier: StoredSpans | None = None) -> None:
+        self._earlier = earlier
         self._changed = Condition()
         self._in_flight: dict[int, Numbers] = {}
         self.reset(())
@@ -72,6 +84,8 @@ class SpanWindow:
         """
         data, extents, _ = requests
         if _PEER_KEY in b"".join(extents.resources):
+            return None
+        if self._earlier and self._earlier.may_contain(requests):
             return None
         ranges = map(slice, extents.starts, extents.ends)
         hashes = set(map(hash, map(getitem, repeat(data), ranges)))
@@ -116,6 +130,8 @@ class SpanWindow:
                 is_new[rows[is_known & ~self._contains(here)]] = False
             self._in_flight[id(hashes)] = keys
         try:
+            if decoded and (earlier := self._earlier):
+                is_new &= ~np.concatenate([earlier.contains(each) for each in decoded])
             yield (bodies, decoded) if is_new.all() else _select(decoded, is_new)
             with self._changed:
                 self._add(hashes[is_new])
@@ -151,6 +167,8 @@ class SpanWindow:
         self._insert(hashes)
 
     def _insert(self, hashes: Numbers) -> None:
+        if self.added_spans > WINDOW_SPANS:
+            self._earlier = None
         while len(hashes):
             buckets = hashes & (_BUCKETS - 1)
             slots = self._next_slot[buckets]

@@ -114,6 +114,34 @@ def test_dropped_copies_do_not_return_with_wal_replay(tmp_path):
     assert with_store(tmp_path, second_run, FOUR_SPAN_SEGMENTS) == (6, 6)
 
 
+@pytest.mark.parametrize(
+    ("added", "is_damaged", "expected"),
+    [((), False, 7), ((("new", 1),), False, 9), ((), True, 5)],
+    ids=["identical", "different", "damaged"],
+)
+def test_sealed_span_is_stored_once_after_a_restart(
+    tmp_path, added, is_damaged, expected
+):
+    attributes = ("z", 1.5), ("a", "text"), ("list", (1, 2))
+
+    async def first_run(store):
+        for ids in ((1, 2, 3, 4), (5,)):
+            await store.write(request(*ids, attributes=attributes, error=True))
+        await store.tidy()
+
+    async def second_run(store):
+        if is_damaged:
+            next(tmp_path.rglob("*.parquet")).write_bytes(b"damaged")
+        await store.write(
+            request(6, 3, 7, 1, attributes=attributes + added, error=True)
+        )
+        assert {1, 3, 6, 7} <= set(await numbers(store))
+        return store.counters.spans
+
+    with_store(tmp_path, first_run, FOUR_SPAN_SEGMENTS)
+    assert with_store(tmp_path, second_run, FOUR_SPAN_SEGMENTS) == expected
+
+
 def test_span_deleted_by_retention_is_stored_again(tmp_path):
     async def work(store):
         for number in (1, 2, 3):

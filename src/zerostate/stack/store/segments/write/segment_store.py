@@ -33,11 +33,12 @@ from zerostate.stack.store.segments.write.retention_clock import (
     RetentionClock,
 )
 from zerostate.stack.store.segments.write.scrub import scrub
+from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.stack.store.segments.write.signal import DATA_POINTS, Signal
 from zerostate.stack.store.segments.write.unfinished import split_unfinished
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.store.writing.request_dedup import RequestCache
-from zerostate.stack.store.writing.span_window import SpanWindow
+from zerostate.stack.store.writing.span_window import SpanWindow, StoredSpans
 from zerostate.units import NS_PER_S
 
 _MAX_GROUP_BYTES: Final = 2 * 1024 * 1024
@@ -93,6 +94,7 @@ class SegmentStore:
         clock: Clock | None = None,
         *,
         journal: Journal | None = None,
+        earlier_spans: Callable[[SegmentSet, SegmentFiles], StoredSpans] | None = None,
     ) -> None:
         """Recover the store in `directory`, which the caller must have locked.
 
@@ -120,7 +122,10 @@ class SegmentStore:
         """The store time of the first write to the active memtable; 0 if it was replayed."""
         self._signal = signal
         self._acknowledged = AcknowledgedFile(self.files.directory)
-        self._window = SpanWindow() if signal.has_copies else None
+        earlier = None
+        if earlier_spans and self.segment_set.current.segments:
+            earlier = earlier_spans(self.segment_set, self.files)
+        self._window = SpanWindow(earlier) if signal.has_copies else None
         self._rotations = 0
         self._seen_retired_spans = 0
         self._seen_damaged: frozenset[int] | None = None
