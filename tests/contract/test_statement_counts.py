@@ -13,7 +13,7 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.statements import queries_route
-from zerostate.stack.derived import follower
+from zerostate.stack.derived import follower, statement_reading
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.sources import Sources
@@ -21,6 +21,7 @@ from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.statements import stored as statements
 from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.store.queries import span_samples
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure import statement_counts
@@ -104,6 +105,33 @@ def test_statements_are_ranked_with_endpoints_and_lines(with_store):
     endpoints = [(e["operation"], e["callsPerRequest"]) for e in top["endpoints"]]
     assert endpoints == [("GET /", 3), ("POST /", 1)]
     assert top["traceId"] + top["spanId"] == (slowest.trace_id + slowest.span_id).hex()
+
+
+@pytest.mark.parametrize(("max_pending", "requests"), [(1_000, 1), (1, 2)])
+def test_calls_of_a_huge_trace_are_counted(
+    with_store, monkeypatch, max_pending, requests
+):
+    monkeypatch.setattr(period_sample, "STEP_SPANS", 20)
+    monkeypatch.setattr(statement_reading, "_MAX_PENDING_SPANS", max_pending)
+    recording = Recording()
+    export = recording.add("web GET /export", 49, 22)
+    for number in range(40):
+        at_s = 50 + number / 2
+        call(recording, call(recording, export, at_s, BOOKS), at_s, BOOKS)
+    call(recording, recording.add("web GET /", 55, 1), 55, SECRET)
+
+    async def scenario(store):
+        await store.write(recording.batch())
+        analyses = analyses_of(store)
+        with closing(analyses.data):
+            return await ranked(analyses)
+
+    body = with_store(scenario)
+
+    assert (calls_of(body), body["estimated"]) == ({BOOKS: 40, SECRET: 1}, False)
+    [endpoint] = body["queries"][0]["endpoints"]
+    assert endpoint["operation"] == "GET /export"
+    assert endpoint["callsPerRequest"] == 40 / requests
 
 
 def test_counters_follow_late_spans_and_deletions(with_store, tmp_path, monkeypatch):
@@ -227,7 +255,11 @@ def test_extended_minute_counts_each_call_once(with_store):
     ("weight", "limits", "expected"),
     [
         (4, [], (8, True, True)),
-        (1, [(period_sample, "STEP_SPANS", 2)], (0, True, True)),
+        (
+            1,
+            [(period_sample, "STEP_SPANS", 2), (span_samples, "MAX_SAMPLED_SPANS", 2)],
+            (0, True, True),
+        ),
         (1, [(statement_counts, "MAX_ROWS", 1)], (1, True, True)),
         (
             1,

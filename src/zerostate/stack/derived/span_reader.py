@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, Self, final
 import numpy as np
 
 from zerostate._base.caches import LruCache
+from zerostate.stack.derived.statement_reading import count_statements
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.incidents.isolation import Problems
@@ -124,13 +125,14 @@ class SpanReader:
             spans = await self._spans(first_s, reach_s)
         for minute in batch:
             self._cache.discard(minute)
+        counted = StatementCounts()
+        with self._problems.isolate("the count of statements"):
+            period_s = range(first_s, end_s)
+            counted = await count_statements(self._samples, spans, period_s, MARGIN_S)
 
         def measure() -> Reading:
             with CPU_LIMITER:
-                new = Reading(
-                    _charges(spans, first_s, end_s, self._problems),
-                    _statements(spans, self._problems).during(range(first_s, end_s)),
-                )
+                new = Reading(_charges(spans, first_s, end_s, self._problems), counted)
                 charges, statements = Reading.join([*kept, new]) if kept else new
                 for minute in batch[:-_OPEN_MINUTES]:
                     self._open.discard(minute)
@@ -205,13 +207,6 @@ def _charges(spans: Spans, first_s: int, end_s: int, problems: Problems) -> Char
     return replace(
         charges, rows=rows.compress((starts_s >= first_s) & (starts_s < end_s))
     )
-
-
-def _statements(spans: Spans, problems: Problems) -> StatementCounts:
-    """Count statements in the steps by which an open minute is extended."""
-    with problems.isolate("the count of statements"):
-        return StatementCounts.of(spans.detached(MARGIN_S, MAX_REQUEST_S), MARGIN_S)
-    return StatementCounts()
 
 
 def _first_affected_s(charges: Charges, since_s: float, minute: int) -> int:

@@ -21,7 +21,7 @@ from zerostate.trace_analysis.incidents.measure.statement_counts import (
     StatementCounts,
 )
 
-_REVISION: Final = 1
+_REVISION: Final = 2
 """Raise it if the templates of statements or the fields of a row change."""
 
 _BRIEF_READ_S: Final = 0.5

@@ -5,7 +5,7 @@
 1. Spans are grouped into steps by their start. Those before the period form one step.
 2. A trace with more than `STEP_SPANS` spans in a step is huge. It is always kept and is not
    counted below, but of such a step only `MAX_HUGE_TRACE_SPANS` entry spans remain, and as
-   many failed spans.
+   many failed spans. The sample lists these steps, so that a caller can read them in full.
 3. The spans of a step are grouped into strata by service and failure, and entry spans also
    by operation. The rank of a stratum is the binary logarithm of its size, rounded up.
 4. Each step has a quota, and the probability of a stratum is ``2 ** (quota - rank)``, at
@@ -31,7 +31,8 @@ from zerostate.trace_analysis.incidents.measure.spans import (
 from zerostate.units import NS_PER_S
 
 BUCKET_BITS: Final = 16
-STEP_NS: Final = 10 * NS_PER_S
+STEP_S: Final = 10
+STEP_NS: Final = STEP_S * NS_PER_S
 STEP_SPANS: Final = 5_000
 MAX_HUGE_TRACE_SPANS: Final = 500
 
@@ -117,6 +118,15 @@ def sample_factors(keys: pa.Table, steps: Array) -> Array:
     positions = _positions(groups, ~is_root, ~is_entry, spans)
     factors[at[positions < MAX_HUGE_TRACE_SPANS]] = 1
     return factors
+
+
+def cut_steps_s(keys: pa.Table, steps: Array, first_ns: int) -> list[int]:
+    """Return the starts of the period's steps in which `sample_factors` cuts a trace."""
+    if np.bincount(keys["bucket"].to_numpy()).max(initial=0) <= STEP_SPANS:
+        return []
+    rows, parts = combine(_codes(keys["trace"]), steps)
+    cut = np.unique(steps[rows[np.bincount(parts) > STEP_SPANS]]).tolist()
+    return [(first_ns // STEP_NS + step - 1) * STEP_S for step in cut if step]
 
 
 def candidates(keys: pa.Table, first_ns: int, last_ns: int) -> tuple[Array, Array]:

@@ -16,6 +16,7 @@ from zerostate.stack.store.capabilities.period_sample import (
     KEY_COLUMNS,
     LOOKBACK_NS,
     candidates,
+    cut_steps_s,
     sample_factors,
     sample_keys,
 )
@@ -117,12 +118,14 @@ def _period(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
     table = pa.table({name: pa.array(each, types.get(name)) for name, each in columns})
     keys = sample_keys(table)
     at, steps = candidates(keys, first_ns, last_ns)
-    factors = sample_factors(keys.take(at), steps)
+    keys = keys.take(at)
+    factors = sample_factors(keys, steps)
     kept = _records(rows[each] for each in at[factors > 0])
-    return Spans.of(
+    sample = Spans.of(
         record._replace(weight=record.weight * factor)
         for record, factor in zip(kept, factors[factors > 0].tolist(), strict=True)
     )
+    return sample._replace(cut_steps_s=cut_steps_s(keys, steps, first_ns))
 
 
 def _origin(origin: SpanOrigin) -> Origin:

@@ -128,7 +128,8 @@ class ClickHouseSamples(SqlSamples):
             condition=period.and_(exp.column("sample_factor") > 0),
             extra=f", {factor} AS sample_factor",
         )
-        return weighted_spans(sample, "sample_factor")
+        steps_s = sorted({at * rule.STEP_S for at, _ in cut if at >= 0})
+        return weighted_spans(sample, "sample_factor")._replace(cut_steps_s=steps_s)
 
 
 def _count(backend: ClickHouseBackend, minutes: Intervals) -> dict[int, int]:

@@ -249,6 +249,7 @@ class Spans(NamedTuple):
     Attributes:
         parents: The index of each span's parent, or its own if there is none.
         links: Pairs of the keys of a span and of the span that it links to.
+        cut_steps_s: The starts of the steps in which a sample omits most of a huge trace.
     """
 
     rows: Array
@@ -256,6 +257,7 @@ class Spans(NamedTuple):
     shapes: Sequence[Shape]
     origins: Sequence[Origin]
     links: Array
+    cut_steps_s: Sequence[int] = ()
 
     @classmethod
     def of(cls, records: Iterable[SpanRecord]) -> Self:

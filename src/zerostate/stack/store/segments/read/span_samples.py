@@ -23,6 +23,7 @@ from zerostate.stack.store.capabilities.period_sample import (
     KEY_COLUMNS,
     LOOKBACK_NS,
     candidates,
+    cut_steps_s,
     dictionary_of,
     ends_ns,
     id_columns,
@@ -125,7 +126,9 @@ class SegmentSamples(SqlSamples):
             steps.append(own_steps)
         if not any(map(len, steps)):
             return Spans.of(())
-        factors = sample_factors(pa.concat_tables(keys), np.concatenate(steps))
+        all_keys = pa.concat_tables(keys)
+        all_steps = np.concatenate(steps)
+        factors = sample_factors(all_keys, all_steps)
         split = np.split(factors, np.cumsum([len(each) for each in steps])[:-1])
         parts = []
         for (segment, at), own in zip(wanted.items(), split, strict=True):
@@ -134,7 +137,8 @@ class SegmentSamples(SqlSamples):
                     _rows(stored, segment, at[kept], is_cached=segments[segment])
                 )
                 parts[-1].rows["weight"] *= own[kept]
-        return joined(parts) if parts else Spans.of(())
+        sample = joined(parts) if parts else Spans.of(())
+        return sample._replace(cut_steps_s=cut_steps_s(all_keys, all_steps, first_ns))
 
     @override
     def read(

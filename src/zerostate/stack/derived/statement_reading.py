@@ -1,0 +1,62 @@
+"""The statements of a period's sample, with those of the huge traces that it has cut."""
+
+import asyncio
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import Final
+
+import numpy as np
+
+from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.capabilities.period_sample import STEP_NS, STEP_S
+from zerostate.stack.store.capabilities.span_samples import BUCKETS, SpanSamples
+from zerostate.stack.store.queries.backend import TooManySpansError
+from zerostate.stack.store.queries.span_samples import Converted, joined
+from zerostate.trace_analysis.incidents.measure.spans import Spans
+from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
+from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
+from zerostate.units import NS_PER_S
+
+_MAX_PENDING_SPANS: Final = 200_000
+"""The steps that have been read are counted once they have this many spans, to limit memory."""
+
+
+async def count_statements(
+    samples: SpanSamples, sample: Spans, times_s: range, margin_s: int
+) -> StatementCounts:
+    """Count the statements that start in `times_s`, by step.
+
+    The steps that the sample has cut are read in full, unless they are too large for that.
+    """
+    parts: list[StatementCounts] = []
+    pending: dict[int, Spans] = {}
+    first_s = times_s.start
+    for step_s in (each for each in sample.cut_steps_s if each < times_s.stop):
+        if sum(len(each.rows) for each in pending.values()) >= _MAX_PENDING_SPANS:
+            counts = await asyncio.to_thread(_count, sample, pending, margin_s)
+            parts.append(counts.during(range(first_s, step_s)))
+            first_s = max(first_s, step_s)
+            pending = {}
+        first_ns = step_s * NS_PER_S
+        last_ns = first_ns + STEP_NS - 1
+        with suppress(TooManySpansError):
+            pending[step_s] = await samples.of_range(first_ns, last_ns, BUCKETS)
+
+    def total() -> StatementCounts:
+        rest = _count(sample, pending, margin_s).during(range(first_s, times_s.stop))
+        return StatementCounts.join([*parts, rest]) if parts else rest
+
+    return await asyncio.to_thread(total)
+
+
+def _count(sample: Spans, steps: Mapping[int, Spans], margin_s: int) -> StatementCounts:
+    """Count the statements of a sample in which some steps are replaced."""
+    if steps:
+        sample = joined([_copy(sample, steps.keys()), *map(_copy, steps.values())])
+    with CPU_LIMITER:
+        return StatementCounts.of(sample.detached(margin_s, MAX_REQUEST_S), STEP_S)
+
+
+def _copy(spans: Spans, omitted_s: Collection[int] = ()) -> Converted:
+    is_omitted = np.isin(spans.rows["start_s"] // STEP_S * STEP_S, list(omitted_s))
+    return Converted(spans.rows[~is_omitted], spans.shapes, spans.origins, spans.links)
