@@ -46,6 +46,12 @@ RECENT_TRACES: Final = 40
 MAX_SLOWEST_TRACES: Final = 40
 """Maximum number of operations whose slowest trace is analysed, by total time."""
 
+_MIN_ANALYSED: Final = 3
+"""A stored tally with fewer of an operation's requests does not represent the operation."""
+
+_OUTLIER_RATIO: Final = 20
+"""Nor does it represent a request that takes this many times the mean of the others."""
+
 MAX_FINDINGS: Final = 100
 
 _CACHE_BYTES: Final = 6 * 10**6
@@ -115,8 +121,8 @@ class FindingRanker:
         if not sample.is_complete:
             newest = await self._analysis.newest_traces(spans, RECENT_TRACES)
             other_ids = [key for key in newest if key not in known]
-        if stored is None:
-            other_ids = _slowest(rows, {*known, *other_ids}) + other_ids
+        uncovered = rows if stored is None else _uncovered(rows, stored)
+        other_ids = _slowest(uncovered, {*known, *other_ids}) + other_ids
         sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
         sampled, others = [
             await self._tallies(within_budget(ids, sizes, MAX_READ_SPANS))
@@ -191,6 +197,36 @@ def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]
     )
     ids = dict.fromkeys(row.slowest.trace_id for row in candidates)
     return [each for each in ids if each not in known][:MAX_SLOWEST_TRACES]
+
+
+def _uncovered(
+    rows: Iterable[OperationMetrics], stored: Tally
+) -> list[OperationMetrics]:
+    """Return the operations whose slowest trace may show what a stored sample lacks."""
+    analysed = {
+        (each.service, each.operation): each.analysed for each in stored.requests
+    }
+    uncovered = []
+    for row in rows:
+        count = row.durations.span_count
+        slowest_ns = row.slowest.duration_ns
+        others_ns = row.durations.total_ns - slowest_ns
+        is_outlier = (
+            slowest_ns * (row.durations.weight - 1) > others_ns * _OUTLIER_RATIO
+        )
+        is_missed = analysed.get((row.identity, row.operation), 0) < min(
+            count, _MIN_ANALYSED
+        )
+        if row.kind in (SpanKind.SERVER, SpanKind.CONSUMER):
+            is_uncovered = is_missed or is_outlier
+        else:
+            # It may be the root of a job. A tally does not list the other spans.
+            is_uncovered = (
+                is_missed and count <= SAMPLED_TRACES and row.kind != SpanKind.CLIENT
+            )
+        if is_uncovered:
+            uncovered.append(row)
+    return uncovered
 
 
 def _additions(tallies: Iterable[Tally], stored: Tally) -> list[Tally]:

@@ -110,6 +110,37 @@ def test_sample_is_weighted_by_the_traffic_of_its_minute(monkeypatch):
     _run(scenario, _requests([at for at in range(600, 1_200) if at % 100], "carts"))
 
 
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("GET /rare", SpanKind.SERVER),
+        ("GET /", SpanKind.SERVER),
+        ("job", SpanKind.INTERNAL),
+    ],
+)
+def test_long_range_has_the_rare_finding_of_its_part(monkeypatch, name, kind):
+    monkeypatch.setattr(sampling, "_MAX_TRACES", 0.1)
+    query = (("db.statement", "SELECT a FROM t WHERE id = ?"),)
+    fields = {
+        "parent": 1,
+        "kind": SpanKind.CLIENT,
+        "attributes": query,
+        "duration_ms": 9,
+    }
+    spans = [span(9_001, 1, name, kind=kind, start_ms=9_001_000, duration_ms=300)]
+    spans += [
+        span(9_001, n, start_ms=9_001_000 + n * 10, **fields) for n in range(2, 22)
+    ]
+
+    async def scenario(stack):
+        assert b"n_plus_one" not in stored(stack)
+        for times_s in ((9_000, 9_060), (0, _END_S)):
+            body = await _body(stack, *times_s)
+            assert [each["kind"] for each in body["findings"]] == ["n_plus_one_query"]
+
+    _run(scenario, batch(of_service("web", *spans)))
+
+
 def test_late_trace_reaches_a_merged_tally_across_a_restart():
     async def scenario(stack):
         await stack.store.write(_requests([9_001], "carts"))
