@@ -61,6 +61,14 @@ Half of the mode must have a suspect's value, and half of those must be that slo
 median to confirm it. The rest is a margin for sampling. A mere long tail falls short.
 """
 
+_MANY_OPERATIONS: Final = 32
+"""Among more operations, some long tails reach `_MIN_FAR_RATIO` by chance in a short range."""
+
+_CHANCE_DEVIATIONS: Final = 3
+_MAX_TAIL_RATIO: Final = 0.25
+_MIN_SPREAD_RATIO: Final = 2.5
+"""Durations have a long tail if their 70th percentile is this many times their 10th."""
+
 _SLOW_TRACES: Final = 20
 _FAST_TRACES: Final = 30
 _MAX_TRIALS: Final = 3
@@ -244,9 +252,25 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
                 modes = _Modes(floor_ns, top_ns, below - fast, fast)
                 if below - near < max(modes.slow * _MIN_FAR_RATIO, MIN_REQUESTS / 2):
                     continue
+                if len(histograms) > _MANY_OPERATIONS and _is_tail(durations, modes):
+                    continue
                 ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns
     return [(operation, modes) for _, operation, modes in sorted(ranked)]
+
+
+def _is_tail(durations: Durations, modes: _Modes) -> bool:
+    """Return whether chance explains the slow requests among widely spread durations."""
+    ratios = 0.1, 0.7, modes.fast / durations.weight / 2
+    low_ns, high_ns, fast_median_ns = durations.quantiles_ns(ratios)
+    if high_ns < low_ns * _MIN_SPREAD_RATIO:
+        return False
+    limit_ns = round(float(_SLOWDOWN_NS.limit(fast_median_ns)))
+    near, below = durations.up_to((limit_ns, modes.ceiling_ns))
+    expected = modes.slow * _MIN_FAR_RATIO
+    deviation = math.sqrt(expected * (1 - _MIN_FAR_RATIO))
+    by_chance = expected + _CHANCE_DEVIATIONS * deviation
+    return below - near < min(by_chance, durations.weight * _MAX_TAIL_RATIO)
 
 
 def _requests(window: Window, operation: Operation) -> str:

@@ -1,6 +1,7 @@
 """The findings of a large range come from stored tallies, which follow the spans."""
 
 import asyncio
+import random
 
 import httpx
 import pytest
@@ -185,3 +186,22 @@ def test_preview_omits_only_the_operations_that_need_an_investigation():
         ]
 
     _run(scenario, _requests(range(1, _END_S, 600), "carts", tenant="b"))
+
+
+@pytest.mark.parametrize("factor", [1, 10])
+def test_long_tails_of_many_operations_need_no_investigation(factor):
+    generator = random.Random(1)
+    spans = []
+    for number in range(2_000):
+        is_affected = number % 200 == 0
+        duration_ms = (
+            40 * generator.lognormvariate(0, 0.7) * (factor if is_affected else 1)
+        )
+        fields = {"kind": SpanKind.SERVER, "duration_ms": round(duration_ms)}
+        spans.append(span(10**6 + number, 1, f"GET /p{number % 40}", **fields))
+
+    async def scenario(stack):
+        body = await _body(stack, wait="false", preview="true")
+        assert body["preview"] == (factor > 1)
+
+    _run(scenario, batch(of_service("shop", *spans)))
