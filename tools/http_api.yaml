@@ -31,7 +31,7 @@ conventions: |
   ## Time ranges
 
   On `/api/zs`, a time is RFC 3339 or a Unix timestamp in s, ms, µs or ns; the unit is inferred from the
-  magnitude. `end` defaults to now, and `start` to `since` (default `1h`) before `end`. Jaeger and Tempo
+  magnitude. Views exclude `end`. It defaults to now, and `start` to `since` (default `1h`) before `end`. Jaeger and Tempo
   routes use the time formats of those APIs.
 
   ## Shared responses

@@ -98,6 +98,10 @@ def assert_recorded_responses(released, stack, client):
         (released.directory / "responses.json").read_text(), object_hook=corrected
     )
     for path, recorded in responses.items():
+        end_us = recorded.get("end") if isinstance(recorded, dict) else None
+        if end_us and f"end={end_us - 60 * 10**6}" in path:
+            # The releases wrongly included the minute that starts at the requested end.
+            recorded["end"] -= 60 * 10**6
         asked_s = time.time()
         actual = client.get(stack.ready["ui"] + path).raise_for_status().json()
         assert restrict(actual, recorded) == recorded, path

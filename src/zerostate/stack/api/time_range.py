@@ -68,6 +68,15 @@ def range_ns(
     return start_ns, end_ns
 
 
+def inclusive_range_ns(params: QueryParams, now_ns: int) -> tuple[int, int]:
+    """Return the first and the last nanosecond of a range, as the store's queries expect.
+
+    A range excludes its ``end``. Without that parameter, it includes the present instant.
+    """
+    start_ns, end_ns = range_ns(params, now_ns)
+    return start_ns, end_ns - 1 if get_param(params, "end") else end_ns
+
+
 def invalid_range(
     start: str, end: str, start_name: str = "start", end_name: str = "end"
 ) -> InvalidQueryError:

@@ -7,7 +7,7 @@ from typing import Final, Self, cast
 
 from zerostate.stack.selection.fitting import fitting_sample
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader, Trace
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange, TraceSize
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.service_identity import (
@@ -60,10 +60,11 @@ class Window:
     ) -> Self:
         start_ns, end_ns = times
         first_ns, _ = await reader.start_range() or (0, 0)
+        minutes = minutes_of(start_ns, end_ns)
         query = MetricsQuery(
             environment=environment or None,
-            first_minute=start_ns // MINUTE_NS,
-            last_minute=end_ns // MINUTE_NS,
+            first_minute=minutes.start,
+            last_minute=minutes.stop - 1,
         )
         rows = await reader.operation_metrics(query)
         return cls(

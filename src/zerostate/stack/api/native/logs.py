@@ -27,7 +27,7 @@ from zerostate.stack.api.responses import (
     lazy_response,
     v3_errors,
 )
-from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import attributes_to_json, log_record_to_json
 from zerostate.stack.otlp.log_model import SEVERITIES, SEVERITY_NUMBERS
@@ -79,11 +79,11 @@ class LogsApi:
         query = await self._query(params)
         if query.end_ns == END_OF_TIME_NS:
             raise InvalidQueryError("parameter 'start' is required")
-        step_ns = -((query.start_ns - query.end_ns) // VOLUME_STEPS)
-        counts = await self._logs.volume(
-            replace(query, end_ns=query.end_ns - 1), step_ns
-        )
-        steps = -((query.start_ns - query.end_ns) // step_ns)
+        # The steps exclude the end of the range, even if that is the present instant.
+        end_ns = query.end_ns + 1 if get_param(params, "end") else query.end_ns
+        step_ns = -((query.start_ns - end_ns) // VOLUME_STEPS)
+        counts = await self._logs.volume(replace(query, end_ns=end_ns - 1), step_ns)
+        steps = -((query.start_ns - end_ns) // step_ns)
         volume: LogVolume = {
             "startTimeUnixNano": str(query.start_ns),
             "stepNanos": step_ns,
@@ -131,7 +131,7 @@ def log_query(params: QueryParams, now_ns: int) -> LogQuery:
     )
     if trace and not any(map(params.get, _TIMES)):
         return query
-    start_ns, end_ns = range_ns(params, now_ns)
+    start_ns, end_ns = inclusive_range_ns(params, now_ns)
     return replace(query, start_ns=start_ns, end_ns=end_ns)
 
 

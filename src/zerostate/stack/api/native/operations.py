@@ -28,7 +28,7 @@ from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import display_names
 from zerostate.units import NS_PER_US
@@ -79,6 +79,9 @@ async def parse_metrics_query(
     """
     start_ns, end_ns = bounds_ns(params, now_ns)
     last = end_ns // MINUTE_NS
+    # A range includes the present instant by default, and a single instant selects its minute.
+    if get_param(params, "end") and end_ns > start_ns:
+        last = minutes_of(start_ns, end_ns)[-1]
     query = RedQuery(
         service=params.get("service") or None,
         environment=params.get("environment") or None,

@@ -15,7 +15,7 @@ from zerostate.stack.api.native.trace.trace_schemas import Spans
 from zerostate.stack.api.paging import page_fields
 from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import build_in_thread, lazy_response, v3_errors
-from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.store import Reader, Trace
 
 
@@ -32,7 +32,7 @@ class SpansApi:
 
     async def _search(self, request: Request) -> Response:
         params = request.query_params
-        query = parse_query(params, range_ns(params, self._clock.wall_ns()))
+        query = parse_query(params, inclusive_range_ns(params, self._clock.wall_ns()))
         page = await self._reader.find_spans(query)
         after = None
         if len(page.spans) == query.limit and not query.longest_first:

@@ -16,7 +16,7 @@ from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES
 from zerostate.stack.statements.schemas import QueryEndpoint, RankedQueries, RankedQuery
 from zerostate.stack.statements.stored import StoredStatements
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.trace_analysis.incidents.measure.arrays import combine
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statement_counts import (
@@ -40,7 +40,7 @@ def queries_route(statements: StoredStatements) -> Route:
     async def ranked(request: Request) -> Response:
         params = request.query_params
         start_ns, end_ns = range_ns(params, data.clock.wall_ns())
-        minutes = range(start_ns // MINUTE_NS, -(-end_ns // MINUTE_NS))
+        minutes = minutes_of(start_ns, end_ns)
         must_wait = waits(request) or not data.is_scheduled
         counts, is_complete = StatementCounts(), False
         with data.reporting_damage():

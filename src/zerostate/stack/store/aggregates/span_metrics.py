@@ -37,6 +37,11 @@ def nearest_rank(cumulative: Sequence[float], ratio: float) -> int:
     return bisect_left(cumulative, rank, hi=len(cumulative) - 1)
 
 
+def minutes_of(start_ns: int, end_ns: int) -> range:
+    """Return the minutes that overlap a time range, which excludes its end."""
+    return range(start_ns // MINUTE_NS, -(-end_ns // MINUTE_NS))
+
+
 def bucket_of(duration_ns: int) -> int:
     """Return the histogram bucket index of a duration. Indices increase with duration."""
     duration_ns = max(duration_ns, 1)

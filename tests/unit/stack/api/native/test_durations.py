@@ -11,7 +11,7 @@ from zerostate.stack.otlp import SpanKind
 
 MINUTE_MS = 60_000
 SERVER = {"kind": SpanKind.SERVER}
-TIMES = {"start": T0_NS // 1000, "end": T0_NS // 1000 + MINUTE_MS * 1000}
+TIMES = {"start": T0_NS // 1000, "end": T0_NS // 1000 + 2 * MINUTE_MS * 1000}
 
 
 def _client(*services):

@@ -14,7 +14,7 @@ from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.running.readers import decode_rows
@@ -61,7 +61,9 @@ class JobsApi:
         ]
 
     async def _list(self, request: Request) -> Response:
-        start_ns, end_ns = range_ns(request.query_params, self._clock.wall_ns())
+        start_ns, end_ns = inclusive_range_ns(
+            request.query_params, self._clock.wall_ns()
+        )
         runs, is_partial = await job_runs(self._reader, self._running, start_ns, end_ns)
         return json_response(JobList(jobs=job_summaries(runs), partial=is_partial))
 

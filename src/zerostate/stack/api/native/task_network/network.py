@@ -23,7 +23,7 @@ from zerostate.stack.api.native.task_network.network_schemas import (
     PeerConnection,
 )
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.task_network.network.clocks import ClockOffset, ClockOffsetGraph
 from zerostate.stack.task_network.network.connections import (
@@ -81,7 +81,7 @@ class NetworkApi:
         return [Route(path, v3_errors(handler)) for path, handler in endpoints.items()]
 
     async def _network(self, request: Request) -> Response:
-        times = range_ns(request.query_params, self._clock.wall_ns())
+        times = inclusive_range_ns(request.query_params, self._clock.wall_ns())
         stored_spans = [
             span for name in SPAN_NAMES for span in await self._spans(name, times)
         ]
@@ -121,14 +121,14 @@ class NetworkApi:
         return names
 
     async def _messages(self, request: Request) -> Response:
-        times = range_ns(request.query_params, self._clock.wall_ns())
+        times = inclusive_range_ns(request.query_params, self._clock.wall_ns())
         sent = await self._spans(spans.P2P_GOSSIP_PUBLISH.name, times, MAX_MESSAGES)
         delivered = await self._spans(spans.P2P_GOSSIP_DELIVER.name, times)
         return await build_in_thread(partial(_messages_response, sent, delivered))
 
     async def _spread(self, request: Request) -> Response:
         message_id = request.path_params["message_id"]
-        times = range_ns(request.query_params, self._clock.wall_ns())
+        times = inclusive_range_ns(request.query_params, self._clock.wall_ns())
         tag = TagCondition.from_value(attr.MESSAGING_MESSAGE_ID, message_id)
         sent = await self._spans(spans.P2P_GOSSIP_PUBLISH.name, times, 1, tag)
         delivered = await self._spans(

@@ -30,7 +30,7 @@ from zerostate.stack.api.responses import (
     lazy_response,
     v3_errors,
 )
-from zerostate.stack.api.time_range import range_ns
+from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import Reader, Trace, TraceQuery
@@ -81,7 +81,7 @@ class TasksApi:
     async def _list(self, request: Request) -> Response:
         params = request.query_params
         now_ns = self._clock.wall_ns()
-        start_ns, end_ns = range_ns(params, now_ns)
+        start_ns, end_ns = inclusive_range_ns(params, now_ns)
         param = get_param(params, "limit")
         limit = DEFAULT_TASKS if param is None else parse_int(*param, 1, MAX_TASKS)
         excluded = set[bytes]()
