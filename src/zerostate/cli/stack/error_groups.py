@@ -91,7 +91,7 @@ def error_lines(response: ErrorGroups, all_option: str) -> Iterator[str]:
         yield "no errors"
     if not response["complete"]:
         traces = format_count(response["analysedTraces"], "trace")
-        yield f"The search stopped after {traces}; older errors may be missing."
+        yield f"Errors may be missing: the search has covered {traces}. Try again, or narrow the time range."
 
 
 def _group_lines(group: ErrorGroup) -> Iterator[str]:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from zerostate.errors import InvalidQueryError, StoreError, StoreUnavailableError
 from zerostate.stack.derived.consumer import Consumer
+from zerostate.stack.derived.late_data import has_late_data
 from zerostate.stack.error_groups.groups import Grouping, error_groups
 from zerostate.stack.error_groups.history import ErrorHistory
 from zerostate.stack.error_groups.regressions import is_outdated
@@ -30,6 +31,7 @@ from zerostate.stack.error_groups.search import FailureSearch
 from zerostate.stack.error_groups.table import Occurrences
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
+from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.triage.store import Entry, Section
 
 STATES: Final = ("open", "resolved", "ignored")
@@ -74,8 +76,14 @@ class ErrorTriage:
         Without `waits`, they are those of the last round.
         """
         is_complete = await self.history.is_ready(waits=waits)
+        minutes = minutes_of(window.requested_start_ns, window.end_ns)
+        is_stale = (
+            is_complete and not waits and await has_late_data(self.history, minutes)
+        )
         failures = await self.history.failures(window, is_ready=is_complete)
         grouping = await asyncio.to_thread(error_groups, failures, window)
+        if is_stale:
+            grouping.body["complete"] = False
         if not grouping.hashes:
             return grouping
         try:

@@ -17,6 +17,7 @@ from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived import scheduler, span_reader
 from zerostate.stack.derived.scheduler import INTERVAL_S, POLL_INTERVAL_S, Scheduler
 from zerostate.stack.incidents import explanations, summariser
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.server import periodic
 from zerostate.trace_analysis.incidents.detector import replay
 
@@ -122,6 +123,23 @@ def test_failure_of_error_groups_does_not_hold_up_other_results():
             assert has_results.is_set()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("at_s", "is_complete"), [(10, False), (190, True)])
+def test_stored_errors_are_incomplete_after_an_import(timer, at_s, is_complete):
+    async def run():
+        async with _running() as (stack, _, _):
+            await timer.sleeps_s.get()
+            failed = Recording().serve("web GET", [at_s], error="KeyError")
+            await stack.store.write(failed.batch())
+            errors = stack.analyses.errors
+            window = await Window.load(stack.store.reader, (0, stack.clock.wall_ns()))
+            return [
+                (await errors.groups(window, waits=waits)).body["complete"]
+                for waits in (False, True, False)
+            ]
+
+    assert asyncio.run(run()) == [is_complete, True, True]
 
 
 def test_only_a_request_that_waits_starts_a_round(timer):
