@@ -21,7 +21,8 @@ from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.statements import stored as statements
 from zerostate.stack.store.capabilities import period_sample
-from zerostate.stack.store.queries import span_samples
+from zerostate.stack.store.queries.backend import TooManySpansError
+from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure import statement_counts
@@ -52,6 +53,10 @@ async def ranked(analyses, first_s=0, end_s=DAY_S, **params):
     app = Starlette(routes=[queries_route(analyses.statements)])
     async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as http:
         return (await http.get("http://stack/api/zs/queries", params=params)).json()
+
+
+async def too_many_spans(*_):
+    raise TooManySpansError("too many spans")
 
 
 def calls_of(body):
@@ -257,7 +262,10 @@ def test_extended_minute_counts_each_call_once(with_store):
         (4, [], (8, True, True)),
         (
             1,
-            [(period_sample, "STEP_SPANS", 2), (span_samples, "MAX_SAMPLED_SPANS", 2)],
+            [
+                (period_sample, "STEP_SPANS", 2),
+                (SqlSamples, "of_range", too_many_spans),
+            ],
             (0, True, True),
         ),
         (1, [(statement_counts, "MAX_ROWS", 1)], (1, True, True)),
