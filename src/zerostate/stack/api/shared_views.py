@@ -17,8 +17,7 @@ from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import get_param, parse_bool, parse_duration_ns
 from zerostate.stack.api.responses import Endpoint, v3_errors
-from zerostate.stack.api.time_range import bounds_ns
-from zerostate.stack.store.aggregates.span_metrics import minutes_of
+from zerostate.stack.api.time_range import bounds_ns, range_minutes
 from zerostate.stack.store.capabilities.analysis import TIMEOUT
 from zerostate.stack.store.context.omissions import collect_omissions, repeat_omissions
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
@@ -97,7 +96,7 @@ class SharedViews:
             # Each viewer's range ends at its own moment. The minutes determine the steps.
             varying = "start", "end", "since", "maxAge"
             others = (item for item in params.multi_items() if item[0] not in varying)
-            key = request.url.path, minutes_of(*times), *others
+            key = request.url.path, range_minutes(params, *times), *others
         async with self._locks.setdefault(key, asyncio.Lock()):
             version, entry = self._version(), self._entries.get(key)
             if entry and entry.version == version:

@@ -14,6 +14,7 @@ from zerostate.stack.api.params import (
     parse_int,
     parse_rfc3339_ns,
 )
+from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.units import NS_PER_MS, NS_PER_S, NS_PER_US
 
 DEFAULT_SINCE_NS: Final = 3_600 * NS_PER_S
@@ -75,6 +76,15 @@ def inclusive_range_ns(params: QueryParams, now_ns: int) -> tuple[int, int]:
     """
     start_ns, end_ns = range_ns(params, now_ns)
     return start_ns, end_ns - 1 if get_param(params, "end") else end_ns
+
+
+def range_minutes(params: QueryParams, start_ns: int, end_ns: int) -> range:
+    """Return the minutes of the `bounds_ns` of a request.
+
+    Without ``end``, they include the present instant. A single instant selects its minute.
+    """
+    excludes_end = get_param(params, "end") and end_ns > start_ns
+    return minutes_of(start_ns, end_ns if excludes_end else end_ns + 1)
 
 
 def invalid_range(

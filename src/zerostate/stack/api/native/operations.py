@@ -24,11 +24,11 @@ from zerostate.stack.api.native.schemas import (
 )
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.api.time_range import bounds_ns
+from zerostate.stack.api.time_range import bounds_ns, range_minutes
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import display_names
 from zerostate.units import NS_PER_US
@@ -78,10 +78,7 @@ async def parse_metrics_query(
         InvalidQueryError: A parameter is malformed, or there are too many points.
     """
     start_ns, end_ns = bounds_ns(params, now_ns)
-    last = end_ns // MINUTE_NS
-    # A range includes the present instant by default, and a single instant selects its minute.
-    if get_param(params, "end") and end_ns > start_ns:
-        last = minutes_of(start_ns, end_ns)[-1]
+    last = range_minutes(params, start_ns, end_ns).stop - 1
     query = RedQuery(
         service=params.get("service") or None,
         environment=params.get("environment") or None,
