@@ -209,16 +209,10 @@ def _uncovered(
     uncovered = []
     for row in rows:
         count = row.durations.span_count
-        slowest_ns = row.slowest.duration_ns
-        others_ns = row.durations.total_ns - slowest_ns
-        is_outlier = (
-            slowest_ns * (row.durations.weight - 1) > others_ns * _OUTLIER_RATIO
-        )
-        is_missed = analysed.get((row.identity, row.operation), 0) < min(
-            count, _MIN_ANALYSED
-        )
+        known = analysed.get((row.identity, row.operation), 0)
+        is_missed = known < min(count, _MIN_ANALYSED)
         if row.kind in (SpanKind.SERVER, SpanKind.CONSUMER):
-            is_uncovered = is_missed or is_outlier
+            is_uncovered = is_missed or _has_outlier(row)
         else:
             # It may be the root of a job. A tally does not list the other spans.
             is_uncovered = (
@@ -227,6 +221,14 @@ def _uncovered(
         if is_uncovered:
             uncovered.append(row)
     return uncovered
+
+
+def _has_outlier(row: OperationMetrics) -> bool:
+    others = row.durations.weight - 1
+    if others < _MIN_ANALYSED:
+        return False
+    mean_ns = (row.durations.total_ns - row.slowest.duration_ns) / others
+    return row.slowest.duration_ns > mean_ns * _OUTLIER_RATIO
 
 
 def _additions(tallies: Iterable[Tally], stored: Tally) -> list[Tally]:
