@@ -144,6 +144,9 @@ fields:
   CallMetrics.calls: number of calls
   ServiceGraph.calls: edges; durations are measured by the client
   errors: number of failed calls
+  RedMetrics.rejected: number of [rejected](requests.md#outcomes) calls, which are not `errors`; omitted if there are none
+  TimeRange.incomplete: "`true` if some traces have not been analysed yet, so that only the kind and status of their spans count"
+  background: metrics of all spans; only for a service with neither requests nor jobs
   callsPerSecond: mean rate over the covered time
   dataStart: start of the oldest stored span, as Unix time in µs; 0 if there is none
   errorRatio: "`errors` divided by `calls`"
@@ -160,7 +163,7 @@ fields:
   OperationChange.kind: span kind in lower case
   OperationRow.points: non-empty steps; only with `step`
   ServiceRow.points: non-empty steps; only with `step`
-  ServiceRow.spans: metrics of `rootOperations`, or else of all spans; only for a service without incoming calls
+  ServiceRow.spans: metrics of its jobs, the `rootOperations`; only for a service without incoming calls
   atServer: durations measured by the server
   direction: "`in` if the other trace links to this one"
   Link.title: the route, if it differs from `rootOperationName`
@@ -387,21 +390,25 @@ sections:
       summary: Incoming and outgoing span links of a trace.
       returns: Links
     /api/zs/operations:
-      summary: Rate, error and duration metrics per operation.
+      summary: Rate, error and duration metrics of all spans, by their recorded name, kind and status.
       query: start end since service environment step
+      returns: Operations
+    /api/zs/endpoints:
+      summary: The same metrics of [requests](requests.md), by operation.
+      query: start end since service environment step wait
       returns: Operations
     /api/zs/services:
       summary: Metrics of each service's incoming calls.
-      query: start end since service environment step maxAge
+      query: start end since service environment step maxAge wait
       returns: Services
     /api/zs/service-graph:
       summary: Metrics of services and of the calls between them.
-      query: start end since service environment step maxAge
+      query: start end since service environment step maxAge wait
       returns: ServiceGraph
     /api/zs/durations:
       returns: DurationHistory
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
-      query: service! start end since environment step operation kind
+      query: service! start end since environment step operation kind wait
     /api/zs/compare:
       summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the subsystems in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd

@@ -8,13 +8,14 @@ from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.findings.stored import StoredFindings
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
+from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.statements.stored import StoredStatements
 from zerostate.stack.store import Reader
 
 
 @final
 class Analyses:
-    """The incidents, error groups, statements and findings of a store."""
+    """The requests, incidents, error groups, statements and findings of a store."""
 
     def __init__(self, reader: Reader, data: DerivedData) -> None:
         self.data: Final = data
@@ -23,9 +24,11 @@ class Analyses:
         self.errors: Final = ErrorTriage(reader, self.evaluator)
         self.statements: Final = StoredStatements(self.evaluator)
         self.findings: Final = StoredFindings(self.evaluator)
-        self.evaluator.offers.extend([self.statements.offer, self.findings.offer])
+        self.requests: Final = StoredRequests(self.evaluator)
+        digests = self.requests, self.statements, self.findings
+        self.evaluator.offers.extend(each.offer for each in digests)
         self.scheduler: Final = Scheduler(
             data,
             urgent=[self.evaluator, self.errors.history],
-            deferred=[self.statements, self.findings],
+            deferred=digests,
         )

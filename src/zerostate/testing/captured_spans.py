@@ -17,7 +17,8 @@ from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings.detectors import find_problems, finding_line
 from zerostate.trace_analysis.findings.finding import FindingKind
-from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
+from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.span_tree import SpanTree
 
 MAX_REPORT_LINES: Final = 200
 """Lines of a tree or list in a failure report; the rest are counted."""

@@ -65,7 +65,11 @@ class Status(NamedTuple):
 
 
 def status_of(attributes: Mapping[str, object]) -> Status:
-    """Return the status of a failed client span. Only `STATUS_KEYS` and `URL` are read."""
+    """Return the status of a failed client span."""
+    if (
+        rpc_status := first_of(attributes, keys.RPC_STATUS)
+    ) in keys.JSON_RPC_REJECTIONS:
+        return Status(f"JSON-RPC error {rpc_status}", Fault.CALLER)
     # gRPC reports its errors in responses whose HTTP status is 200.
     if (code := grpc_status(attributes)) is not None:
         fault = _GRPC_FAULTS.get(keys.GRPC_STATUSES[code], Fault.CALLER)
@@ -94,6 +98,10 @@ def rejection_of(attributes: Mapping[str, object]) -> str:
 
 
 def grpc_status(attributes: Mapping[str, object]) -> int | None:
+    # An application may use the same numbers for its errors in JSON-RPC.
+    is_json_rpc = first_text(attributes, *keys.RPC_SYSTEM) == keys.JSON_RPC
+    if is_json_rpc or first_text(attributes, *keys.MCP_METHOD):
+        return None
     name = first_of(attributes, keys.RPC_STATUS)
     return _GRPC_CODES.get(name.upper().replace("_", ""))
 

@@ -105,12 +105,16 @@ URL_QUERY: Final = ("url.query",)
 ROUTE: Final = ("http.route", "url.template")
 HTTP_STATUS: Final = ("http.response.status_code", "http.status_code")
 PROXY_FLAGS: Final = ("response_flags",)
+RPC_SYSTEM: Final = ("rpc.system.name", "rpc.system")
+JSON_RPC: Final = "jsonrpc"
+MCP_METHOD: Final = ("mcp.method.name",)
 RPC_METHOD: Final = ("rpc.method",)
 RPC_STATUS: Final = (
     "rpc.status_code",
     "rpc.response.status_code",
     "rpc.grpc.status_code",
     "rpc.connect_rpc.error_code",
+    "rpc.jsonrpc.error_code",
 )
 
 SWITCHING_PROTOCOLS: Final = "101"
@@ -120,6 +124,9 @@ OVERLOAD_STATUSES: Final = ("HTTP 499", "gRPC status 8")
 """A server that marks one of these as an error may well be at fault."""
 
 NOT_FOUND_STATUSES: Final = ("HTTP 404", "gRPC status 5")
+
+JSON_RPC_REJECTIONS: Final = frozenset(("-32700", "-32600", "-32601", "-32602"))
+"""The codes for invalid JSON, an invalid request, an unknown method and invalid parameters."""
 
 PROBE_NAMES: Final = (
     r"(?i)[/. ]_?(?:health(?:z|y|[-_]?check)?|read(?:y|yz|iness)|live(?:z|ness)?|alive"

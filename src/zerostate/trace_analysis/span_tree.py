@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 from typing import final
 
@@ -14,24 +13,13 @@ from zerostate.trace_analysis.calls import (
     call_of,
     duplicate_calls,
 )
-from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS, TimedSpan, parents_first
+from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS, parents_first
 from zerostate.trace_analysis.critical_path import (
     PathSegment,
     critical_path,
     time_on_path,
 )
-
-
-@dataclass(frozen=True, slots=True)
-class AnalysedSpan:
-    timed: TimedSpan
-    service: str
-    name: str
-    attributes: Mapping[str, object]
-    is_server: bool = False
-    is_failed: bool = False
-    scope: str = ""
-    """The name of the instrumentation that recorded the span."""
+from zerostate.trace_analysis.requests.model import AnalysedSpan, Requests, Work
 
 
 @final
@@ -51,27 +39,29 @@ class SpanTree:
     def __init__(self, spans: Sequence[AnalysedSpan]) -> None:
         self.spans = spans
         self.parents = parents_first([span.timed for span in spans])
-        self.entries: dict[int, int] = {}
-        orphans: dict[Hashable, int] = {}
-        for index, parent in self.parents.items():
-            span = spans[index]
-            self.entries[index] = index
-            if span.is_server or span.timed.is_consumer or span.timed.is_root:
-                continue
-            if parent is None:
-                # Siblings whose parent has not ended yet belong to one request.
-                self.entries[index] = orphans.setdefault(span.timed.parent_id, index)
-            elif span.service == spans[parent].service or (
-                # Some programs record a call under the name of the service that they call.
-                span.timed.is_client and not spans[parent].timed.is_client
-            ):
-                self.entries[index] = self.entries[parent]
+        self.requests = Requests(spans)
+        self.entries = self._entries()
         self._calls_above: dict[int | None, int | None] = {}
         self.duplicates: dict[Hashable, Hashable] = {}
         self.calls, self.steps = (
             dict(sorted(calls.items(), key=lambda item: self.start_ns(item[0])))
             for calls in self._read_calls()
         )
+
+    def _entries(self) -> dict[int, int]:
+        """Join the siblings whose parent has not ended yet, because a loop may span them."""
+        firsts: dict[Hashable, int] = {}
+        joined = {
+            entry: firsts.setdefault(self.spans[entry].timed.parent_id, entry)
+            for entry, request in self.requests.by_entry.items()
+            if request.work is Work.BACKGROUND
+            and self.parents[entry] is None
+            and not self.spans[entry].timed.is_root
+        }
+        return {
+            index: joined.get(entry, entry)
+            for index, entry in self.requests.entries.items()
+        }
 
     def _read_calls(self) -> tuple[dict[int, Call], dict[int, Call]]:
         calls: dict[int, Call] = {}

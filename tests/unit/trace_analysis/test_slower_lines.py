@@ -10,10 +10,10 @@ from zerostate.trace_analysis.profiles import (
     Times,
     encode_profile,
 )
+from zerostate.trace_analysis.requests.model import AnalysedSpan
 from zerostate.trace_analysis.runs.executions import RunSpan, read_run
 from zerostate.trace_analysis.runs.summaries import matched_summaries
 from zerostate.trace_analysis.runs.timing import time_changes
-from zerostate.trace_analysis.span_tree import AnalysedSpan
 
 MS = 10**6
 RENDER = Frame("total", "cart.py", 7, True, "render()")

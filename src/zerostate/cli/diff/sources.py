@@ -17,10 +17,10 @@ from zerostate.cli.diff.policy import read_policy
 from zerostate.cli.tree import timed_span
 from zerostate.errors import ConfigError, QueryError
 from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.requests.model import AnalysedSpan
 from zerostate.trace_analysis.runs.differences import Difference, difference
 from zerostate.trace_analysis.runs.executions import Run, RunSpan, merge_runs, read_run
 from zerostate.trace_analysis.runs.summaries import matched_summaries
-from zerostate.trace_analysis.span_tree import AnalysedSpan
 from zerostate.verification.traces import TraceSpan, parse_trace
 
 if TYPE_CHECKING:

@@ -76,7 +76,7 @@ class ChainConfig:
     reserve_gas: int = 400_000
     """Gas that the account must still be able to afford after other transactions.
     Closing, challenging, settling and claiming use 270,000 in total
-    (`benchmarks/chain.py`), and gas limits are 25% higher."""
+    (`benchmarks/network/chain.py`), and gas limits are 25% higher."""
 
     def __post_init__(self) -> None:
         problems = [

@@ -1,4 +1,4 @@
-"""The charges of the requests that start in given minutes, and the counts of their statements."""
+"""The charges of the requests that start in given minutes, and the counters of those minutes."""
 
 import asyncio
 import math
@@ -15,6 +15,9 @@ from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
+from zerostate.trace_analysis.incidents.measure.request_counts import (
+    RequestCounts,
+)
 from zerostate.trace_analysis.incidents.measure.spans import Spans, roots
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
 from zerostate.trace_analysis.incidents.measure.summaries import with_shared_operations
@@ -66,18 +69,28 @@ def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[
 class Reading(NamedTuple):
     charges: Charges
     statements: StatementCounts
+    requests: RequestCounts
 
     @classmethod
     def join(cls, parts: Sequence[Self]) -> Self:
         return cls(
             Charges.join([each.charges for each in parts]),
             StatementCounts.join([each.statements for each in parts]),
+            RequestCounts.join([each.requests for each in parts]),
+        )
+
+    def during(self, times_s: range, charges: Charges) -> "Reading":
+        """Return the counters of a period, with the given charges."""
+        return Reading(
+            charges, self.statements.during(times_s), self.requests.during(times_s)
         )
 
     @property
     def size_bytes(self) -> int:
         names = sum(map(len, self.statements.names))
-        return _size_bytes(self.charges) + self.statements.rows.nbytes + names
+        names += _NAME_BYTES * len(self.requests.keys)
+        rows = self.statements.rows.nbytes + self.requests.rows.nbytes
+        return _size_bytes(self.charges) + rows + names
 
 
 @final
@@ -112,10 +125,11 @@ class SpanReader:
     async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
         first_s, end_s, kept = batch[0] * 60, (batch[-1] + 1) * 60, []
         if (known := self._open.get(batch[0])) and known[1] < math.inf:
-            (charges, statements), since_s = known
+            earlier, since_s = known
+            charges = earlier.charges
             first_s = max(first_s, _first_affected_s(charges, since_s, batch[0]))
             charges = charges.where(charges.rows["request_start_s"] < first_s)
-            kept = [Reading(charges, statements.during(range(first_s)))]
+            kept = [earlier.during(range(first_s), charges)]
         spans = await self._spans(first_s, end_s)
         starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
         is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
@@ -132,17 +146,19 @@ class SpanReader:
 
         def measure() -> Reading:
             with CPU_LIMITER:
-                new = Reading(_charges(spans, first_s, end_s, self._problems), counted)
-                charges, statements = Reading.join([*kept, new]) if kept else new
+                new = Reading(
+                    _charges(spans, first_s, end_s, self._problems),
+                    counted,
+                    _requests(spans, self._problems).during(range(first_s, end_s)),
+                )
+                whole = Reading.join([*kept, new]) if kept else new
                 for minute in batch[:-_OPEN_MINUTES]:
                     self._open.discard(minute)
                 for minute in batch[-_OPEN_MINUTES:] if self._extends else ():
                     times_s = range(minute * 60, minute * 60 + 60)
-                    own = Reading(
-                        _of_minute(charges, minute), statements.during(times_s)
-                    )
+                    own = whole.during(times_s, _of_minute(whole.charges, minute))
                     self._open.put(minute, (own, math.inf), own.size_bytes)
-                return Reading(with_shared_operations(charges), statements)
+                return whole._replace(charges=with_shared_operations(whole.charges))
 
         return await asyncio.to_thread(measure)
 
@@ -207,6 +223,13 @@ def _charges(spans: Spans, first_s: int, end_s: int, problems: Problems) -> Char
     return replace(
         charges, rows=rows.compress((starts_s >= first_s) & (starts_s < end_s))
     )
+
+
+def _requests(spans: Spans, problems: Problems) -> RequestCounts:
+    """Count requests in the steps by which an open minute is extended."""
+    with problems.isolate("the count of requests"):
+        return RequestCounts.of(spans.detached(MARGIN_S, MAX_REQUEST_S), MARGIN_S)
+    return RequestCounts()
 
 
 def _first_affected_s(charges: Charges, since_s: float, minute: int) -> int:

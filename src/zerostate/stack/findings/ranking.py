@@ -33,6 +33,7 @@ from zerostate.stack.store.context.result_memory import ResultTooLargeError, att
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.findings.detectors import SLOW_QUERY_NS
 from zerostate.trace_analysis.findings.finding import FindingKind
+from zerostate.trace_analysis.requests.roles import operation_name
 
 if TYPE_CHECKING:
     from zerostate.stack.derived.schemas import Precision
@@ -209,7 +210,7 @@ def _uncovered(
     uncovered = []
     for row in rows:
         count = row.durations.span_count
-        known = analysed.get((row.identity, row.operation), 0)
+        known = analysed.get((row.identity, operation_name(row.operation)), 0)
         is_missed = known < min(count, _MIN_ANALYSED)
         if row.kind in (SpanKind.SERVER, SpanKind.CONSUMER):
             is_uncovered = is_missed or _has_outlier(row)
@@ -252,7 +253,10 @@ def _ranked(
     """Extrapolate the problems of the services of `rows`, unless `tally` has every trace."""
     calls: defaultdict[tuple[Service, str], float] = defaultdict(float)
     for row in rows:
-        calls[row.identity, row.operation] += row.durations.weight
+        is_call = row.kind == SpanKind.CLIENT
+        calls[row.identity, operation_name(row.operation)] += (
+            0 if is_call else row.durations.weight
+        )
     services = {service for service, _ in calls}
     weighted = {row.identity for row in rows if row.durations.is_estimate}
     requests = {(each.service, each.operation): each for each in tally.requests}

@@ -12,6 +12,7 @@ from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import Trace
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.requests.model import Work
 
 MAX_TIMES: Final = 20
 """Maximum number of a finding's request times, which are evenly spaced by rank."""
@@ -115,8 +116,9 @@ def tally_of(trace: Trace, now_ns: int) -> TraceTally:
     starts_ns = [row.span.start_ns for row in analysed.rows]
     first_ns = min(starts_ns)
     requests = Counter(
-        (services[index], analysed.rows[index].span.name)
-        for index in set(entries.values())
+        (services[index], request.operation)
+        for index, request in analysed.tree.requests.by_entry.items()
+        if request.work is not Work.BACKGROUND
     )
     tally = Tally(
         [(tuple(sorted(set(services))), 1)],

@@ -10,7 +10,8 @@ from zerostate.stack.store.model.shared_ids import separate_shared_ids
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 from zerostate.trace_analysis.findings.detectors import find_problems
 from zerostate.trace_analysis.findings.finding import Finding
-from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
+from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.span_tree import SpanTree
 from zerostate.units import NS_PER_S
 
 SETTLING_NS: Final = 30 * NS_PER_S

@@ -155,7 +155,7 @@ class Summariser:
         }
         while archive.wanted and monotonic() < deadline_s:
             batch = next(batches(archive.wanted, self.counts))
-            charges, _ = await self.reader.read(batch, self.counts)
+            charges = (await self.reader.read(batch, self.counts)).charges
             summaries = await asyncio.to_thread(self._summaries, batch, charges)
             await asyncio.to_thread(archive.restore, summaries, now_s)
 

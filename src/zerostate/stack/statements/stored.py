@@ -5,27 +5,24 @@ import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
-from time import monotonic
 from typing import Final, NamedTuple, final
 
 from typing_extensions import override
 
+from zerostate.stack.derived.counters import MinuteCounters
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
-from zerostate.stack.derived.feed import Entry, FeedState
-from zerostate.stack.derived.follower import MinuteDigests, is_large
-from zerostate.stack.derived.limits import FINE_S, SLICE_S
-from zerostate.stack.derived.span_reader import Reading, batches
+from zerostate.stack.derived.feed import FeedState
+from zerostate.stack.derived.limits import FINE_S
+from zerostate.stack.derived.span_reader import Reading
 from zerostate.trace_analysis.incidents.measure.statement_counts import (
     Packed,
     StatementCounts,
 )
 
-_REVISION: Final = 2
+_REVISION: Final = 3
 """Raise it if the templates of statements or the fields of a row change."""
 
-_BRIEF_READ_S: Final = 0.5
-"""How long a client that does not wait may start reads of minutes that have no counters yet."""
 
 _MAX_SUMMED_SPANS: Final = 30_000
 """The minutes of an old period are added up if it is so small that a part can be read again.
@@ -49,7 +46,7 @@ class _Digest(NamedTuple):
 
 
 @final
-class StoredStatements(MinuteDigests[StatementCounts, StatementCounts, _Digest]):
+class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
     name = "statements"
 
     async def counts(
@@ -57,50 +54,21 @@ class StoredStatements(MinuteDigests[StatementCounts, StatementCounts, _Digest])
     ) -> tuple[StatementCounts, bool]:
         """Return the counters of a range, and whether they cover all of its minutes.
 
-        No row crosses a multiple of `step_minutes`. Minutes without current counters are read
-        from the store, newest first, for a limited time if the store is large.
+        No row crosses a multiple of `step_minutes`.
         """
+        recent = await self._recent(minutes, waits=waits)
         state = self._feed.state
         wanted = {each for each in state.counts if each in minutes}
         if not wanted:
             return StatementCounts(), True
-        outdated = await self._outdated(state)
-        offered = {}
-        for minute, (sequence, offer) in self._offers.copy().items():
-            entry = state.entries.get(minute, Entry())
-            arrived = entry.arrived if waits else 0
-            if minute in wanted and sequence >= max(
-                arrived, entry.expired, entry.deleted
-            ):
-                offered[minute] = offer
-        missing = (wanted & outdated) - offered.keys()
-        limit_s = SLICE_S if waits else _BRIEF_READ_S
-        deadline_s = monotonic() + limit_s if is_large(state) else math.inf
-        offered |= await self._read(missing, state, deadline_s)
         stored, inseparable = await asyncio.to_thread(
-            self._stored, wanted, outdated | offered.keys(), step_minutes
+            self._stored, wanted, recent.replaced, step_minutes
         )
-        offered |= await self._read(inseparable, state, math.inf)
+        counters = recent.counters | await self._read(inseparable, state, math.inf)
         total = await asyncio.to_thread(
-            StatementCounts.join, [*stored, *offered.values()]
+            StatementCounts.join, [*stored, *counters.values()]
         )
-        return total, missing <= offered.keys()
-
-    @override
-    async def release_memory(self) -> None:
-        # The counters of a long backlog would not fit in memory.
-        await self._analyse_due(only_offered=True)
-
-    async def _read(
-        self, minutes: Collection[int], state: FeedState, deadline_s: float
-    ) -> dict[int, StatementCounts]:
-        found: dict[int, StatementCounts] = {}
-        for batch in batches(minutes, state.counts):
-            if monotonic() > deadline_s:
-                break
-            reading = await self._reader.read(batch, state.counts)
-            found |= await asyncio.to_thread(self._extract, batch, reading, state)
-        return found
+        return total, recent.is_complete
 
     def _stored(
         self, minutes: set[int], replaced: set[int], step_minutes: int
@@ -134,12 +102,6 @@ class StoredStatements(MinuteDigests[StatementCounts, StatementCounts, _Digest])
             own = reading.statements.during(range(minute * 60, minute * 60 + 60))
             found[minute] = own.summed(minute * 60, state.counts.get(minute, 0))
         return found
-
-    @override
-    async def _analyse(
-        self, offers: Mapping[int, StatementCounts]
-    ) -> Mapping[int, StatementCounts]:
-        return offers
 
     @override
     def _updated(

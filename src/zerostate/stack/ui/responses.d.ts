@@ -252,6 +252,8 @@ export interface DurationHistory extends TimeRange, RedMetrics {
   receivesCalls: boolean;
   /** the operations by which a service without incoming calls is measured */
   rootOperations?: string[];
+  /** metrics of all spans; only for a service with neither requests nor jobs */
+  background?: RedMetrics;
   slowest: SlowestSpan | null;
   /** boundaries of the histogram buckets in µs */
   bounds: number[];
@@ -1135,6 +1137,8 @@ export interface RedMetrics extends Quantiles {
   errorRatio: number;
   /** sum of the durations in µs */
   total: number;
+  /** number of [rejected](requests.md#outcomes) calls, which are not `errors`; omitted if there are none */
+  rejected?: number;
   /** `true` if the figures are extrapolated from sampled spans */
   estimated?: boolean;
 }
@@ -1253,10 +1257,12 @@ export interface ServiceGraph extends Services {
 
 export interface ServiceRow extends RedMetrics {
   service: string;
-  /** metrics of `rootOperations`, or else of all spans; only for a service without incoming calls */
+  /** metrics of its jobs, the `rootOperations`; only for a service without incoming calls */
   spans?: RedMetrics;
   /** the operations by which a service without incoming calls is measured */
   rootOperations?: string[];
+  /** metrics of all spans; only for a service with neither requests nor jobs */
+  background?: RedMetrics;
   /** non-empty steps; only with `step` */
   points?: Point[];
 }
@@ -1453,6 +1459,8 @@ export interface TimeRange {
   end: number;
   /** start of the oldest stored span, as Unix time in µs; 0 if there is none */
   dataStart: number;
+  /** `true` if some traces have not been analysed yet, so that only the kind and status of their spans count */
+  incomplete?: boolean;
 }
 
 export interface TimedLine extends CodeLine {

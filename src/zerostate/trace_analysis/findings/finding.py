@@ -44,7 +44,7 @@ class Finding:
     """A problem in a trace.
 
     Attributes:
-        operation: The name of the span at which the request entered `service`.
+        operation: That of the request in `service`.
         subject: The statement or request without its arguments. With `kind`, `service`
             and `operation`, it identifies the problem across traces.
         evidence: A sentence that states what was observed.
@@ -80,7 +80,13 @@ def finding_of(  # noqa: PLR0917  # the fields of a finding
         half = MAX_SUBJECT_CHARS // 2
         subject = f"{subject[:half]}…{subject[1 - half :]}"
     return Finding(
-        kind, entry.service, entry.name, subject, evidence, tuple(indexes), critical_ns
+        kind,
+        entry.service,
+        tree.requests.of(indexes[0]).operation,
+        subject,
+        evidence,
+        tuple(indexes),
+        critical_ns,
     )
 
 

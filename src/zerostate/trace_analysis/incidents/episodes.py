@@ -374,6 +374,7 @@ def _impact(
             break
         known = np.append(known, new)
     rows = timeline.find_requests(known)
+    rows = rows[~rows["is_background"]]
     if any(each.effect is Effect.REJECTING for each in symptoms):
         rows["request_failed"] |= rows["request_rejected"]
     is_top = ~np.isin(rows["caller"], rows["request"])

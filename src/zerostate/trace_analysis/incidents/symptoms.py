@@ -63,10 +63,9 @@ class Symptom:
         return self.series.signal is Signal.TRANSIT and median(self.rows["callee"]) < 0
 
     @property
-    def is_polling(self) -> bool:
-        """Whether these are calls outside of any request, for which nobody waits."""
-        is_bare = self.rows["span"] == self.rows["request"]
-        return self.series.signal is Signal.CALL and bool(is_bare.all())
+    def is_background(self) -> bool:
+        """Whether this is work outside of any request, for which nobody waits."""
+        return bool(self.rows["is_background"].all())
 
     @cached_property
     def start_s(self) -> float:
@@ -176,13 +175,34 @@ def _of_silence(timeline: Timeline, change: Change) -> Iterator[Symptom]:
     }
     times_s = change.start_s - BASELINE_S, change.start_s + _SLACK_S
     parts = [timeline.during(code, *times_s) for code in sorted(codes)]
-    if len(rows := by_start(np.concatenate([timeline.rows[:0], *parts]))):
+    rows = by_start(np.concatenate([timeline.rows[:0], *parts]))
+    if len(rows) and not _is_start_up(timeline, change, rows):
         code = int(rows["series"][-1])
         until_s = min(change.progress.last_s, timeline.end_s)
         until_s = timeline.end_s if change.is_open else until_s
         yield Symptom(
             code, timeline.series[code], Effect.SILENT, rows[-1:], rows, change, until_s
         )
+
+
+@rule
+def _is_start_up(timeline: Timeline, change: Change, runs: Array) -> bool:
+    """Return whether the runs of a supposed job only preceded the requests of several servers."""
+    origins = np.unique(runs["origin"]).tolist()
+    if not (
+        change.track.series.operation and runs["is_job"].all() and len(origins) > 1
+    ):
+        return False
+    served = timeline.served({timeline.origins[origins[0]].service}, -np.inf, np.inf)
+    served = served[~(served["is_job"] | served["is_background"])]
+    for origin in origins:
+        starts_s = served["start_s"][served["origin"] == origin]
+        if (
+            not len(starts_s)
+            or starts_s[0] < runs["start_s"][runs["origin"] == origin][-1]
+        ):
+            return False
+    return True
 
 
 class _Member(NamedTuple):

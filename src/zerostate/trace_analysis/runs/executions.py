@@ -20,6 +20,12 @@ from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.findings.detectors import MANY_CALLS, find_problems
 from zerostate.trace_analysis.findings.finding import FindingKind
+from zerostate.trace_analysis.requests.model import (
+    OUTSIDE_REQUESTS,
+    AnalysedSpan,
+    Outcome,
+    Work,
+)
 from zerostate.trace_analysis.runs.call_sites import (
     Site,
     Stack,
@@ -28,7 +34,7 @@ from zerostate.trace_analysis.runs.call_sites import (
 )
 from zerostate.trace_analysis.runs.subjects import Subject, stable_text, subject_of
 from zerostate.trace_analysis.source_lines import Frame
-from zerostate.trace_analysis.span_tree import AnalysedSpan, SpanTree
+from zerostate.trace_analysis.span_tree import SpanTree
 
 THE_TEST: Final = "the test"
 """The subject of a test's own failure."""
@@ -247,8 +253,9 @@ def _use_in_test(
     entry = spans[tree.entries[index]].span
     if stack.prepares_test:
         return None
-    if entry.is_server or entry.timed.is_consumer:
-        use = _Use(stable_text(entry.name), entry.timed.span_id)
+    request = tree.requests.of(index)
+    if request.work is Work.SERVED:
+        use = _Use(stable_text(spans[request.naming].span.name), entry.timed.span_id)
         return use, stack.without_tests() if stack.without_tests().frames else stack
     if not stack.has_test and any(
         BACKGROUND in spans[each].span.attributes for each in tree.ancestry(index)
@@ -269,10 +276,21 @@ def _entries(spans: Sequence[RunSpan]) -> Iterator[tuple[Execution, bool]]:
     executions = {}
     for index in set(tree.entries.values()):
         span = spans[index].span
+        request = tree.requests.of(index)
         # A call outside any request would otherwise be a new operation, not a new call.
-        is_stray = span.timed.is_client or spans[index].is_producer
-        name = "(outside any request)" if is_stray else stable_text(span.name)
-        executions[index] = _execution(Operation(name, span.service), spans[index])
+        is_call = span.timed.is_client or spans[index].is_producer
+        is_stray = request.work is Work.BACKGROUND or (
+            is_call and request.work is Work.JOB
+        )
+        name = (
+            OUTSIDE_REQUESTS
+            if is_stray
+            else stable_text(spans[request.naming].span.name)
+        )
+        entry = spans[index]._replace(
+            span=replace(span, is_failed=request.outcome is Outcome.FAILED)
+        )
+        executions[index] = _execution(Operation(name, span.service), entry)
     origins = {
         index: _Origin(
             executions[entry], _Use("", entry), stack_of(spans[index].span.attributes)
@@ -282,10 +300,7 @@ def _entries(spans: Sequence[RunSpan]) -> Iterator[tuple[Execution, bool]]:
     _fill(spans, tree, origins)
     for index, execution in executions.items():
         execution.all_calls = execution.calls
-        yield (
-            execution,
-            spans[index].span.is_server or tree.spans[index].timed.is_consumer,
-        )
+        yield (execution, tree.requests.of(index).work is Work.SERVED)
 
 
 def _execution(operation: Operation, top: RunSpan) -> Execution:

@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from functools import partial
 from typing import Final, final
 
 from starlette.datastructures import QueryParams
@@ -16,6 +15,7 @@ from zerostate.stack.api.native.operations import (
     RedQuery,
     aggregate_red_fields,
     in_environment,
+    mark_incomplete,
     parse_metrics_query,
     slowest_of,
     time_fields,
@@ -23,7 +23,8 @@ from zerostate.stack.api.native.operations import (
 from zerostate.stack.api.native.schemas import DurationHistory
 from zerostate.stack.api.params import get_param, parse_kind
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.selection.service_requests import RootOperations, requests_in
+from zerostate.stack.api.shared_views import waits
+from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (
@@ -31,6 +32,10 @@ from zerostate.stack.store.aggregates.span_metrics import (
     MINUTE_NS,
     bucket_lower_bound_ns,
 )
+from zerostate.trace_analysis.incidents.measure.request_counts import (
+    View,
+)
+from zerostate.trace_analysis.requests.model import Work
 from zerostate.units import NS_PER_US
 
 ROWS_PER_OCTAVE: Final = 4
@@ -43,10 +48,10 @@ _BUCKETS_PER_ROW: Final = BUCKETS_PER_OCTAVE // ROWS_PER_OCTAVE
 class DurationsApi:
     """``/api/zs/durations``, with errors in the v3 envelope."""
 
-    def __init__(self, reader: Reader, clock: Clock) -> None:
+    def __init__(self, reader: Reader, clock: Clock, requests: StoredRequests) -> None:
         self._reader = reader
         self._clock = clock
-        self._roots = RootOperations(reader)
+        self._requests = requests
 
     def routes(self) -> list[BaseRoute]:
         return [Route("/api/zs/durations", v3_errors(self._durations))]
@@ -57,15 +62,23 @@ class DurationsApi:
         if query.service is None:
             raise InvalidQueryError("parameter 'service' is required")
         metrics, environments = await in_environment(self._reader, query)
-        roots: list[str] = []
-        if "operation" in params or get_param(params, "kind"):
-            selected = _select(metrics, params)
-        else:
-            services = await self._roots.without_background({"": list(metrics)})
-            roots = (await self._roots.of(services))[""]
-            selected = requests_in(services[""], roots)
-        body = partial(_history, query, selected, environments, roots)
-        return await build_in_thread(lambda: json_response(body()))
+        figures = await self._requests.figures(query, waits=waits(request))
+
+        def respond() -> Response:
+            if "operation" in params or get_param(params, "kind"):
+                # A kind alone selects spans, as does an operation that is no endpoint.
+                endpoints = figures.endpoints(metrics) if "operation" in params else []
+                selected = _select(endpoints, params) or _select(metrics, params)
+                body = _history(query, selected, environments, [])
+            else:
+                measured = figures.measure(metrics, View.SERVICE)
+                body = _history(query, measured.rows, environments, measured.jobs)
+                if metrics and measured.work is Work.BACKGROUND:
+                    body["background"] = aggregate_red_fields(metrics, query.seconds())
+            mark_incomplete(body, figures)
+            return json_response(body)
+
+        return await build_in_thread(respond)
 
 
 def _select(

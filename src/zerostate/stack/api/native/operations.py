@@ -1,9 +1,8 @@
 """Rate, error and duration (RED) metrics per operation."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Final, final
 
 from starlette.datastructures import QueryParams
@@ -24,13 +23,19 @@ from zerostate.stack.api.native.schemas import (
 )
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
+from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
-from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
+from zerostate.stack.requests.figures import (
+    Outcomes,
+    RequestFigures,
+    outcomes_of,
+)
+from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
-from zerostate.stack.store.model.service_identity import display_names
+from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.units import NS_PER_US
 
 MAX_POINTS: Final = 1_500
@@ -53,20 +58,61 @@ class RedQuery(MetricsQuery):
 
 @final
 class OperationsApi:
-    """``/api/zs/operations``, with errors in the v3 envelope."""
+    """``/api/zs/operations`` for all spans, and ``/api/zs/endpoints`` for requests."""
 
-    def __init__(self, reader: Reader, clock: Clock) -> None:
+    def __init__(self, reader: Reader, clock: Clock, requests: StoredRequests) -> None:
         self._reader = reader
         self._clock = clock
+        self._requests = requests
 
     def routes(self) -> list[BaseRoute]:
-        return [Route("/api/zs/operations", v3_errors(self._operations))]
+        return [
+            Route("/api/zs/operations", v3_errors(self._operations)),
+            Route("/api/zs/endpoints", v3_errors(self._endpoints)),
+        ]
 
     async def _operations(self, request: Request) -> Response:
         params = request.query_params
         query = await parse_metrics_query(params, self._reader, self._clock.wall_ns())
         rows = await self._reader.operation_metrics(query)
-        return await build_in_thread(partial(_operations_response, query, rows))
+        names = display_names((row.identity for row in rows), query.service)
+        return await build_in_thread(
+            lambda: json_response(_operations(query, rows, names))
+        )
+
+    async def _endpoints(self, request: Request) -> Response:
+        query = await parse_metrics_query(
+            request.query_params, self._reader, self._clock.wall_ns()
+        )
+        spans = await self._reader.operation_metrics(query)
+        figures = await self._requests.figures(query, waits=waits(request))
+
+        def respond() -> Response:
+            names = display_names((row.identity for row in spans), query.service)
+            rows = [
+                row
+                for own in by_service(spans, names).values()
+                for row in figures.endpoints(own)
+            ]
+            body = _operations(query, rows, names)
+            mark_incomplete(body, figures)
+            return json_response(body)
+
+        return await build_in_thread(respond)
+
+
+def by_service(
+    spans: Iterable[OperationMetrics], names: Mapping[Service, str]
+) -> dict[str, list[OperationMetrics]]:
+    groups: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
+    for row in spans:
+        groups[names[row.identity]].append(row)
+    return dict(sorted(groups.items()))
+
+
+def mark_incomplete(body: TimeRange, figures: RequestFigures) -> None:
+    if not figures.is_complete:
+        body["incomplete"] = True
 
 
 async def parse_metrics_query(
@@ -126,9 +172,10 @@ def time_fields(query: RedQuery) -> TimeRange:
     }
 
 
-def red_fields(calls: Durations, errors: float, covered_s: float) -> RedMetrics:
+def red_fields(calls: Durations, outcomes: Outcomes, covered_s: float) -> RedMetrics:
     """Return the rate, error and duration fields; durations are in microseconds."""
     count = calls.weight
+    errors = outcomes.failed
     fields: RedMetrics = {
         "calls": round(count),
         "errors": round(errors),
@@ -137,7 +184,9 @@ def red_fields(calls: Durations, errors: float, covered_s: float) -> RedMetrics:
         "total": calls.total_ns / NS_PER_US,
         **quantiles(calls),  # type: ignore[typeddict-item]  # an optional key follows
     }
-    if calls.is_estimate:
+    if rejected := round(outcomes.rejected):
+        fields["rejected"] = rejected
+    if calls.is_estimate or outcomes.is_estimate:
         fields["estimated"] = True
     return fields
 
@@ -154,15 +203,14 @@ def aggregate_red_fields(
 ) -> RedMetrics:
     """Aggregate `rows` and return their `red_fields`."""
     group = list(rows)
-    failed = (row.durations for row in group if row.status == StatusCode.ERROR)
-    errors = sum(durations.weight for durations in failed)
     return red_fields(
-        Durations.union(row.durations for row in group), errors, covered_s
+        Durations.union(row.durations for row in group), outcomes_of(group), covered_s
     )
 
 
-def _operations_response(query: RedQuery, rows: Sequence[OperationMetrics]) -> Response:
-    names = display_names((row.identity for row in rows), query.service)
+def _operations(
+    query: RedQuery, rows: Sequence[OperationMetrics], names: Mapping[Service, str]
+) -> Operations:
     operations: defaultdict[tuple[str, str, int], list[OperationMetrics]]
     operations = defaultdict(list)
     for row in rows:
@@ -179,7 +227,7 @@ def _operations_response(query: RedQuery, rows: Sequence[OperationMetrics]) -> R
         if query.step_minutes:
             fields["points"] = points_of(group, query)
         results.append(fields)
-    return json_response(Operations(**time_fields(query), operations=results))
+    return Operations(**time_fields(query), operations=results)
 
 
 def slowest_of(rows: Iterable[OperationMetrics]) -> SlowestSpan:

@@ -29,6 +29,7 @@ class RedMetrics(Quantiles):
     callsPerSecond: float
     errorRatio: float
     total: float
+    rejected: NotRequired[int]
     estimated: NotRequired[bool]
 
 
@@ -54,6 +55,7 @@ class ServiceRow(RedMetrics):
     service: str
     spans: NotRequired[RedMetrics]
     rootOperations: NotRequired[list[str]]
+    background: NotRequired[RedMetrics]
     points: NotRequired[list[Point]]
 
 
@@ -70,6 +72,7 @@ class TimeRange(TypedDict):
     start: int
     end: int
     dataStart: int
+    incomplete: NotRequired[bool]
 
 
 class Operations(TimeRange):
@@ -94,6 +97,7 @@ class DurationHistory(TimeRange, RedMetrics):
     environments: NotRequired[list[str]]
     receivesCalls: bool
     rootOperations: NotRequired[list[str]]
+    background: NotRequired[RedMetrics]
     slowest: SlowestSpan | None
     bounds: list[float]
     points: list[DurationPoint]

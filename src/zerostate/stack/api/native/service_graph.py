@@ -1,7 +1,6 @@
 """Service graph endpoints, with RED metrics per service and per edge."""
 
-from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final, cast, final
 
@@ -14,7 +13,9 @@ from zerostate.stack.api.native.edge_conditions import edge_condition
 from zerostate.stack.api.native.operations import (
     RedQuery,
     aggregate_red_fields,
+    by_service,
     in_environment,
+    mark_incomplete,
     parse_metrics_query,
     points_of,
     quantiles,
@@ -29,7 +30,9 @@ from zerostate.stack.api.native.schemas import (
     Services,
 )
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
-from zerostate.stack.selection.service_requests import RootOperations, requests_in
+from zerostate.stack.api.shared_views import waits
+from zerostate.stack.requests.figures import Outcomes, RequestFigures
+from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.store import (
     CallMetrics,
     Connection,
@@ -39,19 +42,21 @@ from zerostate.stack.store import (
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.trace_analysis.conventions import STATEMENT
+from zerostate.trace_analysis.incidents.measure.request_counts import View
+from zerostate.trace_analysis.requests.model import Work
 
 _MAX_SERVICE_QUERIES: Final = 8
-"""With more services that receive no calls, one query for all operations is faster."""
+"""With more services whose requests must be found by name, one query for all operations is faster."""
 
 
 @final
 class ServiceGraphApi:
     """``/api/zs/service-graph``, and ``/api/zs/services``, which omits the costly edges."""
 
-    def __init__(self, reader: Reader, clock: Clock) -> None:
+    def __init__(self, reader: Reader, clock: Clock, requests: StoredRequests) -> None:
         self._reader = reader
         self._clock = clock
-        self._roots = RootOperations(reader)
+        self._requests = requests
 
     def routes(self) -> list[BaseRoute]:
         return [
@@ -64,16 +69,15 @@ class ServiceGraphApi:
             request.query_params, self._reader, self._clock.wall_ns()
         )
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
-        spans, environments = await self._measured(query)
+        figures = await self._requests.figures(query, waits=waits(request))
+        spans, environments = await self._measured(query, figures)
         services = {row.identity for row in spans}
         services |= {end for edge in calls for end in _service_ends(edge) if end}
         names = display_names(services, query.service)
-        by_service = await self._roots.without_background(_by_service(spans, names))
-        roots = await self._roots.of(by_service)
 
         def respond() -> Response:
-            nodes = _services(query, by_service, environments, roots)
-            edges = [_edge(edge, query, names) for edge in calls]
+            nodes = _services(query, by_service(spans, names), environments, figures)
+            edges = [_edge(edge, figures.of_call(edge), query, names) for edge in calls]
             return json_response(
                 ServiceGraph(**nodes, calls=edges, statementKeys=list(STATEMENT))
             )
@@ -84,18 +88,19 @@ class ServiceGraphApi:
         query = await parse_metrics_query(
             request.query_params, self._reader, self._clock.wall_ns()
         )
-        spans, environments = await self._measured(query)
+        figures = await self._requests.figures(query, waits=waits(request))
+        spans, environments = await self._measured(query, figures)
         names = display_names({row.identity for row in spans}, query.service)
-        by_service = await self._roots.without_background(_by_service(spans, names))
-        roots = await self._roots.of(by_service)
         return await build_in_thread(
-            lambda: json_response(_services(query, by_service, environments, roots))
+            lambda: json_response(
+                _services(query, by_service(spans, names), environments, figures)
+            )
         )
 
     async def _measured(
-        self, query: RedQuery
+        self, query: RedQuery, figures: RequestFigures
     ) -> tuple[list[OperationMetrics], list[str]]:
-        """Like `in_environment`, but the steps may lack rows that `requests_in` ignores."""
+        """Like `in_environment`, but the steps may lack the rows that are no requests."""
         reader = self._reader
         if query.step_minutes is None or query.service is not None:
             return await in_environment(reader, query)
@@ -103,35 +108,25 @@ class ServiceGraphApi:
             reader, replace(query, step_minutes=None)
         )
         called = {row.identity for row in totals if row.kind in RECEIVERS}
-        uncalled = {row.service for row in totals if row.identity not in called}
-        if len(uncalled) > _MAX_SERVICE_QUERIES:
+        irregular = {row.service for row in totals if row.identity not in called}
+        irregular |= figures.irregular_services()
+        if len(irregular) > _MAX_SERVICE_QUERIES:
             return await in_environment(reader, query)
         requests = await reader.operation_metrics(replace(query, only_requests=True))
-        rows = [row for row in requests if row.service not in uncalled]
-        for name in uncalled:
+        rows = [row for row in requests if row.service not in irregular]
+        for name in irregular:
             own = await reader.operation_metrics(replace(query, service=name))
             rows += (row for row in own if row.service == name)
         return rows, environments
 
 
-def _by_service(
-    spans: Iterable[OperationMetrics], names: Mapping[Service, str]
-) -> dict[str, list[OperationMetrics]]:
-    by_service: defaultdict[str, list[OperationMetrics]] = defaultdict(list)
-    for row in spans:
-        by_service[names[row.identity]].append(row)
-    return dict(sorted(by_service.items()))
-
-
 def _services(
     query: RedQuery,
-    by_service: Mapping[str, list[OperationMetrics]],
+    spans: Mapping[str, list[OperationMetrics]],
     environments: list[str],
-    roots: Mapping[str, list[str]],
+    figures: RequestFigures,
 ) -> Services:
-    services = [
-        _service(name, rows, query, roots[name]) for name, rows in by_service.items()
-    ]
+    services = [_service(name, rows, figures, query) for name, rows in spans.items()]
     times = time_fields(query)
     response = Services(
         start=times["start"],
@@ -141,6 +136,7 @@ def _services(
     )
     if environments:
         response["environments"] = environments
+    mark_incomplete(response, figures)
     return response
 
 
@@ -154,14 +150,16 @@ def _service_ends(edge: CallMetrics) -> tuple[Service | None, Service | None]:
     return client, server if is_service else None
 
 
-def _edge(edge: CallMetrics, query: RedQuery, names: Mapping[Service, str]) -> Edge:
+def _edge(
+    edge: CallMetrics, outcomes: Outcomes, query: RedQuery, names: Mapping[Service, str]
+) -> Edge:
     client, server = _service_ends(edge)
     at_server = edge.server_durations
     return {
         "client": names[client] if client else edge.client,
         "server": names[server] if server else edge.server,
         "connection": cast("EdgeKind", edge.connection.name.lower()),
-        **red_fields(edge.client_durations, edge.failed, query.seconds()),
+        **red_fields(edge.client_durations, outcomes, query.seconds()),
         "atServer": quantiles(at_server if at_server.counts else edge.client_durations),
         "peers": list(edge.peers),
         "condition": edge_condition(edge),
@@ -169,19 +167,24 @@ def _edge(edge: CallMetrics, query: RedQuery, names: Mapping[Service, str]) -> E
 
 
 def _service(
-    service: str, spans: Iterable[OperationMetrics], query: RedQuery, roots: list[str]
+    service: str,
+    spans: list[OperationMetrics],
+    figures: RequestFigures,
+    query: RedQuery,
 ) -> ServiceRow:
-    """Return a service's inbound call metrics, plus its span metrics if it has no calls."""
-    measured = requests_in(spans, roots)
-    received = [row for row in measured if row.kind in RECEIVERS]
+    """Return a service's inbound call metrics, plus those of its other work if it has no calls."""
+    measured = figures.measure(spans, View.SERVICE)
+    received = measured.rows if measured.work is Work.SERVED else []
     fields: ServiceRow = {
         "service": service,
         **aggregate_red_fields(received, query.seconds()),  # type: ignore[typeddict-item]  # optional keys follow
     }
     if not received:
-        fields["spans"] = aggregate_red_fields(measured, query.seconds())
-    if roots:
-        fields["rootOperations"] = roots
+        fields["spans"] = aggregate_red_fields(measured.rows, query.seconds())
+    if measured.work is Work.JOB:
+        fields["rootOperations"] = measured.jobs
+    elif measured.work is Work.BACKGROUND:
+        fields["background"] = aggregate_red_fields(spans, query.seconds())
     if query.step_minutes:
-        fields["points"] = points_of(measured, query)
+        fields["points"] = points_of(measured.rows, query)
     return fields

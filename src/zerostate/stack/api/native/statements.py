@@ -41,13 +41,10 @@ def queries_route(statements: StoredStatements) -> Route:
         params = request.query_params
         start_ns, end_ns = range_ns(params, data.clock.wall_ns())
         minutes = minutes_of(start_ns, end_ns)
-        must_wait = waits(request) or not data.is_scheduled
         counts, is_complete = StatementCounts(), False
         with data.reporting_damage():
-            if must_wait or not data.feed.state.entries:
-                await data.feed.poll()
             counts, is_complete = await statements.counts(
-                minutes, _step_minutes(minutes), waits=must_wait
+                minutes, _step_minutes(minutes), waits=waits(request)
             )
         body = await asyncio.to_thread(
             lambda: _Ranking(counts, minutes, params).body(is_complete=is_complete)

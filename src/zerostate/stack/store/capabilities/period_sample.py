@@ -23,11 +23,8 @@ import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.trace_analysis.incidents.measure.arrays import combine
-from zerostate.trace_analysis.incidents.measure.spans import (
-    ID_IN_NAME,
-    Array,
-    span_keys,
-)
+from zerostate.trace_analysis.incidents.measure.spans import Array, span_keys
+from zerostate.trace_analysis.requests.roles import ID_IN_NAME
 from zerostate.units import NS_PER_S
 
 BUCKET_BITS: Final = 16

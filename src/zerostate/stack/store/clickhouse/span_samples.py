@@ -28,7 +28,8 @@ from zerostate.stack.store.clickhouse.table import ClickHouseBackend
 from zerostate.stack.store.clickhouse.views import MINUTES
 from zerostate.stack.store.queries.backend import BackendSnapshot
 from zerostate.stack.store.queries.span_samples import Run, SqlSamples, weighted_spans
-from zerostate.trace_analysis.incidents.measure.spans import ID_IN_NAME, Spans
+from zerostate.trace_analysis.incidents.measure.spans import Spans
+from zerostate.trace_analysis.requests.roles import ID_IN_NAME
 
 _RECOUNTED_ROWS_PER_S: Final = 10**6
 """Limits how often the entire table is counted. The server is about 100 times as fast."""

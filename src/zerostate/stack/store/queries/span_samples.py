@@ -38,7 +38,6 @@ from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.incidents.measure.arrays import combine
 from zerostate.trace_analysis.incidents.measure.spans import (
     ERROR_KEYS,
-    ID_IN_NAME,
     ORIGIN_KEYS,
     SPAN,
     Array,
@@ -48,6 +47,12 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     keys_of,
     span_keys,
 )
+from zerostate.trace_analysis.requests.conventions import (
+    GRAPHQL_PATH,
+    PROCESS,
+    ROLE_KEYS,
+)
+from zerostate.trace_analysis.requests.roles import FIELD_NAME, ID_IN_NAME
 from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
 from zerostate.units import NS_PER_S
 
@@ -67,11 +72,12 @@ SPAN_KEYS: Final = tuple(
             *keys.CALL_KEYS,
             *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
             *ERROR_KEYS,
+            *ROLE_KEYS,
             *keys.NETWORK_KEYS.values(),
         )
     )
 )
-RESPONSE_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS))
+ALWAYS_READ_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS, *ROLE_KEYS))
 """The attributes that `Shape.of` reads from every span."""
 
 _NUMERIC_KEYS: Final = frozenset(
@@ -81,6 +87,7 @@ _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in ea
 
 _MASKS: Final = {
     "operation": (ID_IN_NAME, r"\1?"),
+    **dict.fromkeys(GRAPHQL_PATH, (FIELD_NAME, "?")),
     **dict.fromkeys(keys.URL, (r"^(\w+://[^/?#]*)?(?s:.*)", r"\1")),
 }
 """Replacements that remove the arguments of calls, so that few distinct values remain."""
@@ -165,6 +172,9 @@ def _parse(text: str) -> exp.Select:
 def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
     """Add the columns of an attribute, and return an expression of its value as text."""
     name, attribute = f"c{len(columns)}", Attribute(scope, key)
+    if key in PROCESS:
+        columns[name] = Column(attribute, Type.BOOLEAN, is_label=True)
+        return f"CASE WHEN {name} THEN 'true' END"
     columns[name] = Column(attribute, Type.STRING, is_label=True)
     if key not in _NUMERIC_KEYS:
         return name
@@ -182,7 +192,7 @@ def _text_expressions(columns: dict[str, Column]) -> list[str]:
         text = _text(columns, Scope.SPAN, key)
         is_read = is_failed if key in ERROR_KEYS else is_call
         texts.append(
-            text if key in RESPONSE_KEYS else f"CASE WHEN {is_read} THEN {text} END"
+            text if key in ALWAYS_READ_KEYS else f"CASE WHEN {is_read} THEN {text} END"
         )
     resource = (_text(columns, Scope.RESOURCE, key) for key in _RESOURCE_KEYS)
     return [*texts, "service", *resource]

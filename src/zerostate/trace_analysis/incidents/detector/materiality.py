@@ -172,6 +172,9 @@ def _is_noticeable(suspicion: Suspicion) -> bool:
     if suspicion.track.effect is Effect.MORE_CALLS:
         return True
     added_s = _median(slow, "time_s") - _median(usual, "time_s")
+    # Nobody waits for background work, so only a stall of it matters.
+    if has_flag(slow, Flag.IS_BACKGROUND | Flag.IS_ORPHAN).all():
+        return added_s >= thresholds.STALL_S
     length_s = max(last_starts_s(slow).max() - slow["start_s"][0], STEP_S)
     lost_ratio = added_s * slow["weight"].sum() / length_s
     # Caches and compilers warm up after an incident, and a whole request sums up many

@@ -47,13 +47,16 @@ class Traffic:
             Signal.REQUEST, Signal.TRANSIT, Signal.CALL, Signal.RECEIPT
         )
         cells = summary.cells[is_used[summary.cells["series"]]]
-        # Spans without a parent are the remains of unfinished requests, unless their service
-        # has no others, like a worker that polls under the span of its process.
+        # Background work is a sign of life only for a service without requests, such as
+        # a polling worker.
         services = encode((each[:2] for each in self.series), {})[cells["series"]]
         is_request = summary.has_signal(Signal.REQUEST)[cells["series"]]
         is_served = is_request & ~has_flag(cells, Flag.IS_ORPHAN | Flag.IS_JOB)
         has_requests = np.isin(services, services[is_served])
-        cells = cells[~(has_flag(cells, Flag.IS_ORPHAN) & has_requests)]
+        is_background = is_request & has_flag(
+            cells, Flag.IS_ORPHAN | Flag.IS_BACKGROUND
+        )
+        cells = cells[~(is_background & has_requests)]
         self.cells: Final = cells.take(np.argsort(cells["series"], kind="stable"))
         self._bounds = np.searchsorted(
             self.cells["series"], np.arange(len(self.series) + 1)

@@ -96,7 +96,7 @@ class Group:
                 is_proven,
                 is_proven and series.service == self.server,
                 each.symptom.effect is not Effect.SILENT,
-                not each.symptom.is_polling,
+                not each.symptom.is_background,
             )
             pools[rank, series.signal, series.server, each.symptom.effect].append(each)
         losses = {key: Loss([e.symptom for e in own]) for key, own in pools.items()}

@@ -51,7 +51,8 @@ def judge(situation: Situation) -> Hold | None:
         change.track.series.operation
         or not has_flag(last, Flag.IS_JOB | Flag.IS_ORPHAN).all()
         or not _follows_pause(
-            situation, is_polling=has_flag(last, Flag.IS_ORPHAN | Flag.IS_POLL).any()
+            situation,
+            is_polling=has_flag(last, Flag.IS_ORPHAN | Flag.IS_BACKGROUND).any(),
         )
         or _usually_runs_longer(situation)
     ):

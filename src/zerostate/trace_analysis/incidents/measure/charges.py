@@ -64,7 +64,7 @@ CHARGE: Final = np.dtype(
         *((name, "?") for name in ("failed", "has_error", "request_failed")),
         *((name, "?") for name in ("has_failed_span", "rejected", "request_rejected")),
         *((name, "?") for name in ("is_orphan", "is_job", "is_model", "is_open_ended")),
-        ("is_poll", "?"),
+        ("is_background", "?"),
     ],
     align=True,
 )
@@ -75,11 +75,11 @@ or 0. ``span``, ``start_s``, ``step_s`` and ``label`` describe the step that fai
 of the time. ``callee`` is the origin of the other side, or -1. ``failed`` is set only where
 a failure originated, and ``has_error`` also where a call passed one on or was retried.
 ``has_failed_span`` includes the rejections that the request handled. ``time_s`` counts
-concurrent calls once.
+concurrent calls once. ``is_background`` marks the rows of work that is no request.
 
 Each request has exactly one row of `Signal.OWN`. There, ``rejected`` is set where a
 rejection originated, ``is_orphan`` if an inner span lacks its parent, ``is_job`` for a root
-that serves no request or message, ``is_poll`` if that root is a query, and
+that serves no request or message, and
 ``is_open_ended`` if it waits for a stream or a model.
 """
 

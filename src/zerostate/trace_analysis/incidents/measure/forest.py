@@ -19,6 +19,7 @@ from zerostate.trace_analysis.incidents.measure.charges import (
     Series,
     Signal,
 )
+from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.incidents.measure.spans import (
     Array,
     Kind,
@@ -27,9 +28,8 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Spans,
     find,
     roots,
-    span_keys,
 )
-from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
+from zerostate.trace_analysis.requests.model import Work
 from zerostate.units import NS_PER_S
 
 _MAX_DETACHED_DEPTH: Final = 3
@@ -43,91 +43,43 @@ def charges_of(spans: Spans) -> Charges:
 
 def request_keys(spans: Spans) -> Array:
     """Return the key of the request that each span belongs to."""
-    return np.asarray(spans.rows["key"][_Forest(spans).request])
+    return np.asarray(spans.rows["key"][RequestColumns(spans).entries])
 
 
-def queries_of(spans: Spans) -> tuple[Array, Array]:
-    """Return the indices of the queries that do not wait by design, and of their requests.
+def queries_of(spans: Spans) -> tuple[Array, RequestColumns]:
+    """Return the indices of the queries that do not wait by design, and the requests.
 
     A query that both an ORM and its driver record is returned once.
     """
     forest = _Forest(spans)
-    is_query = forest.fact("is_query") > 0
+    is_query = forest.spans.column("is_query") > 0
     is_query[forest.parent[is_query & forest.has_parent]] = False
     at = np.flatnonzero(
-        is_query & ~forest.are_copies() & (forest.fact("is_blocking") == 0)
+        is_query & ~forest.are_copies() & (forest.spans.column("is_blocking") == 0)
     )
-    return at, forest.request[at]
+    return at, forest.requests
 
 
 class _Forest:
     """Spans as arrays. A span without a parent is its own parent."""
 
     def __init__(self, spans: Spans) -> None:
-        self.spans, self.rows, self.parent = spans, spans.rows, spans.parents
+        self.requests = RequestColumns(spans)
+        self.spans = self.requests.refined()
+        self.rows = self.spans.rows
+        self.parent = self.requests.parents
+        self.has_parent = self.requests.has_parent
+        self.is_entry = self.requests.is_entry
+        self.request = self.requests.entries
         self.index = np.arange(len(self.rows))
         self.start_s, self.time_s = self.rows["start_s"], self.rows["time_s"]
-        self.kind = self.fact("kind")
-        self.parent = self._with_adoptions()
-        self.has_parent = self.parent != self.index
+        self.kind = self.spans.column("kind")
         self.is_call = (self.kind == Kind.CLIENT) | (self.kind == Kind.PRODUCER)
-        services = encode((each.service for each in spans.origins), {})
-        service = services[self.rows["origin"]]
-        self.is_foreign = service != service[self.parent]
-        self.is_entry = (
-            ~self.has_parent
-            | (self.kind == Kind.CONSUMER)
-            # Middleware may record a second server span inside the first.
-            | ((self.kind == Kind.SERVER) & (self.kind[self.parent] != Kind.SERVER))
-            # Some programs record a call to a database under the database's name.
-            | (self.is_foreign & ((self.kind != Kind.CLIENT) | self._has_children()))
-        )
-        self.request = roots(np.where(self.is_entry, self.index, self.parent))
         self.is_served = self.is_entry & self.has_parent & (self.kind != Kind.CONSUMER)
         self.server = np.full(len(self.rows), -1)
         self.server[self.parent[self.is_served]] = self.index[self.is_served]
         self.series: dict[Series, int] = {}
         self.labels: dict[Label, int] = {}
-
-    def fact(self, name: str) -> Array:
-        values = np.array([getattr(shape, name) for shape in self.spans.shapes], int)
-        return np.asarray(values[self.rows["shape"]])
-
-    def _with_adoptions(self) -> Array:
-        """Return the parents, with the enclosing request in place of one that is missing.
-
-        A filter may drop a span, and the handler of an aborted request may never end its own.
-        """
-        rows, parent = self.rows, self.parent.copy()
-        is_request = np.isin(self.kind, (Kind.SERVER, Kind.CONSUMER))
-        orphans = np.flatnonzero((parent == self.index) & ~is_request)
-        orphans = orphans[
-            np.isin(rows["trace_low"][orphans], rows["trace_low"][is_request])
-        ]
-        if not len(orphans):
-            return parent
-        orphans = orphans[find(rows["key"], rows["parent"][orphans]) < 0]
-        requests = np.flatnonzero(is_request & (self.time_s <= MAX_REQUEST_S))
-        processes = span_keys(
-            rows["trace_high"], rows["trace_low"], rows["origin"].astype(np.uint64)
-        )
-        # Rows are in time order, so each orphan follows the latest request of its process.
-        both = np.union1d(requests, orphans)
-        both = both[np.argsort(processes[both], kind="stable")]
-        latest = both[np.maximum.accumulate(np.arange(len(both)) * is_request[both])]
-        is_adopted = (
-            (is_request[latest] & ~is_request[both])
-            & (processes[latest] == processes[both])
-            & (self.start_s[both] <= (self.start_s + self.time_s)[latest])
-            # This rules out cycles, whatever the clocks say.
-            & (roots(parent)[latest] < both)
-        )
-        parent[both[is_adopted]] = latest[is_adopted]
-        return parent
-
-    def _has_children(self) -> Array:
-        counts = np.bincount(self.parent[self.has_parent], minlength=len(self.rows))
-        return counts > 0
 
     def charges(self) -> Charges:
         # Skew must not move a server span out of the span that waits for it.
@@ -178,17 +130,17 @@ class _Forest:
         ]
         rows["rejected"] = is_origin[entries]
         rows["request_rejected"] = is_rejected[entries]
-        is_blocking = self.fact("is_blocking") > 0
+        is_blocking = self.spans.column("is_blocking") > 0
         rows["time_s"] = np.where(is_blocking[entries], np.nan, own_s[entries])
-        is_waiting = self._with_ancestors(is_blocking | (self.fact("is_model") > 0))
+        is_waiting = self._with_ancestors(
+            is_blocking | (self.spans.column("is_model") > 0)
+        )
         rows["is_open_ended"] = is_waiting[entries]
-        spans = self.rows.take(entries)
-        no_parent = span_keys(spans["trace_high"], spans["trace_low"], np.uint64(0))
-        is_inner = ~np.isin(self.kind[entries], (Kind.SERVER, Kind.CONSUMER))
-        is_inner &= ~self.has_parent[entries]
-        rows["is_job"] = is_inner & (spans["parent"] == no_parent)
-        rows["is_poll"] = rows["is_job"] & (self.fact("is_query") > 0)[entries]
-        rows["is_orphan"] = is_inner & (spans["parent"] != no_parent)
+        rows["is_orphan"] = self.requests.is_orphan[entries]
+        is_top = ~self.has_parent[entries] & (
+            self.requests.work[entries] != Work.SERVED
+        )
+        rows["is_job"] = is_top & ~rows["is_orphan"]
         return rows
 
     def _with_ancestors(self, is_marked: Array) -> Array:
@@ -242,7 +194,9 @@ class _Forest:
         failed, count = self.rows["failed"], len(self.rows)
         is_propagated = self._pass_on_failures()
         at = np.flatnonzero(self.is_call & ~self.are_copies())
-        signals = np.where(self.fact("is_connection")[at], 2, self.server[at] >= 0)
+        signals = np.where(
+            self.spans.column("is_connection")[at], 2, self.server[at] >= 0
+        )
         rows = np.empty(len(at), CHARGE)
         for code, signal in enumerate((Signal.CALL, Signal.TRANSIT, Signal.CONNECTION)):
             rows[signals == code] = self._rows(at[signals == code], signal)
@@ -257,12 +211,12 @@ class _Forest:
         is_direct = self.is_served & failed & ~self.is_call[self.parent]
         has_failed_call[self.request[self.parent[is_direct]]] = True
         # A rejection that the caller handles, such as "not found", is a normal response.
-        is_handled = (self.fact("is_rejected")[at] > 0) & (
+        is_handled = (self.spans.column("is_rejected")[at] > 0) & (
             ~failed[self.request[at]] | self.is_entry[at]
         )
         is_failure &= ~is_propagated[at] & ~is_handled
         has_error = failed[at] & ~is_handled
-        time_s = np.where(self.fact("is_blocking")[at], 0, self_s[at])
+        time_s = np.where(self.spans.column("is_blocking")[at], 0, self_s[at])
         _, groups = combine(self.request[at], rows["series"])
         rows["step_s"] = step_s = np.bincount(steps, time_s)[steps]
         # The first failure causes the later ones, as in an aborted transaction.
@@ -274,7 +228,7 @@ class _Forest:
         rows["time_s"] /= concurrency
         rows["step_s"] /= concurrency
         rows["has_failed_span"] = np.bincount(groups, failed[at]) > 0
-        rows["is_model"] = np.bincount(groups, self.fact("is_model")[at]) > 0
+        rows["is_model"] = np.bincount(groups, self.spans.column("is_model")[at]) > 0
         rows["calls"] = np.bincount(groups, is_outer)
         rows["failed"] = np.bincount(groups, is_failure) > 0
         rows["has_error"] = np.bincount(groups, has_error) > 0
@@ -304,7 +258,7 @@ class _Forest:
 
     def are_copies(self) -> Array:
         """Return a mask of the `duplicate_calls`."""
-        at = np.flatnonzero((self.fact("is_query") > 0) & self.has_parent)
+        at = np.flatnonzero((self.spans.column("is_query") > 0) & self.has_parent)
         shapes, shape = self.spans.shapes, self.rows["shape"][at]
         scopes = encode((each.scope for each in shapes), {})[shape]
         peers = encode((each.peer for each in shapes), {})[shape]
@@ -347,6 +301,7 @@ class _Forest:
         rows["request_start_s"] = self.start_s[request]
         rows["request_time_s"] = self.time_s[request]
         rows["request_failed"] = spans["failed"][request]
+        rows["is_background"] = self.requests.work[request] == Work.BACKGROUND
         rows["origin"] = spans["origin"][request]
         rows["weight"], rows["calls"] = spans["weight"][request], 1
         other = self.server[at] if signal is Signal.TRANSIT else at

@@ -12,12 +12,13 @@ from zerostate.trace_analysis.call_peers import Peer
 from zerostate.trace_analysis.call_status import (
     Fault,
     http_status,
-    rejection_of,
     status_of,
 )
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.credentials import without_secrets
+from zerostate.trace_analysis.requests import roles
+from zerostate.trace_analysis.requests.roles import Role
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.trace_analysis.source_lines import frame_of
 from zerostate.trace_analysis.statements.statement import BLOCKING
@@ -27,8 +28,6 @@ Array: TypeAlias = np.ndarray[Any, Any]
 
 MAX_TEXT_CHARS: Final = 300
 
-ID_IN_NAME: Final = r"([/ ])(?:[0-9a-fA-F-]{16,}|[0-9]+)\b"
-"""An id in a span name, after the captured separator. Valid in Python and RE2."""
 
 ORIGIN_KEYS: Final = {
     "namespace": ("service.namespace",),
@@ -54,10 +53,12 @@ SPAN: Final = np.dtype(
         *((name, "u8") for name in ("trace_high", "trace_low", "key", "parent")),
         *((name, "f8") for name in ("start_s", "time_s")),
         *(("weight", "f4"), ("shape", "i4"), ("origin", "i4"), ("failed", "?")),
+        ("has_error_status", "?"),
     ],
     align=True,
 )
-"""``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight."""
+"""``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight.
+Unlike ``has_error_status``, ``failed`` excludes rejections."""
 
 _MAX_DEPTH_BITS: Final = 14
 _MAX_WEIGHT: Final = 2**30
@@ -142,6 +143,7 @@ class Shape(NamedTuple):
             not failed, although some instrumentations mark it as an error.
         statement: The fingerprint of a query.
         location: The source line of a query.
+        recorded_kind: The kind in OTLP, which `kind` corrects for calls and consumers.
     """
 
     name: str
@@ -162,6 +164,9 @@ class Shape(NamedTuple):
     tables: tuple[str, ...] = ()
     statement: str = ""
     location: str = ""
+    role: Role = Role.NONE
+    recorded_kind: int = 0
+    may_poll: bool = False
 
     @classmethod
     def of(
@@ -173,17 +178,29 @@ class Shape(NamedTuple):
         scope: str = "",
     ) -> Self:
         """Read a span. `error` is its status message, or None if it did not fail."""
-        name = re.sub(ID_IN_NAME, r"\1?", name[:MAX_TEXT_CHARS])
-        rejection = rejection_of(attributes) if kind == Kind.SERVER else ""
-        if error is not None and rejection in keys.OVERLOAD_STATUSES:
-            rejection = ""
+        name = roles.operation_name(name)
+        role = Role.NONE
+        if kind not in (Kind.CLIENT, Kind.CONSUMER):
+            role = roles.role_of(name, attributes, scope, is_server=kind == Kind.SERVER)
+        rejection = ""
+        if kind == Kind.SERVER or role is Role.OPERATION:
+            rejection = roles.rejection(attributes, has_error_status=error is not None)
         error = None if rejection else error
         status = status_of({} if error is None else attributes)
         if error is not None:
             # The first of several lines may be only a heading.
             error = "" if "\n" in error and status.text else error
             error = error or status.text or first_text(attributes, "error.type")
-        shape = cls(name, kind, name, _first_line(error or ""), scope)
+        shape = cls(
+            name,
+            kind,
+            name,
+            _first_line(error or ""),
+            scope,
+            rejection=rejection,
+            role=role,
+            recorded_kind=kind,
+        )
         if scope.startswith(keys.NETWORK_SCOPE):
             facts = (first_of(attributes, (key,)) for key in keys.NETWORK_KEYS.values())
             shape = shape._replace(network=PeerFacts(*facts))
@@ -191,12 +208,13 @@ class Shape(NamedTuple):
             re.search(keys.LONG_POLL_NAMES, name)
         )
         if kind == Kind.SERVER:
-            return shape._replace(rejection=rejection, is_blocking=is_stream)
+            return shape._replace(is_blocking=is_stream)
         if kind == Kind.PRODUCER:
             return shape._replace(peer=queue_of(attributes))
-        operation = first_text(attributes, *keys.MESSAGING_OPERATION)
-        # Some instrumentations record the processing of a message as a client span.
-        if kind == Kind.CONSUMER or (kind, operation) == (Kind.CLIENT, "process"):
+        if kind == Kind.CONSUMER or (
+            kind == Kind.CLIENT and roles.processes_message(attributes)
+        ):
+            operation = first_text(attributes, *keys.MESSAGING_OPERATION)
             is_blocking = bool(BLOCKING.fullmatch(operation))
             return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
@@ -222,6 +240,7 @@ class Shape(NamedTuple):
             is_query=call.kind is CallKind.QUERY,
             is_connection=call.kind is CallKind.CONNECTION,
             is_blocking=call.is_blocking or is_stream,
+            may_poll=roles.may_poll(call),
             is_model=call.kind is CallKind.MODEL,
             is_rejected=status.fault is Fault.CALLER,
             relay=first_text(attributes, *keys.RELAY),
@@ -305,6 +324,7 @@ class Spans(NamedTuple):
         rows["time_s"] = np.clip(rows["time_s"], 0, _MAX_TIME_S)
         rows["weight"] = np.minimum(rows["weight"], _MAX_WEIGHT)
         can_fail = np.array([not each.rejection for each in shapes], bool)
+        rows["has_error_status"] |= rows["failed"]
         rows["failed"] &= can_fail[rows["shape"]]
         index = np.arange(len(rows))
         parents = find(rows["key"], rows["parent"])
@@ -312,6 +332,13 @@ class Spans(NamedTuple):
         tops = roots(parents)
         is_cyclic = parents[tops] != tops
         return cls(rows, np.where(is_cyclic, index, parents), shapes, origins, links)
+
+    def column(self, field: str, dtype: type = int) -> Array:
+        """Return a field of the shape of each span."""
+        values: Array = np.array(
+            [getattr(shape, field) for shape in self.shapes], dtype
+        )
+        return np.asarray(values[self.rows["shape"]])
 
     def detached(self, margin_s: float, max_time_s: float) -> Self:
         """Cut spans off a parent that is very long, or not within a margin of them.

@@ -14,6 +14,7 @@ from zerostate.trace_analysis.incidents.measure.arrays import (
 )
 from zerostate.trace_analysis.incidents.measure.forest import queries_of
 from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, span_keys
+from zerostate.trace_analysis.requests.model import Work
 
 MAX_ROWS: Final = 20_000
 """A minute or a merged digest keeps this many rows, those with the most time."""
@@ -67,7 +68,8 @@ class StatementCounts:
         read_spans = dict(zip(times_s.tolist(), sizes.tolist(), strict=True))
         if not any(each.is_query for each in spans.shapes):
             return cls(read_spans=read_spans)
-        at, requests = queries_of(spans)
+        at, columns = queries_of(spans)
+        requests = columns.entries[at]
         calls, entries = spans.rows.take(at), spans.rows.take(requests)
         rows, names = np.zeros(len(at), _ROW), {"": 0}
         shapes, origins = spans.shapes, spans.origins
@@ -81,11 +83,12 @@ class StatementCounts:
             ("location", (each.location for each in shapes), shape),
             (
                 "endpoint",
-                ("" if e.is_query else e.name for e in shapes),
-                entries["shape"],
+                (each.name for each in shapes),
+                spans.rows["shape"][columns.naming[requests]],
             ),
         ):
             rows[name] = encode(values, names)[codes]
+        rows["endpoint"][columns.work[requests] == Work.BACKGROUND] = names[""]
         weights, times_us = calls["weight"], (calls["time_s"] * 1e6).round()
         rows["at_s"], rows["calls"], rows["weighted"] = (
             steps_s[at],

@@ -33,7 +33,7 @@ class Flag(IntFlag):
     IS_ORPHAN = 16
     IS_JOB = 32
     IS_MODEL = 64
-    IS_POLL = 128
+    IS_BACKGROUND = 128
 
 
 CELL: Final = np.dtype(

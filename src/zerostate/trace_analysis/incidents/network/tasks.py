@@ -198,6 +198,8 @@ def _without_upkeep(charges: Charges, keys: Array) -> Charges:
     is_request = (operations == TASK) | np.char.startswith(operations, EXECUTION)
     is_upkeep = is_network & ~is_request
     rows["request_failed"][is_upkeep] = False
+    # Checks stand in for the tasks that a slow peer no longer gets.
+    rows["is_background"][is_network] = False
     # Only the calls that wait by design were made.
     rows["time_s"][is_network & (rows["time_s"] == 0)] = np.nan
     # A debt is retried until its executor returns, also after a clean shutdown.

@@ -21,7 +21,6 @@ from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.spans import (
-    ID_IN_NAME,
     MAX_TEXT_CHARS,
     ORIGIN_KEYS,
     Array,
@@ -38,6 +37,7 @@ from zerostate.trace_analysis.incidents.reasons.samples import Sample
 from zerostate.trace_analysis.incidents.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED
 from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+from zerostate.trace_analysis.requests.roles import ID_IN_NAME
 
 _MAX_VALUE_CHARS: Final = 100
 _MIN_SIZE_RATIO: Final = 2

@@ -8,10 +8,7 @@ from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
 from kit.stack.spans import T0_NS, batch, of_service, span
-from zerostate.stack.api.jaeger.monitor import MonitorApi
-from zerostate.stack.api.native.durations import DurationsApi
-from zerostate.stack.api.native.operations import OperationsApi
-from zerostate.stack.api.native.service_graph import ServiceGraphApi
+from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import Resource, SpanKind
 from zerostate.stack.store.memory import MemoryStore
 from zerostate.testing import FakeClock
@@ -40,8 +37,7 @@ def get():
         request(5, "web", "shop", "prod", "ot=th:c"),
     )
     asyncio.run(store.write(requests))
-    apis = (ServiceGraphApi, OperationsApi, DurationsApi, MonitorApi)
-    routes = [route for api in apis for route in api(store.reader, clock).routes()]
+    routes = query_routes(store.reader, clock)
     client = AppClient(Starlette(routes=routes))
     return lambda path: client.get(path).json()
 

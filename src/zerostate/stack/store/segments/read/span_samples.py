@@ -35,7 +35,7 @@ from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
 from zerostate.stack.store.queries.span_samples import (
-    RESPONSE_KEYS,
+    ALWAYS_READ_KEYS,
     SPAN_KEYS,
     Converted,
     Run,
@@ -72,9 +72,11 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Origin,
     Spans,
 )
+from zerostate.trace_analysis.requests.conventions import PROCESS
 
 _ATTRIBUTES: Final = {
-    key: [column_name(key, suffix) for suffix in "si"] for key in SPAN_KEYS
+    key: [column_name(key, suffix) for suffix in ("b" if key in PROCESS else "si")]
+    for key in SPAN_KEYS
 }
 _READ: Final = (
     *(name for name in KEY_COLUMNS if name != "service"),
@@ -313,7 +315,7 @@ def _facts(table: pa.Table, overflowing: set[str]) -> dict[str, pa.ChunkedArray]
     for key, names in _ATTRIBUTES.items():
         sources = [table[name] for name in names if name in present]
         is_wanted = is_failed if key in ERROR_KEYS else is_call
-        if key in RESPONSE_KEYS:
+        if key in ALWAYS_READ_KEYS:
             is_wanted = np.ones(len(table), bool)
         if key in overflowing:
             sources.append(_members(overflow, key, is_wanted))
@@ -336,8 +338,9 @@ def _first_text(sources: list[pa.ChunkedArray], is_wanted: Array) -> pa.ChunkedA
 
 
 def _members(objects: pa.Array, key: str, is_wanted: Array) -> pa.ChunkedArray:
-    """Return the string or integer `key` of JSON objects."""
-    pattern = rf'[{{,]"{re.escape(key)}":(?P<value>"(?:[^"\\]|\\.)*"|-?\d+)[,}}]'
+    """Return the member `key` of JSON objects as a string."""
+    value = "true" if key in PROCESS else r'"(?:[^"\\]|\\.)*"|-?\d+'
+    pattern = rf'[{{,]"{re.escape(key)}":(?P<value>{value})[,}}]'
     is_wanted = is_wanted & objects.is_valid().to_numpy(zero_copy_only=False)
     found = pc.struct_field(
         pc.extract_regex(objects.filter(is_wanted), pattern), "value"

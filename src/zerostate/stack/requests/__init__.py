@@ -1,0 +1,1 @@
+"""The requests of services and endpoints: their rates, outcomes and durations."""

@@ -1,0 +1,91 @@
+"""The stored counters that turn span metrics into those of requests."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final, final
+
+from typing_extensions import override
+
+from zerostate.errors import ZeroStateError
+from zerostate.stack.derived.counters import MinuteCounters
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.feed import FeedState
+from zerostate.stack.derived.span_reader import Reading
+from zerostate.stack.requests.figures import RequestFigures
+from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
+from zerostate.trace_analysis.incidents.measure.request_counts import (
+    Packed,
+    RequestCounts,
+)
+
+_REVISION: Final = 1
+"""Raise it if the model of a request or the fields of a key change."""
+
+
+@final
+class StoredRequests(MinuteCounters[RequestCounts, Packed]):
+    name = "requests"
+
+    async def figures(self, query: MetricsQuery, *, waits: bool) -> RequestFigures:
+        """Return the means to measure the requests of a query.
+
+        If the counters cannot be read, the result is incomplete. The rounds report the cause.
+        """
+        minutes = range(query.first_minute, query.last_minute + 1)
+        counts = RequestCounts()
+        is_complete = False
+        with suppress(ZeroStateError), self.data.reporting_damage():
+            recent = await self._recent(minutes, waits=waits)
+            stored = await asyncio.to_thread(self._stored, minutes, recent.replaced)
+            counts = RequestCounts.join([stored, *recent.counters.values()])
+            is_complete = recent.is_complete
+        return RequestFigures(
+            counts, query, self._first_open_minute(), is_complete=is_complete
+        )
+
+    def _stored(self, minutes: range, replaced: set[int]) -> RequestCounts:
+        # Long digests keep their minutes, so they may reach beyond the range.
+        margin = max(
+            each for each in (0, *LENGTHS) if 2 * each * PERIOD_MINUTES <= len(minutes)
+        )
+        first = minutes.start // PERIOD_MINUTES
+        last = (minutes.stop - 1) // PERIOD_MINUTES
+        if margin:
+            first -= first % margin + 1
+            last += margin - last % margin
+        counts = _joined(list(self._table.covering(range(first, last + 1))))
+        return counts.during(
+            range(minutes.start * 60, minutes.stop * 60)
+        ).without_minutes(replaced)
+
+    @override
+    def _open_table(self, database: Database) -> DigestTable[Packed]:
+        return DigestTable(
+            database, self.name, _REVISION, Packed, lambda e: _joined(e).pack()
+        )
+
+    @override
+    def _extract(
+        self, batch: Sequence[int], reading: Reading, state: FeedState
+    ) -> dict[int, RequestCounts]:
+        counts = reading.requests.unusual().in_steps(0, 60)
+        return {
+            minute: counts.during(range(minute * 60, minute * 60 + 60)).unusual()
+            for minute in batch
+        }
+
+    @override
+    def _updated(
+        self, digest: Packed | None, minutes: Mapping[int, RequestCounts | None]
+    ) -> Packed:
+        old = RequestCounts.unpack(digest) if digest else RequestCounts()
+        parts = [old.without_minutes(minutes), *filter(None, minutes.values())]
+        return RequestCounts.join(parts).pack()
+
+
+def _joined(digests: Sequence[Packed]) -> RequestCounts:
+    return RequestCounts.join(
+        [RequestCounts.unpack(each) for each in digests if each.keys]
+    )

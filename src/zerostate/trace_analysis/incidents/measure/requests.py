@@ -1,0 +1,215 @@
+"""The requests of many traces in columns, as `requests.model` defines and explains them."""
+
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
+from zerostate.trace_analysis.incidents.measure.spans import (
+    Array,
+    Kind,
+    Spans,
+    find,
+    roots,
+    span_keys,
+)
+from zerostate.trace_analysis.requests.model import MAX_ADOPTING_S, Outcome, Work
+from zerostate.trace_analysis.requests.roles import Role, may_forward
+
+
+@final
+class RequestColumns:
+    """Arrays with an element for each span. A span without a parent is its own parent.
+
+    Attributes:
+        entries: The index of the span at which its work entered the service.
+        work: Like `outcome`, `naming` and `deciding`, a field of `Request` for entry spans.
+    """
+
+    def __init__(self, spans: Spans) -> None:
+        self._spans = spans
+        self._index = np.arange(len(spans.rows))
+        self._kind = spans.column("kind")
+        self._role = spans.column("role")
+        self._is_server = self._kind == Kind.SERVER
+        self._is_served = self._is_server | (self._kind == Kind.CONSUMER)
+        self._is_operation = self._role == Role.OPERATION
+        self.parents: Final = self._with_adoptions()
+        self.has_parent: Final = self.parents != self._index
+        self.is_orphan: Final = ~(
+            self.has_parent | self._is_served | _is_root(spans.rows)
+        )
+        self.is_entry: Final = self._enters()
+        self.is_entry[self._separate_operations()] = True
+        self.entries: Final = self._nearest(self.is_entry)
+        self.work: Final = self._work()
+        self.naming: Final = self._naming()
+        self.outcome: Final = np.full(len(self._index), Outcome.SUCCEEDED)
+        self.deciding: Final = self._index.copy()
+        self._decide()
+        self._pass_on_failures()
+
+    def refined(self) -> Spans:
+        """Return the spans with the name and the outcome of each request on its entry span."""
+        spans = self._spans
+        is_hidden = self.deciding != self._index
+        at = np.flatnonzero(is_hidden | (self.naming != self._index))
+        if not len(at):
+            return spans
+        rows = spans.rows.copy()
+        codes = [
+            rows["shape"][each] for each in (at, self.naming[at], self.deciding[at])
+        ]
+        examples, groups = combine(*codes)
+        shapes = list(spans.shapes)
+        for example in examples.tolist():
+            entry, naming, deciding = (shapes[each[example]] for each in codes)
+            shapes.append(
+                entry._replace(
+                    name=naming.name,
+                    text=naming.name,
+                    error=deciding.error,
+                    rejection=deciding.rejection,
+                )
+            )
+        rows["shape"][at] = len(spans.shapes) + groups
+        rows["failed"][at] = self.outcome[at] == Outcome.FAILED
+        # The call of a proxy fails with its request, which otherwise would be an origin.
+        calls = self.parents[is_hidden & self.has_parent]
+        is_forwarded = (
+            self.deciding[self.entries[calls]]
+            == self.deciding[is_hidden & self.has_parent]
+        )
+        rows["failed"][calls[is_forwarded]] = True
+        return spans._replace(rows=rows, shapes=shapes)
+
+    def _count(self, indices: Array) -> Array:
+        return np.bincount(indices, minlength=len(self._index))
+
+    def _nearest(self, is_marked: Array) -> Array:
+        """Return the nearest marked span among each span and its ancestors, or else the top."""
+        return roots(np.where(is_marked, self._index, self.parents))
+
+    def _with_adoptions(self) -> Array:
+        rows = self._spans.rows
+        parents = self._spans.parents.copy()
+        is_request = self._is_served
+        orphans = np.flatnonzero((parents == self._index) & ~is_request)
+        orphans = orphans[
+            np.isin(rows["trace_low"][orphans], rows["trace_low"][is_request])
+        ]
+        if not len(orphans):
+            return parents
+        orphans = orphans[find(rows["key"], rows["parent"][orphans]) < 0]
+        requests = np.flatnonzero(is_request & (rows["time_s"] <= MAX_ADOPTING_S))
+        processes = span_keys(
+            rows["trace_high"], rows["trace_low"], rows["origin"].astype(np.uint64)
+        )
+        # Rows are in time order, so each orphan follows the latest request of its process.
+        both = np.union1d(requests, orphans)
+        both = both[np.argsort(processes[both], kind="stable")]
+        latest = both[np.maximum.accumulate(np.arange(len(both)) * is_request[both])]
+        is_adopted = (
+            (is_request[latest] & ~is_request[both])
+            & (processes[latest] == processes[both])
+            & (rows["start_s"][both] <= (rows["start_s"] + rows["time_s"])[latest])
+            & (roots(parents)[latest] < both)
+        )
+        parents[both[is_adopted]] = latest[is_adopted]
+        return parents
+
+    def _enters(self) -> Array:
+        services = encode((each.service for each in self._spans.origins), {})
+        service = services[self._spans.rows["origin"]]
+        is_foreign = service != service[self.parents]
+        is_call = self._kind == Kind.CLIENT
+        has_children = self._count(self.parents[self.has_parent]) > 0
+        is_carried = self._is_server[self.parents] | (
+            self._is_operation & ~is_call[self.parents]
+        )
+        return np.asarray(
+            ~self.has_parent
+            | (self._kind == Kind.CONSUMER)
+            | (is_foreign & (has_children | ~is_call))
+            | (self._is_server & ~is_carried)
+        )
+
+    def _is_nested(self) -> Array:
+        """Return a mask of the spans in an operation that is inside another of its request."""
+        if not self._is_operation.any():
+            return np.zeros(len(self._index), bool)
+        operations = self._nearest(self._is_operation | self.is_entry)
+        outer = operations[self.parents[operations]]
+        return np.asarray(~self.is_entry[operations] & self._is_operation[outer])
+
+    def _outermost_operations(self) -> tuple[Array, Array]:
+        """Return those below entry spans, and whether each is the only one of a server span."""
+        at = np.flatnonzero(self._is_operation & ~self.is_entry & ~self._is_nested())
+        entries = self._nearest(self.is_entry)[at] if len(at) else at
+        return at, self._is_server[entries] & (self._count(entries)[entries] == 1)
+
+    def _separate_operations(self) -> Array:
+        at, is_only = self._outermost_operations()
+        return np.asarray(at[~is_only & self._is_server[at]])
+
+    def _naming(self) -> Array:
+        at, is_only = self._outermost_operations()
+        naming = self._index.copy()
+        naming[self.entries[at[is_only]]] = at[is_only]
+        return naming
+
+    def _work(self) -> Array:
+        is_background = (
+            self.is_orphan
+            | (self._role == Role.PROCESS)
+            | self._spans.column("may_poll", bool)
+        )
+        return np.select(
+            [self._is_served, is_background], [Work.SERVED, Work.BACKGROUND], Work.JOB
+        )
+
+    def _decide(self) -> None:
+        """Apply the evidence of each outcome, the strongest last."""
+        failed = self._spans.rows["failed"]
+        is_rejected = self._spans.column("rejection", bool)
+        responds = self._is_server | self._is_operation
+        is_open = self.is_entry & responds & ~failed & ~is_rejected
+        declined = is_open & is_rejected[self.naming]
+        self.outcome[declined] = Outcome.REJECTED
+        self.deciding[declined] = self.naming[declined]
+        is_resolver = (
+            self._role[self._nearest(self._role != Role.RESOLVER_BODY)] == Role.RESOLVER
+        )
+        is_decisive = failed & (responds | is_resolver) & ~self._is_nested()
+        at = np.flatnonzero(is_decisive & is_open[self.entries])
+        entries, firsts = np.unique(self.entries[at], return_index=True)
+        self.outcome[entries] = Outcome.FAILED
+        self.deciding[entries] = at[firsts]
+        self.outcome[failed] = Outcome.FAILED
+        self.outcome[is_rejected] = Outcome.REJECTED
+
+    def _pass_on_failures(self) -> None:
+        at = np.flatnonzero(
+            (self.outcome == Outcome.FAILED) & (self.deciding != self._index)
+        )
+        if not len(at):
+            return
+        callers = self.entries[self.parents]
+        may_be_proxy = (
+            self._is_server
+            & (self.outcome == Outcome.SUCCEEDED)
+            & (self._count(callers[self.is_entry & self.has_parent]) == 1)
+            & (self._count(self.entries[self._is_operation]) == 0)
+            & (self._count(self.entries[self._kind == Kind.CLIENT]) <= 1)
+        )
+        names = self._spans.column("name", object)
+        while len(at := at[self.has_parent[at] & may_be_proxy[callers[at]]]):
+            at = at[list(map(may_forward, names[callers[at]], names[at]))]
+            self.outcome[callers[at]] = Outcome.FAILED
+            self.deciding[callers[at]] = self.deciding[at]
+            at = callers[at]
+
+
+def _is_root(rows: Array) -> Array:
+    no_parent = span_keys(rows["trace_high"], rows["trace_low"], np.uint64(0))
+    return np.asarray(rows["parent"] == no_parent)

@@ -1,0 +1,94 @@
+"""What a single span means for its request, whatever its place in the trace."""
+
+import re
+from collections.abc import Mapping
+from enum import IntEnum
+from typing import Final
+
+from zerostate.trace_analysis.call_status import rejection_of
+from zerostate.trace_analysis.calls import Call, CallKind
+from zerostate.trace_analysis.conventions import (
+    JSON_RPC,
+    MCP_METHOD,
+    MESSAGING_OPERATION,
+    OVERLOAD_STATUSES,
+    RPC_SYSTEM,
+    first_text,
+)
+from zerostate.trace_analysis.requests import conventions as keys
+
+MAX_NAME_CHARS: Final = 300
+
+ID_IN_NAME: Final = r"([/ ])(?:[0-9a-fA-F-]{16,}|[0-9]+)\b"
+"""An id in a span name, after the captured separator. Valid in Python and RE2."""
+
+FIELD_NAME: Final = r"[^./]+"
+"""One element of the path of a GraphQL field. Valid in Python and RE2."""
+
+_ID_IN_NAME: Final = re.compile(ID_IN_NAME)
+
+
+class Role(IntEnum):
+    NONE = 0
+    OPERATION = 1
+    """An operation of a protocol with errors of its own, such as GraphQL, JSON-RPC or MCP."""
+    RESOLVER = 2
+    """The resolver of a top-level field. Without a nested field, a response is still useful."""
+    RESOLVER_BODY = 3
+    """The execution of the resolver that its parent only announces."""
+    PROCESS = 4
+    """The span of a whole server or worker process."""
+
+
+def role_of(
+    name: str, attributes: Mapping[str, object], scope: str, *, is_server: bool
+) -> Role:
+    """Return the role of a server span or an internal span."""
+    if scope not in keys.GRAPHQL_SCOPES and attributes.keys().isdisjoint(
+        keys.ROLE_KEYS
+    ):
+        return Role.NONE
+    if path := first_text(attributes, *keys.GRAPHQL_PATH):
+        return Role.RESOLVER if len(re.findall(FIELD_NAME, path)) == 1 else Role.NONE
+    if scope in keys.GRAPHQL_SCOPES:
+        if first_text(attributes, *keys.COMPONENT):
+            return Role.OPERATION
+        if name in keys.RESOLVER_BODY_NAMES:
+            return Role.RESOLVER_BODY
+    # An internal span of another RPC system may be a step of its client.
+    system = first_text(attributes, *RPC_SYSTEM)
+    is_rpc = system == JSON_RPC or (system and is_server)
+    if is_rpc or first_text(attributes, *keys.GRAPHQL_TYPE, *MCP_METHOD):
+        return Role.OPERATION
+    return Role.PROCESS if first_text(attributes, *keys.PROCESS) else Role.NONE
+
+
+def processes_message(attributes: Mapping[str, object]) -> bool:
+    """Return whether a client span is a consumer, as some instrumentations record it."""
+    return first_text(attributes, *MESSAGING_OPERATION) == "process"
+
+
+def may_poll(call: Call) -> bool:
+    """Return whether a call that starts a trace is background work, unlike that of a browser."""
+    return call.is_blocking or call.kind in (
+        CallKind.QUERY,
+        CallKind.CONNECTION,
+        CallKind.MESSAGING,
+    )
+
+
+def rejection(attributes: Mapping[str, object], *, has_error_status: bool) -> str:
+    """Return the status with which a server or an operation declined its request, if it did."""
+    status = rejection_of(attributes)
+    return "" if has_error_status and status in OVERLOAD_STATUSES else status
+
+
+def operation_name(span_name: str) -> str:
+    """Fold the ids in the name of a span."""
+    return _ID_IN_NAME.sub(r"\1?", span_name[:MAX_NAME_CHARS])
+
+
+def may_forward(caller: str, callee: str) -> bool:
+    """Return whether the name of a request has no route, or only a prefix of its callee's."""
+    prefix = caller.partition("/")[2].rstrip("*/")
+    return callee.partition("/")[2].startswith(prefix)

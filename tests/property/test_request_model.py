@@ -1,0 +1,90 @@
+"""Differential test of the requests in columns against the model of one trace."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from zerostate.trace_analysis.clock_skew import TimedSpan
+from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
+from zerostate.trace_analysis.incidents.measure.spans import (
+    Kind,
+    Origin,
+    Shape,
+    SpanRecord,
+    Spans,
+)
+from zerostate.trace_analysis.requests.model import AnalysedSpan, Requests
+
+pytestmark = pytest.mark.property
+
+_GRAPHQL = {"graphql.operation.type": "query"}
+_SPANS = [
+    ("POST /api", Kind.SERVER, {}),
+    ("POST", Kind.SERVER, {}),
+    ("GET /items/7", Kind.SERVER, {"http.status_code": 404}),
+    ("GET /slow", Kind.SERVER, {"http.status_code": 499}),
+    ("tools/call add", Kind.SERVER, {"mcp.method.name": "tools/call"}),
+    ("add", Kind.SERVER, {"rpc.system": "jsonrpc", "rpc.jsonrpc.error_code": -32601}),
+    ("query Cart", Kind.INTERNAL, _GRAPHQL),
+    ("query Cart", Kind.CLIENT, _GRAPHQL),
+    ("cart", Kind.INTERNAL, {"graphql.field.path": "cart"}),
+    ("total", Kind.INTERNAL, {"graphql.field.path": "cart.total"}),
+    ("resolve async", Kind.INTERNAL, {}),
+    ("step", Kind.INTERNAL, {}),
+    ("worker", Kind.INTERNAL, {"zerostate.long_running": True}),
+    ("SELECT", Kind.INTERNAL, {"db.statement": "SELECT 1"}),
+    ("POST", Kind.CLIENT, {}),
+    ("process", Kind.CLIENT, {"messaging.operation": "process"}),
+    ("send", Kind.PRODUCER, {}),
+    ("process", Kind.CONSUMER, {}),
+]
+
+
+def _trace(rng):
+    """Return a trace in both forms, in the order of its start times."""
+    analysed, records, service = [], [], "a"
+    # Few kinds of spans in one trace make their combinations likely.
+    kinds = [_SPANS[0], *rng.sample(_SPANS, 4)]
+    ids = list(range(1, rng.randrange(2, 10)))
+    if rng.random() < 0.2:
+        rng.shuffle(ids)
+    for at, number in enumerate(ids):
+        name, kind, attributes = rng.choice(kinds)
+        parent = rng.choice([*[number - 1] * 6, rng.randrange(number), 99])
+        service = rng.choice([service, service, "a", "b"])
+        failed = rng.random() < 0.3
+        times_ns = at * 10**9, (at + rng.choice([0, 2, 20, 400])) * 10**9
+        own = bytes([number]), bytes([parent]) if parent else b"", *times_ns
+        timed = TimedSpan(
+            *own,
+            service,
+            is_consumer=kind == Kind.CONSUMER,
+            is_client=kind == Kind.CLIENT,
+        )
+        analysed.append(
+            AnalysedSpan(
+                timed, service, name, attributes, kind == Kind.SERVER, failed, "ariadne"
+            )
+        )
+        shape = Shape.of(name, kind, attributes, "" if failed else None, "ariadne")
+        records.append(
+            SpanRecord(b"trace", *own, shape, Origin.of(service, {}), failed)
+        )
+    return analysed, Spans.of(records)
+
+
+@given(st.randoms(use_true_random=True))
+def test_columns_have_the_requests_of_the_model(rng):
+    for _ in range(100):
+        analysed, spans = _trace(rng)
+
+        model, columns = Requests(analysed), RequestColumns(spans)
+
+        assert dict(enumerate(columns.entries.tolist())) == model.entries, analysed
+        for entry, request in model.by_entry.items():
+            for field in ("work", "outcome", "naming", "deciding"):
+                assert getattr(columns, field)[entry] == getattr(request, field), (
+                    field,
+                    entry,
+                    analysed,
+                )
