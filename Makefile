@@ -114,12 +114,13 @@ fmt: $(FULL) ## Format the code and fix what can be fixed safely
 	PYTHONPATH=tests $(VENV)/bin/python -m interop.prettier
 
 bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks
-	@for bench in benchmarks/{ingest,queries,many_clients,trace_store,page,stack_sampling,execution,programs,payment,chain,p2p,returned_spans,demo}.py; do \
-	    echo "==> $$bench"; $(VENV)/bin/python "$$bench"; done
-	@echo "==> benchmarks/telemetry.py"
-	@PYTHONPATH=src $(BENCH)/bin/python benchmarks/telemetry.py
+	@for bench in stack.{ingest,query_latency,many_clients,trace_store,web_ui} library.stack_sampling \
+	    network.{execution,programs,payment,chain,p2p,returned_spans,demo}; do \
+	    echo "==> $$bench"; $(VENV)/bin/python -m "benchmarks.$$bench"; done
+	@echo "==> library.span_cost"
+	@PYTHONPATH=src $(BENCH)/bin/python -m benchmarks.library.span_cost
 
-# Other tracing libraries, which only benchmarks/telemetry.py needs.
+# Other tracing libraries, which only benchmarks/library/span_cost.py needs.
 $(BENCH)/.installed: requirements-bench.lock $(FULL)
 	@$(VENV)/bin/python -m venv --clear $(BENCH)
 	@$(BENCH)/bin/python -m pip --disable-pip-version-check install --quiet \

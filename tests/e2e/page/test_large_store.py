@@ -30,7 +30,7 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 
-GENERATOR: Final = Path(__file__).parents[3] / "benchmarks" / "trace_store.py"
+GENERATOR: Final = Path(__file__).parents[3] / "benchmarks/stack/trace_store.py"
 SPANS: Final = 10_000_000
 SERVICES: Final = ("web", "shop", "stock", "bank", "mail")
 

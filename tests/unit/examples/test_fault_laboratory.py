@@ -18,7 +18,6 @@ _START_S = 1000
 @pytest.fixture
 def load(monkeypatch):
     monkeypatch.syspath_prepend(_ROOT / "examples/shop")
-    monkeypatch.syspath_prepend(_ROOT / "benchmarks")
     return importlib.import_module
 
 
@@ -100,7 +99,9 @@ def test_recording_with_metrics_is_read_in_order_of_arrival(load, tmp_path):
 
     labels = load("laboratory").write_arrivals(capture_dir, tmp_path)
 
-    requests = load("fault_laboratory").read_requests(tmp_path, labels)
+    requests = load("benchmarks.accuracy.fault_laboratory").read_requests(
+        tmp_path, labels
+    )
     assert requests == [(1, b"spans"), (2, b"metrics"), (3, b"logs")]
 
 
@@ -110,7 +111,9 @@ def test_recording_without_metrics_is_read(load, tmp_path):
 
     labels = {"traces": ["shop.jsonl.gz"]}
 
-    assert load("fault_laboratory").read_requests(tmp_path, labels) == [(1, b"spans")]
+    assert load("benchmarks.accuracy.fault_laboratory").read_requests(
+        tmp_path, labels
+    ) == [(1, b"spans")]
 
 
 @pytest.mark.parametrize(
@@ -122,7 +125,7 @@ def test_recording_without_metrics_is_read(load, tmp_path):
     ],
 )
 def test_signal_of_request_is_recognised(load, body, signal):
-    assert load("fault_laboratory").signal_of(body) == signal
+    assert load("benchmarks.accuracy.fault_laboratory").signal_of(body) == signal
 
 
 @pytest.mark.parametrize(
@@ -139,7 +142,7 @@ def test_signal_of_request_is_recognised(load, body, signal):
 def test_score_counts_reason_independently_of_cause(
     load, *, reason, start_s, cause, summary, expected
 ):
-    benchmark = load("fault_laboratory")
+    benchmark = load("benchmarks.accuracy.fault_laboratory")
     fault = {
         "start": _START_S,
         "end": _START_S + 40,
@@ -163,7 +166,7 @@ def _respond_with(monkeypatch, *results):
 
 
 def test_evaluated_incidents_skips_lagging_responses(load, monkeypatch):
-    api = load("incident_api")
+    api = load("benchmarks.support.incident_api")
     monkeypatch.setattr(api, "LAG_BACKOFF_S", 0)
     _respond_with(
         monkeypatch,
@@ -175,7 +178,7 @@ def test_evaluated_incidents_skips_lagging_responses(load, monkeypatch):
 
 
 def test_evaluated_incidents_fails_if_lag_outlasts_timeout(load, monkeypatch):
-    api = load("incident_api")
+    api = load("benchmarks.support.incident_api")
     _respond_with(monkeypatch, {"state": "lagging", "incidents": []})
 
     with pytest.raises(SystemExit, match="still lags"):

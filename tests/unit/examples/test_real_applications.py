@@ -2,7 +2,6 @@
 
 import importlib
 from itertools import pairwise
-from pathlib import Path
 
 import pytest
 
@@ -16,9 +15,8 @@ _FAULT = {
 
 
 @pytest.fixture
-def load(monkeypatch):
-    monkeypatch.syspath_prepend(Path(__file__).parents[3] / "benchmarks")
-    return importlib.import_module
+def load():
+    return lambda name: importlib.import_module(f"benchmarks.accuracy.{name}")
 
 
 @pytest.fixture

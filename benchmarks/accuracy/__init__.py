@@ -1,0 +1,1 @@
+"""Trials of the detection and diagnosis of incidents."""

@@ -1,0 +1,90 @@
+"""One run of the laboratory, from an empty database to the labels file."""
+
+import json
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict
+from pathlib import Path
+
+from benchmarks.accuracy.real_applications.application import Application
+from benchmarks.accuracy.real_applications.deployment import Deployment
+from benchmarks.accuracy.real_applications.faults import FAULTS, HARMLESS_EVENTS
+from benchmarks.accuracy.real_applications.labels import Event, label_events
+from benchmarks.accuracy.real_applications.receiver import (
+    Export,
+    receiving,
+    write_exports,
+)
+from benchmarks.accuracy.real_applications.schedule import GAP_S, Step
+from benchmarks.accuracy.real_applications.traffic import Result, Traffic
+
+FLUSH_S = 8
+"""Longer than the batch delay of every exporter."""
+
+
+def record(
+    application: Application,
+    steps: list[Step],
+    *,
+    seed: int,
+    build_dir: Path,
+    prefix: Path,
+) -> None:
+    """Write the files `PREFIX-*`. An interrupted run saves its completed events."""
+    log_dir = Path(f"{prefix}-output")
+    with (
+        receiving() as exports,
+        deployed(application, build_dir, log_dir) as deployment,
+    ):
+        traffic = Traffic(application, seed, deployment.queue_age_s)
+        traffic.warm_up()
+        time.sleep(FLUSH_S)
+        exports.clear()
+        events, origin_s = [], time.monotonic()
+        print(f"{time.strftime('%X')} The baseline starts.", flush=True)
+        try:
+            with traffic.running():
+                for step in steps:
+                    time.sleep(max(0, origin_s + step.offset_s - time.monotonic()))
+                    events.append(_perform(step, deployment, traffic))
+                time.sleep(GAP_S)
+        finally:
+            _save(prefix, list(exports), events, list(traffic.results))
+
+
+@contextmanager
+def deployed(
+    application: Application, build_dir: Path, log_dir: Path
+) -> Iterator[Deployment]:
+    log_dir.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as cleanup:
+        run_dir = Path(directory)
+        run_dir.chmod(0o755)  # PostgreSQL runs as another user.
+        deployment = Deployment(
+            application, cleanup, build_dir=build_dir, run_dir=run_dir, log_dir=log_dir
+        )
+        deployment.start()
+        yield deployment
+
+
+def _perform(step: Step, deployment: Deployment, traffic: Traffic) -> Event:
+    start_s = time.time()
+    with (FAULTS | HARMLESS_EVENTS)[step.kind](deployment, traffic) as label:
+        print(f"{time.strftime('%X')} {label.description}", flush=True)
+        time.sleep(max(0, start_s + step.duration_s - time.time()))
+    return Event(step.kind, start_s, time.time(), label)
+
+
+def _save(
+    prefix: Path, exports: list[Export], events: list[Event], results: list[Result]
+) -> None:
+    journal = {
+        "events": [asdict(event) for event in events],
+        "results": [asdict(result) for result in results],
+    }
+    Path(f"{prefix}-journal.json").write_text(json.dumps(journal))
+    labels = write_exports(exports, prefix) | label_events(events, results)
+    Path(f"{prefix}-labels.json").write_text(json.dumps(labels, indent=1))
+    print(f"{len(labels['incidents'])} faults had an effect: {prefix}-labels.json")

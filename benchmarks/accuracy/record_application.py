@@ -1,0 +1,58 @@
+"""A recording of a real application with injected faults.
+
+    python -m benchmarks.accuracy.record_application wagtail DIRECTORY --seed 1
+
+It needs root, iproute2, micromamba, Debian's PostgreSQL 15 and, for Directus, Node 20.
+After the installation, everything runs in a network namespace that has only loopback.
+Ten faults take 45 minutes. `score_recordings.py` scores the result.
+"""
+
+import argparse
+import importlib
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from benchmarks.accuracy.real_applications.installation import install
+from benchmarks.accuracy.real_applications.recording import record
+from benchmarks.accuracy.real_applications.schedule import plan
+
+APPLICATIONS = ("wagtail", "directus", "kinto", "ihatemoney")
+BUILD_DIR = Path(__file__).parents[2] / "build/real-applications"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("application", choices=APPLICATIONS)
+    parser.add_argument("directory", type=Path)
+    parser.add_argument("--seed", type=int, required=True)
+    parser.add_argument("--faults", type=int, default=10)
+    parser.add_argument("--build-dir", type=Path, default=BUILD_DIR)
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    name, seed = arguments.application, arguments.seed
+    module = importlib.import_module(
+        f"benchmarks.accuracy.real_applications.{name}.definition"
+    )
+    application, build_dir = module.APPLICATION, arguments.build_dir.resolve()
+
+    if not arguments.isolated:
+        install(application, build_dir)
+        command = ["unshare", "--net", sys.executable, *sys.orig_argv[1:], "--isolated"]
+        os.execvp(command[0], command)
+
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    record(
+        application,
+        plan(application.faults, arguments.faults, seed),
+        seed=seed,
+        build_dir=build_dir,
+        prefix=arguments.directory.resolve() / f"{name}-{seed}",
+    )
+
+
+if __name__ == "__main__":
+    main()

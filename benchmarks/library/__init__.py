@@ -1,0 +1,1 @@
+"""Benchmarks of the telemetry library and of `zerostate run`."""

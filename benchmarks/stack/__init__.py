@@ -1,0 +1,1 @@
+"""Benchmarks of the tracing stack's speed and resource use."""

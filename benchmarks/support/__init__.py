@@ -1,0 +1,1 @@
+"""Workloads, clients and servers that several benchmarks share."""
