@@ -9,6 +9,7 @@ BENCH := .venv-bench
 SITE := build/site-venv
 PYTHON ?=
 ARGS ?=
+RECORDINGS ?= tests/data/accuracy
 export PYTHON
 # The demo and the tests start many processes, which need cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
@@ -18,7 +19,7 @@ RUNTIME := $(VENV)/.installed-runtime
 FULL := $(VENV)/.installed
 SETUP_SCRIPTS := tools/setup_venv.sh tools/check_prerequisites.sh
 
-.PHONY: help setup demo test test-expensive test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt bench docs docs-site proto lock tasks release
+.PHONY: help setup demo test test-expensive test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt accuracy bench docs docs-site proto lock tasks release
 
 help: ## Show these targets
 	@echo "ZeroState: one task across real processes, one trace."
@@ -112,6 +113,9 @@ fmt: $(FULL) ## Format the code and fix what can be fixed safely
 	$(VENV)/bin/ruff format .
 	$(VENV)/bin/ruff check --fix .
 	PYTHONPATH=tests $(VENV)/bin/python -m interop.prettier
+
+accuracy: $(FULL) ## Score the diagnosis of labelled recordings (RECORDINGS=directory)
+	@$(VENV)/bin/python -m benchmarks.accuracy.score $(RECORDINGS) $(ARGS)
 
 bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks
 	@for bench in stack.{ingest,query_latency,many_clients,trace_store,web_ui} library.stack_sampling \

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from benchmarks.accuracy.replayed_notifications import VirtualClock
+from benchmarks.accuracy.virtual_stack import VirtualClock
 from zerostate.stack import otlp
 from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.topics import News

@@ -4,7 +4,7 @@
 
 It needs root, iproute2, micromamba, Debian's PostgreSQL 15 and, for Directus, Node 20.
 After the installation, everything runs in a network namespace that has only loopback.
-Ten faults take 45 minutes. `score_recordings.py` scores the result.
+Ten faults take 45 minutes. `make accuracy` scores the result.
 """
 
 import argparse

@@ -21,6 +21,8 @@ from traffic import Traffic
 
 WARM_UP_S = 90
 DEFAULT_FAULT_COUNT = 10
+TRACES_FILE = "shop.jsonl.gz"
+METRICS_FILE = "metrics.jsonl.gz"
 
 
 def play(
@@ -52,17 +54,16 @@ def play(
     return injector.labels, outcomes
 
 
-def write_arrivals(capture_dir: Path, output_dir: Path) -> dict[str, list[str]]:
-    """Write the arrival time of each export request, and return the labels' file lists."""
-    arrivals_s, metric_arrivals_s = [], []
+def write_arrivals(capture_dir: Path, output_dir: Path) -> dict[str, object]:
+    """Write the arrival time of each export request, and return the labels' file names."""
+    arrivals_s: dict[str, list[float]] = {}
     for file in sorted(capture_dir.iterdir()):
-        times_s = metric_arrivals_s if file.suffix == ".metrics" else arrivals_s
-        times_s.append(file.stat().st_mtime)
+        name = METRICS_FILE if file.suffix == ".metrics" else TRACES_FILE
+        arrivals_s.setdefault(name, []).append(file.stat().st_mtime)
     (output_dir / "arrivals.json").write_text(json.dumps(arrivals_s))
-    files = {"traces": ["shop.jsonl.gz"]}
-    if metric_arrivals_s:
-        (output_dir / "metric_arrivals.json").write_text(json.dumps(metric_arrivals_s))
-        files["metrics"] = ["metrics.jsonl.gz"]
+    files: dict[str, object] = {"traces": [TRACES_FILE], "arrivals": "arrivals.json"}
+    if METRICS_FILE in arrivals_s:
+        files["metrics"] = [METRICS_FILE]
     return files
 
 

@@ -18,9 +18,9 @@ REASON_FAULTS = {
     "slow_commit": ("orders",),
 }
 REASON_PATTERNS = {
-    "heap_leak": r"\bheap\b|memory|garbage collection",
-    "deadlock": r"deadlock|blocked threads|threads\b[^.]*\bblocked",
-    "connection_leak": r"connection pool|PoolError|connection leak",
+    "heap_leak": r"(?i)\bheap\b|memory|garbage collection",
+    "deadlock": r"(?i)deadlock|blocked threads|threads\b[^.]*\bblocked",
+    "connection_leak": r"(?i)connection pool|PoolError|connection leak",
     "slow_commit": r"without_duplicates|catalog\.py",
 }
 """The reason of any other fault is its target."""

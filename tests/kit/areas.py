@@ -24,7 +24,7 @@ PATTERNS: Final = {
         e2e/test_run.py e2e/test_run_* interop/run/*
     """,
     "stack": """
-        unit/stack/* unit/trace_analysis/* unit/cli/* unit/examples/*
+        unit/stack/* unit/trace_analysis/* unit/cli/* unit/examples/* unit/accuracy/*
         property/* contract/* integration/* e2e/* interop/*
         processes/test_collector_*
     """,

@@ -1,6 +1,5 @@
-"""The fault laboratory's plans, Git releases and recordings, and the benchmark's scores."""
+"""The fault laboratory's plans, Git releases and recordings, and the client of incidents."""
 
-import gzip
 import importlib
 import io
 import json
@@ -12,17 +11,12 @@ from pathlib import Path
 import pytest
 
 _ROOT = Path(__file__).parents[3]
-_START_S = 1000
 
 
 @pytest.fixture
 def load(monkeypatch):
     monkeypatch.syspath_prepend(_ROOT / "examples/shop")
     return importlib.import_module
-
-
-def _write_lines(path, *lines):
-    path.write_bytes(gzip.compress(b"\n".join(lines)))
 
 
 def test_plan_of_a_seed_is_stable(load):
@@ -60,7 +54,7 @@ def test_reason_pattern_rejects_a_summary_of_symptoms(
 ):
     pattern = load("reason_faults").REASON_PATTERNS[kind]
 
-    assert re.search(pattern, with_reason, re.IGNORECASE)
+    assert re.search(pattern, with_reason)
     assert not re.search(pattern, without_reason, re.IGNORECASE)
 
 
@@ -87,77 +81,20 @@ def test_repository_rejects_a_change_of_missing_code(load, tmp_path):
         repository.change("2", "catalog.py", "no such code", "")
 
 
-def test_recording_with_metrics_is_read_in_order_of_arrival(load, tmp_path):
+def test_write_arrivals_lists_the_times_of_each_file(load, tmp_path):
     capture_dir = tmp_path / "capture"
     capture_dir.mkdir()
     for arrival_s, signal in enumerate(("traces", "metrics", "logs"), 1):
         file = capture_dir / f"{arrival_s:06}.{signal}"
         file.touch()
         os.utime(file, (arrival_s, arrival_s))
-    _write_lines(tmp_path / "shop.jsonl.gz", b"spans", b"logs")
-    _write_lines(tmp_path / "metrics.jsonl.gz", b"metrics")
 
     labels = load("laboratory").write_arrivals(capture_dir, tmp_path)
 
-    requests = load("benchmarks.accuracy.fault_laboratory").read_requests(
-        tmp_path, labels
-    )
-    assert requests == [(1, b"spans"), (2, b"metrics"), (3, b"logs")]
-
-
-def test_recording_without_metrics_is_read(load, tmp_path):
-    _write_lines(tmp_path / "shop.jsonl.gz", b"spans")
-    (tmp_path / "arrivals.json").write_text("[1]")
-
-    labels = {"traces": ["shop.jsonl.gz"]}
-
-    assert load("benchmarks.accuracy.fault_laboratory").read_requests(
-        tmp_path, labels
-    ) == [(1, b"spans")]
-
-
-@pytest.mark.parametrize(
-    ("body", "signal"),
-    [
-        (b'{"resourceSpans":[]}', "traces"),
-        (b'{"resourceLogs":[]}', "logs"),
-        (b'{"resourceMetrics":[]}', "metrics"),
-    ],
-)
-def test_signal_of_request_is_recognised(load, body, signal):
-    assert load("benchmarks.accuracy.fault_laboratory").signal_of(body) == signal
-
-
-@pytest.mark.parametrize(
-    ("reason", "start_s", "cause", "summary", "expected"),
-    [
-        ("hooli", _START_S, "orders", "Only Hooli was slow.", (1, 1, 1)),
-        ("hooli", _START_S, "orders", "orders was slow.", (1, 1, 0)),
-        ("hooli", _START_S, "bank", "Only hooli was slow.", (0, 1, 1)),
-        ("hooli", _START_S + 500, "orders", "Only hooli was slow.", (0, 1, 0)),
-        (None, _START_S, "orders", "orders was slow.", (1, 0, 0)),
-    ],
-    ids=["named", "not named", "wrong cause", "another time", "no reason in label"],
-)
-def test_score_counts_reason_independently_of_cause(
-    load, *, reason, start_s, cause, summary, expected
-):
-    benchmark = load("benchmarks.accuracy.fault_laboratory")
-    fault = {
-        "start": _START_S,
-        "end": _START_S + 40,
-        "cause": "orders",
-        "description": "",
+    assert json.loads((tmp_path / labels["arrivals"]).read_text()) == {
+        labels["traces"][0]: [1, 3],
+        labels["metrics"][0]: [2],
     }
-    if reason:
-        fault["reason"] = reason
-    report = benchmark.Report("1", start_s, start_s + 40, cause, summary)
-    requests = [(_START_S + 5, b'"startTimeUnixNano":"%d"' % (_START_S * 10**9))]
-    labels, score = {"incidents": [fault], "benign": []}, benchmark.Score()
-
-    benchmark.score_polls(labels, requests, [(2000, [report])], score)
-
-    assert (score.right, score.with_reason, score.reasons_named) == expected
 
 
 def _respond_with(monkeypatch, *results):

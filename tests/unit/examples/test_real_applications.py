@@ -1,17 +1,9 @@
-"""The schedule, labels and scores of the laboratory of real applications."""
+"""The schedule and the labels of the laboratory of real applications."""
 
 import importlib
 from itertools import pairwise
 
 import pytest
-
-_FAULT = {
-    "start": 1000,
-    "end": 1100,
-    "cause": "postgres",
-    "reason": "lock",
-    "description": "",
-}
 
 
 @pytest.fixture
@@ -82,29 +74,3 @@ def test_disturbance_without_fault_is_accidental(label):
 
     assert (event["start"], event["end"]) == (400, 411)
     assert event["description"].startswith("accidental")
-
-
-@pytest.mark.parametrize(
-    ("reports", "expected"),
-    [
-        pytest.param([(1000, 1100, "postgresql", "lock")], (1, 1, 0), id="right"),
-        pytest.param([(1000, 1100, "postgresql", "slow")], (1, 0, 0), id="no reason"),
-        pytest.param([(1000, 1100, "web", "lock")], (0, 0, 0), id="wrong cause"),
-        pytest.param([(900, 1100, "postgresql", "lock")], (0, 0, 1), id="too early"),
-        pytest.param([(1000, 1200, "postgresql", "lock")], (0, 0, 1), id="too long"),
-        pytest.param([(1000, 1100, "postgresql", "lock")] * 2, (1, 1, 1), id="twice"),
-        pytest.param([(2000, 2050, "web", "")], (0, 0, 0), id="accident"),
-        pytest.param([(3000, 3050, "web", "")], (0, 0, 1), id="harmless release"),
-    ],
-)
-def test_score_counts_causes_reasons_and_extra_reports(load, reports, expected):
-    scorer = load("score_recordings")
-    benign = [
-        {"start": 2000, "end": 2050, "description": "accidental: a busy host"},
-        {"start": 3000, "end": 3050, "description": "A release"},
-    ]
-    found = [scorer.Report("id", *report) for report in reports]
-
-    totals = scorer.score({"incidents": [_FAULT], "benign": benign}, found)
-
-    assert (totals["right"], totals["reasons"], totals["extra"]) == expected

@@ -1,0 +1,97 @@
+"""Accuracy of incidents on labelled recordings: `make accuracy RECORDINGS=DIRECTORY`.
+
+Each recording is imported into an empty stack, and replayed live into another.
+CONTRIBUTING.md describes the columns and the format of a recording.
+"""
+
+import argparse
+import asyncio
+import logging
+import os
+import sys
+from collections.abc import Sequence
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from benchmarks.accuracy.exports import Telemetry, read_telemetry
+from benchmarks.accuracy.matching import Score, score_notifications, score_reports
+from benchmarks.accuracy.recordings import Recording, RecordingError, find_recordings
+from benchmarks.accuracy.replay import imported_reports, live_notifications
+from benchmarks.accuracy.tables import Mode, Result, detail_lines, score_table
+from zerostate.errors import ZeroStateError
+
+MAX_DEFAULT_JOBS = 4
+"""Each process holds a recording and a stack in memory."""
+
+
+def score_recording(recording: Recording, options: argparse.Namespace) -> list[Result]:
+    # Alerting would log each notification as a warning.
+    logging.getLogger("zerostate.stack.alerts").setLevel(logging.ERROR)
+    results = []
+    try:
+        telemetry = read_telemetry(recording)
+        for mode in [options.mode] if options.mode else Mode:
+            score = asyncio.run(_score(recording, telemetry, mode))
+            results.append(Result(recording.name, mode, score))
+    except (RecordingError, ZeroStateError) as error:
+        raise RecordingError(f"cannot score {recording.name}: {error}") from error
+    return results
+
+
+async def _score(recording: Recording, telemetry: Telemetry, mode: Mode) -> Score:
+    if mode is Mode.LIVE:
+        return score_notifications(recording, await live_notifications(telemetry))
+    return score_reports(recording, await imported_reports(telemetry))
+
+
+def _score_all(options: argparse.Namespace) -> list[Result]:
+    recordings = [each for path in options.paths for each in find_recordings(path)]
+    # The largest start first, so that the processes finish at about the same time.
+    recordings.sort(key=_size_bytes, reverse=True)
+    # A new process for each recording keeps its score independent of the others.
+    with ProcessPoolExecutor(options.jobs, max_tasks_per_child=1) as pool:
+        scored = pool.map(partial(score_recording, options=options), recordings)
+        results = [result for each in scored for result in each]
+    return sorted(results, key=lambda result: result.recording)
+
+
+def _size_bytes(recording: Recording) -> int:
+    return sum(path.stat().st_size for path in recording.files)
+
+
+def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument(
+        "paths", nargs="+", type=Path, help="directories or labels files"
+    )
+    parser.add_argument(
+        "--details", action="store_true", help="print the verdict on each fault"
+    )
+    parser.add_argument("--mode", type=Mode, choices=list(Mode), help="default: both")
+    parser.add_argument(
+        "--jobs",
+        type=int,
+        default=min(os.cpu_count() or 1, MAX_DEFAULT_JOBS),
+        help="number of processes (default: %(default)s)",
+    )
+    options = parser.parse_args(arguments)
+    if options.jobs < 1:
+        parser.error(f"--jobs is {options.jobs}; expected at least 1")
+    return options
+
+
+def main(arguments: Sequence[str] | None = None) -> None:
+    options = _parse_options(arguments)
+    try:
+        results = _score_all(options)
+    except RecordingError as error:
+        sys.exit(f"error: {error}")
+    if options.details:
+        for result in results:
+            print(*detail_lines(result), sep="\n", end="\n\n")
+    print(score_table(results))
+
+
+if __name__ == "__main__":
+    main()

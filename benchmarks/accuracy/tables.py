@@ -1,0 +1,100 @@
+"""The text that `make accuracy` prints."""
+
+import statistics
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from benchmarks.accuracy.matching import Match, Report, Score
+
+_HEADER = (
+    *("recording", "mode", "faults", "time", "place", "reason", "extra"),
+    *("notifications/fault", "false", "other", "delay"),
+)
+_NOT_APPLICABLE = "-"
+
+
+class Mode(StrEnum):
+    IMPORTED = "imported"
+    LIVE = "live"
+
+
+@dataclass(frozen=True)
+class Result:
+    recording: str
+    mode: Mode
+    score: Score
+
+
+def score_table(results: Sequence[Result]) -> str:
+    """Return a row for each result, and the total of each mode."""
+    rows = [_row(each.recording, each.mode, [each.score]) for each in results]
+    for mode in Mode:
+        scores = [each.score for each in results if each.mode is mode]
+        if scores:
+            rows.append(_row("total", mode, scores))
+    return format_table([_HEADER, *rows], text_columns=2)
+
+
+def format_table(rows: Sequence[Sequence[object]], *, text_columns: int) -> str:
+    """Align the first `text_columns` to the left, and the others to the right."""
+    columns = []
+    for index, values in enumerate(zip(*rows, strict=True)):
+        cells = [str(value) for value in values]
+        width = max(map(len, cells))
+        align = str.ljust if index < text_columns else str.rjust
+        columns.append([align(cell, width) for cell in cells])
+    return "\n".join("  ".join(row) for row in zip(*columns, strict=True))
+
+
+def detail_lines(result: Result) -> Iterator[str]:
+    """Yield the verdict on each fault, and every report and notification that counts."""
+    yield f"{result.recording}, {result.mode}"
+    for match in result.score.matches:
+        fault = match.fault
+        yield f"  {_verdict(match):<12} {fault.start_s:.0f}  {fault.description}"
+        if match.report:
+            yield _report_line("", match.report)
+        for notification in match.notifications:
+            if notification.report != match.report:
+                yield _report_line("  also sent", notification.report)
+    for report in result.score.extra_reports:
+        yield _report_line("extra", report)
+    for notification in result.score.false_notifications:
+        yield _report_line("false", notification.report)
+    for notification in result.score.other_notifications:
+        yield _report_line("other", notification.report)
+
+
+def _row(name: str, mode: Mode, scores: Sequence[Score]) -> list[object]:
+    matches = [match for score in scores for match in score.matches]
+    reasons = [match.has_reason for match in matches if match.fault.reason]
+    counts = [len(match.notifications) for match in matches if match.notifications]
+    delays_s = [match.delay_s for match in matches if match.delay_s is not None]
+    false_count = sum(len(score.false_notifications) for score in scores)
+    other_count = sum(len(score.other_notifications) for score in scores)
+    return [
+        name,
+        mode,
+        len(matches),
+        sum(match.report is not None for match in matches),
+        sum(match.has_place for match in matches),
+        f"{sum(reasons)}/{len(reasons)}" if reasons else _NOT_APPLICABLE,
+        sum(len(score.extra_reports) for score in scores),
+        f"{statistics.mean(counts):.2f}" if counts else _NOT_APPLICABLE,
+        false_count if mode is Mode.LIVE else _NOT_APPLICABLE,
+        other_count if mode is Mode.LIVE else _NOT_APPLICABLE,
+        f"{statistics.median(delays_s):.0f} s" if delays_s else _NOT_APPLICABLE,
+    ]
+
+
+def _verdict(match: Match) -> str:
+    if match.report is None:
+        return "missed"
+    if not match.has_place:
+        return "wrong place"
+    return "no reason" if match.fault.reason and not match.has_reason else "right"
+
+
+def _report_line(title: str, report: Report) -> str:
+    return f"  {title:<12} {report.start_s:.0f}  [{report.cause}] {report.summary}"
