@@ -8,6 +8,7 @@ import gzip
 import json
 import re
 import sys
+import tempfile
 from pathlib import Path
 
 from google.protobuf.json_format import MessageToDict
@@ -29,6 +30,7 @@ REPLACED_ATTRIBUTES = {
     "process.owner": "shop",
 }
 CELERY_NODE = re.compile(r"\b(celery|gen\d+)@[\w.-]+")
+DATA_DIR = re.compile(re.escape(tempfile.gettempdir()) + r"/zerostate-shop-\w+")
 
 
 def anonymize(value: object, paths: dict[str, str]) -> object:
@@ -46,6 +48,7 @@ def anonymize(value: object, paths: dict[str, str]) -> object:
         case list():
             return [anonymize(item, paths) for item in value]
         case str():
+            value = DATA_DIR.sub("/var/lib/shop", value)
             for path, replacement in paths.items():
                 value = value.replace(path, replacement)
             return CELERY_NODE.sub(r"\1@shop-host", value)
