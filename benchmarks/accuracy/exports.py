@@ -1,6 +1,7 @@
 """The export requests in a recording's files, converted to protobuf."""
 
 import gzip
+import lzma
 import re
 import zlib
 from collections.abc import Iterator
@@ -64,9 +65,10 @@ def read_telemetry(recording: Recording) -> Telemetry:
 def _read_file(
     path: Path, arrivals_s: list[float] | None
 ) -> Iterator[tuple[bytes, Export]]:
+    codec = lzma if path.suffix == ".xz" else gzip
     try:
-        lines = gzip.decompress(path.read_bytes()).splitlines()
-    except (OSError, EOFError, zlib.error) as error:
+        lines = codec.decompress(path.read_bytes()).splitlines()
+    except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
         raise RecordingError(f"cannot decompress {path}: {error}") from error
     if arrivals_s is not None and len(arrivals_s) != len(lines):
         raise RecordingError(

@@ -1,0 +1,30 @@
+"""The scores of the committed recording, which `tests/data/accuracy/README.md` explains."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+COMMAND = (sys.executable, "-m", "benchmarks.accuracy.score", "tests/data/accuracy")
+VERDICT = re.compile(r"^  (right|no reason|wrong place|missed) ", re.MULTILINE)
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("mode", "verdicts", "total"),
+    [
+        ("imported", ["right", "missed", "right", "right"], "4 3 3 1/2 0 - - - -"),
+        ("live", ["right", "missed", "right", "missed"], "4 2 2 0/2 0 1.00 0 2 53 s"),
+    ],
+    ids=["imported", "live"],
+)
+def test_shop_recording_has_the_expected_scores(mode, verdicts, total):
+    command = [*COMMAND, "--mode", mode, "--details"]
+
+    output = subprocess.check_output(command, cwd=ROOT, text=True)
+
+    assert VERDICT.findall(output) == verdicts, output
+    assert output.splitlines()[-1].split() == ["total", mode, *total.split()], output
