@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -18,8 +19,16 @@ from benchmarks.accuracy.exports import Telemetry, read_telemetry
 from benchmarks.accuracy.matching import Score, score_notifications, score_reports
 from benchmarks.accuracy.recordings import Recording, RecordingError, find_recordings
 from benchmarks.accuracy.replay import imported_reports, live_notifications
-from benchmarks.accuracy.tables import Mode, Result, detail_lines, score_table
+from benchmarks.accuracy.rule_counts import collect_decisions
+from benchmarks.accuracy.tables import (
+    Mode,
+    Result,
+    detail_lines,
+    rule_table,
+    score_table,
+)
 from zerostate.errors import ZeroStateError
+from zerostate.trace_analysis.incidents.decisions import LOGGER, RULES
 
 MAX_DEFAULT_JOBS = 4
 """Each process holds a recording and a stack in memory."""
@@ -32,8 +41,10 @@ def score_recording(recording: Recording, options: argparse.Namespace) -> list[R
     try:
         telemetry = read_telemetry(recording)
         for mode in [options.mode] if options.mode else Mode:
-            score = asyncio.run(_score(recording, telemetry, mode))
-            results.append(Result(recording.name, mode, score))
+            collecting = collect_decisions(LOGGER) if options.rules else nullcontext()
+            with collecting as decisions:
+                score = asyncio.run(_score(recording, telemetry, mode))
+            results.append(Result(recording.name, mode, score, decisions))
     except (RecordingError, ZeroStateError) as error:
         raise RecordingError(f"cannot score {recording.name}: {error}") from error
     return results
@@ -68,6 +79,9 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument(
         "--details", action="store_true", help="print the verdict on each fault"
     )
+    parser.add_argument(
+        "--rules", action="store_true", help="count the decisions of each rule"
+    )
     parser.add_argument("--mode", type=Mode, choices=list(Mode), help="default: both")
     parser.add_argument(
         "--jobs",
@@ -91,6 +105,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         for result in results:
             print(*detail_lines(result), sep="\n", end="\n\n")
     print(score_table(results))
+    if options.rules:
+        print(f"\n{rule_table(results, RULES)}")
 
 
 if __name__ == "__main__":

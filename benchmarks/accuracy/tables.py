@@ -1,11 +1,12 @@
 """The text that `make accuracy` prints."""
 
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
 from benchmarks.accuracy.matching import Match, Report, Score
+from benchmarks.accuracy.rule_counts import Decisions, count_subjects
 
 _HEADER = (
     *("recording", "mode", "faults", "time", "place", "reason", "extra"),
@@ -24,6 +25,7 @@ class Result:
     recording: str
     mode: Mode
     score: Score
+    decisions: Decisions | None = None
 
 
 def score_table(results: Sequence[Result]) -> str:
@@ -34,6 +36,17 @@ def score_table(results: Sequence[Result]) -> str:
         if scores:
             rows.append(_row("total", mode, scores))
     return format_table([_HEADER, *rows], text_columns=2)
+
+
+def rule_table(results: Sequence[Result], rules: Iterable[str]) -> str:
+    """Return the counts of each rule over all results, and the rules that never decide."""
+    runs = [result.decisions for result in results if result.decisions]
+    consulted, decided = count_subjects(runs)
+    names = sorted({*rules, *consulted})
+    rows = [(name, consulted[name], decided[name]) for name in names]
+    table = format_table([("rule", "consulted", "decided"), *rows], text_columns=1)
+    unused = ", ".join(name for name in names if not decided[name])
+    return f"{table}\n\nRules that never decide: {unused or 'none'}"
 
 
 def format_table(rows: Sequence[Sequence[object]], *, text_columns: int) -> str:

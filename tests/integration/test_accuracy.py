@@ -28,3 +28,12 @@ def test_shop_recording_has_the_expected_scores(mode, verdicts, total):
 
     assert VERDICT.findall(output) == verdicts, output
     assert output.splitlines()[-1].split() == ["total", mode, *total.split()], output
+
+
+def test_rules_option_counts_the_decisions_of_the_evaluator():
+    command = [*COMMAND, "--mode", "imported", "--rules"]
+
+    output = subprocess.check_output(command, cwd=ROOT, text=True)
+
+    assert re.search(r"^\S+ +[1-9]\d* +[1-9]\d*$", output, re.MULTILINE), output
+    assert "Rules that never decide: " in output
