@@ -113,7 +113,7 @@ class VirtualStack:
                 raise RecordingError(f"the check of {name} failed: {evaluation.error}")
         await self._alerting.sender.send_all()
 
-    async def _receive(self, _url: str, message: Mapping[str, Any]) -> None:
+    async def _receive(self, _url: str, message: Any) -> None:
         for alert in message["alerts"]:
             if alert["status"] == "firing":
                 now_s = self._clock.now_ns / NS_PER_S
