@@ -2,18 +2,25 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from zerostate.trace_analysis.error_groups.stack_traces import (
     MAX_LINE_CHARS,
     Frame,
+    Thrown,
     parse_stack_trace,
 )
 
 MAX_MESSAGE_CHARS: Final = 200
 MAX_FRAMES: Final = 5
 """Innermost application frames that identify an error, whichever route led to them."""
+
+_MAX_PACKAGES: Final = 4
+"""Enough to reach the application through a driver, a pool and an ORM."""
+
+_PACKAGE_FRAMES: Final = 2
+"""The first frame of a package is often a function that all its callers share."""
 
 _MAX_VARIABLES: Final = 8
 
@@ -22,6 +29,7 @@ VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
 
 FRAME_LINE: Final = (
     r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
+    r"|\n   [^ \n][^\n(]* [^ \n(]+\([^\n]*"
     r"|[^ \t\n]+\.(?:e?rb|go|php)[:(][0-9]+(?::in [^ \n]*)?"
     r"|[A-Za-z0-9_$]*@[a-z-]+:[^ \n]+:[0-9]+"
     r"|(?:\n[ |]*|by: |\]: |> |\()[A-Za-z0-9_.:$]*(?:Error|Exception)"
@@ -32,7 +40,7 @@ ERROR_CLASS: Final = "[A-Z][A-Za-z]*(?:Error|Exception)"
 """The name of an error in a program's standard error, for `re` and RE2."""
 
 SCHEMA_OBJECT: Final = (
-    r"""(?:relation|[Cc]olumn|constraint|[Tt]able|for key) ["'][A-Za-z_.]+"""
+    r"""(?:relation|[Cc]olumn(?: name)?|constraint|[Tt]able|for key) ["'][A-Za-z_.]+"""
 )
 """A quoted name in a database's message, without a partition's number, for `re` and RE2."""
 
@@ -92,6 +100,26 @@ _HEADER: Final = re.compile(
     r"\[?((?:[\w$.\\`+]|::)+)(?: \[\w+\]| \(0x\w+\))?(?:: ?(.*))?$"
 )
 
+_PACKAGED_FILE: Final = re.compile(
+    r"(?:^|\.(?:java|kt|scala|groovy|cs|fs|vb)|Source|^[^/]*\.php)$"
+)
+"""Files whose directory does not reveal whether they belong to a library."""
+
+_PACKAGE: Final = re.compile(r"(?:[a-z]{2,3}\.(?=[a-z]))?\w+(?=\.)")
+"""The owner of a function: ``com.shop`` in a reversed domain, or else the first name."""
+
+_RAISED_TEXT: Final = re.compile(r"""\braise [\w.]+\([fr]?(["'])(.+?)\1""")
+
+_GENERIC_CLASS: Final = re.compile(
+    r"(?:Runtime|Standard|Application)?(?:Exception|Error)|Throwable"
+)
+
+_ADDRESS: Final = re.compile(r"://\w|[\w\]]:\d{2,5}\b|\b(?:host|port)[= ]['\"\d]")
+_SOCKET_ERROR: Final = re.compile(
+    r"(?i)refused|timed? ?out|reset|unreachable|broken pipe|no route|gaierror|socket"
+    r"|unknownhost|ENOTFOUND"
+)
+
 
 class RootCause(NamedTuple):
     """The innermost exception of a chain.
@@ -101,6 +129,10 @@ class RootCause(NamedTuple):
             exception if it has none.
         location: The parts of `frames` that are the same in every build.
         is_located: Whether `location` distinguishes the error without its message.
+        callers: Like `location`, for the packages that called it. Any package may be a
+            library, so the innermost frames alone may be the same for unrelated errors.
+        raised_text: The string literal of the application's ``raise`` statement.
+        wrappers: The types and messages of the wrapping exceptions, innermost first.
     """
 
     type: str
@@ -108,6 +140,45 @@ class RootCause(NamedTuple):
     frames: list[Frame]
     location: tuple[str, ...]
     is_located: bool
+    callers: tuple[str, ...] = ()
+    raised_text: str = ""
+    wrappers: tuple[str, ...] = ()
+
+    @property
+    def text(self) -> str:
+        return ": ".join(filter(None, (self.type, self.message)))
+
+    @property
+    def is_ambiguous(self) -> bool:
+        """Whether other errors are likely to have the same class and location."""
+        if self.raised_text or not self.location:
+            return False
+        # Only the extension remains of a file that is named by a hash, as templates are.
+        is_unnamed = self.location[0].startswith(".")
+        return is_unnamed or bool(_GENERIC_CLASS.fullmatch(class_name(self.type)))
+
+
+def class_name(kind: str) -> str:
+    """Omit the module, which stack traces and attributes include inconsistently."""
+    return re.split(r"[.\\]", kind[:MAX_MESSAGE_CHARS])[-1]
+
+
+def dependency_message(error: str, wrappers: Iterable[str]) -> str:
+    """Return the wrapping error that names the dependency, if a socket's error does not.
+
+    That is the innermost one with an address, or else the outermost with another message.
+    """
+    error = error[:MAX_LINE_CHARS]
+    if _ADDRESS.search(error) or not _SOCKET_ERROR.search(error):
+        return ""
+    outermost = ""
+    for wrapper in wrappers:
+        message = wrapper.partition(": ")[2]
+        if _ADDRESS.search(message):
+            return wrapper
+        if message not in error:
+            outermost = wrapper
+    return outermost
 
 
 def normalise_message(message: str) -> str:
@@ -155,20 +226,51 @@ def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
         and (own := _HEADER.match(chain[0].header))
     ):
         kind, message = own[1], own[2] or ""
+    wrappers = tuple(thrown.header for thrown in chain[1:])
+    root = RootCause(kind, message, [], (), is_located=False, wrappers=wrappers)
     for thrown in chain:
-        frames: dict[str, Frame] = {}
         candidates = [*_application_frames(thrown.frames)]
         if _OVERFLOW.search(kind) or _OVERFLOW.match(message):
             candidates = _cycle(candidates) or candidates
-        # Recursion and nested lambdas count once.
-        for frame in candidates:
-            if len(frames) < MAX_FRAMES:
-                frames.setdefault(_stable_name(frame), frame)
-        if frames:
-            is_readable = next(iter(frames.values())).column < _MINIFIED_COLUMN
-            is_located = thrown.is_origin and is_readable
-            return RootCause(kind, message, [*frames.values()], (*frames,), is_located)
-    return RootCause(kind, message, [], (), is_located=False)
+        if candidates:
+            return _with_location(root, thrown, candidates)
+    return root
+
+
+def _with_location(
+    root: RootCause, thrown: Thrown, candidates: Sequence[Frame]
+) -> RootCause:
+    # Recursion and nested lambdas count once.
+    frames: dict[str, Frame] = {}
+    for frame in candidates:
+        frames.setdefault(_stable_name(frame), frame)
+    location = tuple(frames)[:MAX_FRAMES]
+    callers = tuple(name for name in _package_entries(frames) if name not in location)
+    shown = callers[:_PACKAGE_FRAMES]
+    shown = location[: MAX_FRAMES - len(shown)] + shown
+    is_raised_by_application = any(_application_frames(thrown.frames[:1]))
+    literal = _RAISED_TEXT.search(thrown.source) if is_raised_by_application else None
+    return root._replace(
+        frames=[frames[name] for name in shown],
+        location=location,
+        is_located=thrown.is_origin and candidates[0].column < _MINIFIED_COLUMN,
+        callers=callers,
+        raised_text=literal[2] if literal else "",
+    )
+
+
+def _package_entries(frames: dict[str, Frame]) -> Iterator[str]:
+    """Yield the names of the innermost frames of each of the innermost packages."""
+    counts: Counter[str] = Counter()
+    for name, frame in frames.items():
+        package = _PACKAGE.match(frame.function)
+        if package is None or not _PACKAGED_FILE.search(frame.path):
+            continue
+        counts[package[0]] += 1
+        if len(counts) > _MAX_PACKAGES:
+            return
+        if counts[package[0]] <= _PACKAGE_FRAMES:
+            yield name
 
 
 def _application_frames(frames: list[Frame]) -> Iterator[Frame]:

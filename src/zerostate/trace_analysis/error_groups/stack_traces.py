@@ -30,11 +30,13 @@ class Thrown:
         header: Its type and message, as ``Type: message``, if the format has them.
         frames: Its frames, innermost first.
         is_origin: False if the frames only show where an error value was recorded.
+        source: The first line of the statement that raised it, which only Python prints.
     """
 
     header: str = ""
     frames: list[Frame] = field(default_factory=list)
     is_origin: bool = True
+    source: str = ""
 
 
 _PYTHON_FRAME: Final = re.compile(r' +File "([^"]+)", line (\d+), in (.+)')
@@ -57,8 +59,17 @@ _V8_MEMBER_END: Final = re.compile(r"(?:\)|:\d+|^ +\}),$")
 _DOTNET_FRAME: Final = re.compile(
     r"\s+at ([^(]+)\(.*?\)(?: in (.+):line (\d+))?(?:<---)?$"
 )
+_DOTNET_MEMBER: Final = re.compile(r"---> \([^()]*\d\)")
+TRANSLATED_FRAME: Final = re.compile(
+    r"^   (?!at )(?:[^\W\d]+:? ){1,3}([^\s(.]+\.[^\s(]+\([^()\n]*\))(.*)", re.MULTILINE
+)
+"""A frame of .NET in another language than English, such as ``bei Shop.Pay()``."""
+
+_TRANSLATED_LOCATION: Final = re.compile(
+    r" ((?:[A-Za-z]:)?[\\/].*\.[a-z]+)\D+(\d+)\.?$"
+)
 _CAUSE: Final = re.compile(
-    r"(?:[Cc]aused by:| *\[cause\]:| *cause:(?= \w*Error)| *--->(?! \(Inner)) (.+)"
+    r"(?:[Cc]aused by:| *\[cause\]:| *cause:(?= \w*Error)| *--->(?! \()) (.+)"
 )
 _RUBY_FRAME: Final = re.compile(
     r"\s*(from )?(\S[^:]*(?::[^:]+)?):(\d+):in [`']([^']+)'(?:: (.*))?"
@@ -90,11 +101,24 @@ def parse_stack_trace(text: str) -> list[Thrown]:
     # A message may quote another runtime's stack trace. Only Python prints messages last.
     if lines and lines[0].endswith("Traceback (most recent call last):"):
         return _python(lines)
+    if any(map(TRANSLATED_FRAME.match, lines)):
+        lines = [_in_english(line) for line in lines]
     for line in reversed(lines):
         for pattern, parse in formats:
             if pattern.match(line):
                 return parse(lines)
     return _browser(lines)
+
+
+def _in_english(line: str) -> str:
+    """Translate a line of .NET, whose indentation is the same in every language."""
+    if line.startswith("   --- "):
+        return "   --- End of inner exception stack trace ---"
+    if (frame := TRANSLATED_FRAME.match(line)) is None:
+        return line
+    if location := _TRANSLATED_LOCATION.search(frame[2]):
+        return f"   at {frame[1]} in {location[1]}:line {location[2]}"
+    return f"   at {frame[1]}"
 
 
 def _number(digits: str | None) -> int:
@@ -105,8 +129,8 @@ def _python(lines: list[str], depth: int = 0) -> list[Thrown]:
     """Python prints the oldest exception first, and its innermost frame last."""
     chain: list[Thrown] = []
     for block, is_context in _python_blocks(lines):
-        thrown, source, members = _python_exception(block)
-        if is_context and chain and not _wraps(thrown, source, chain[-1]):
+        thrown, members = _python_exception(block)
+        if is_context and chain and not _wraps(thrown, chain[-1]):
             # A handler failed on its own, whichever exception it was handling.
             chain = []
         if members and depth < _MAX_GROUP_DEPTH:
@@ -135,8 +159,8 @@ def _python_blocks(lines: list[str]) -> Iterator[tuple[list[str], bool]]:
     yield block, is_context
 
 
-def _python_exception(block: list[str]) -> tuple[Thrown, str, list[list[str]]]:
-    """Return an exception, the source of its innermost frame, and its members' lines."""
+def _python_exception(block: list[str]) -> tuple[Thrown, list[list[str]]]:
+    """Return an exception and its members' lines."""
     own: list[str] = []
     members: list[list[str]] = []
     margin = 0
@@ -149,23 +173,24 @@ def _python_exception(block: list[str]) -> tuple[Thrown, str, list[list[str]]]:
             members[-1].append(line[margin:] if line[margin - 2 :][:1] == "|" else line)
         else:
             own.append(re.sub(r"^ +[|+] ", "", line))
-    thrown, source = Thrown(), ""
+    thrown = Thrown()
     for line in own:
         if match := _PYTHON_FRAME.match(line):
             thrown.frames.insert(0, Frame(match[1], match[3], _number(match[2])))
-            source = ""
+            thrown.source = ""
         elif line.startswith(" "):
-            source = source or line.strip()
+            thrown.source = thrown.source or line.strip()
         elif not line.endswith("(most recent call last):"):
             thrown.header = line
             break
-    return thrown, source, members
+    return thrown, members
 
 
-def _wraps(later: Thrown, source: str, handled: Thrown) -> bool:
+def _wraps(later: Thrown, handled: Thrown) -> bool:
     """Return whether the handler of an exception raised `later` without ``from``."""
     if not (later.frames and handled.frames):
         return True
+    source = later.source
     is_raise = not source or re.search(r"(?:^|: )raise\b", source) is not None
     return is_raise and later.frames[0][:2] == handled.frames[-1][:2]
 
@@ -183,7 +208,7 @@ def _at_lines(lines: list[str]) -> list[Thrown]:
             level, is_skipping = len(chain) - 1, False
         elif "--- End of inner exception" in line:
             level = max(0, level - 1)
-        elif "---> (Inner Exception" in line or (
+        elif _DOTNET_MEMBER.search(line) or (
             level and chain[level].frames and _V8_MEMBER_END.search(previous)
         ):
             break  # the other members of an aggregate

@@ -291,3 +291,21 @@ def test_root_cause_of_celerys_wrapper_is_the_exception_that_it_quotes():
     root = root_cause(kind, message, f"{kind}: {message}")
 
     assert (root.type, root.message) == ("WorkerLostError", "gone")
+
+
+@pytest.mark.parametrize(
+    ("at", "inside", "line"),
+    [
+        ("bei", "in", "Zeile"),
+        ("à", "dans", "ligne"),
+        ("場所", "場所", "行"),
+        ("위치:", "파일", "줄"),
+    ],
+)
+def test_dotnet_frames_are_read_in_every_language(at, inside, line):
+    kind, english = BUGS["dotnet agg-parse"][0]
+    text = english.replace("   at ", f"   {at} ").replace(") in ", f") {inside} ")
+    text = text.replace(":line", f":{line}").replace("End of", "Ende")
+
+    assert root_cause(kind, "", text) == root_cause(kind, "", english)
+    assert "Shop.P.Parse" in "".join(re2.findall(FRAME_LINE, text))

@@ -21,6 +21,7 @@ const FRAMES = [
   /^\s+at (?<name>[^(]+)\(.*?\) in (?<path>.+):line \d+/,
   /^\s+at (?:async )?(?<name>[^(]+?) \((?<path><anonymous>|index \d+|native)\)/,
   /^\s+at (?:[^\s(]*\/)?(?<name>[^\s(]+)\(/,
+  /^ {3}(?:\p{L}+:? ){1,3}(?<name>[^\s(.]+\.[^\s(]+)\([^()]*\)/u,
   /^#\d+ (?:(?<path>.+?)\(\d+\)|\[internal function\]): /,
   /^\s+from (?<path>.+?):\d+:in [`'](?<name>[^']+)'/,
   /^(?<name>[^@:]*)@(?<path>[a-z-]+:\S+):\d+:\d+$/,
