@@ -87,6 +87,47 @@ def test_recurring_errors_keep_their_first_occurrence(released, recorded, traffi
     assert first_seen(groups) == first_seen(recorded["error_groups"])
 
 
+@pytest.mark.slow
+def test_regrouped_errors_keep_links_and_states_and_are_not_notified(
+    released, recorded, traffic
+):
+    def fail(service, message):
+        # No release could read this frame, so it did not affect the id.
+        thrown = {"exception.stacktrace": "   bei Shop.Pay() in /src/Shop.cs:Zeile 4."}
+        event = {"name": "exception", "attributes": traffic._attributes(thrown)}
+        at_s = now_s + 30
+        span = traffic._request(service, at_s, 10, message) | {"events": [event]}
+        resource = {"attributes": traffic._attributes({"service.name": service})}
+        url = stack.ready["otlp_http"]
+        traffic.post_otlp(url, "traces", "Spans", {"spans": [span]}, resource)
+
+    now_s = recorded["stopped_unix_s"] + MONTH_S
+    rules = released.directory / "alerts.yaml"
+    groups = [each for each in recorded["error_groups"] if each["status"] != "resolved"]
+    assert {each["status"] for each in groups} == {"open", "ignored"}
+
+    with Receiver() as webhook:
+        rules.write_text(
+            f"webhook: {webhook.url}\nnotify: [errors]\n"
+            "groups: [{name: tick, interval: 1s, rules: []}]\n"
+        )
+        with released.incident_stack(now_s, "--alerts", rules, data="history") as stack:
+            for old in groups:
+                fail(old["service"], old["message"])
+            fail("bakery", "oven is cold")
+            wait_for_alert(webhook, "firing", "bakery")
+            wait_until(lambda: not stack.get("/api/zs/alerts")["webhook"]["waiting"])
+            labels = [e["labels"] for e in wait_for_alert(webhook, "firing", "bakery")]
+            for old in groups:
+                [new] = stack.get("/api/zs/errors", group=old["id"])["groups"]
+                assert new["formerIds"] == [old["id"]]
+                for field in ("status", "firstSeenUnixNano"):
+                    assert new[field] == old[field]
+
+    errors = [each for each in labels if each["alertname"] == "ZeroStateErrorGroup"]
+    assert [each["service"] for each in errors] == ["bakery"]
+
+
 def test_queued_notification_is_delivered_once_and_no_other_is_repeated(
     released, recorded, traffic
 ):

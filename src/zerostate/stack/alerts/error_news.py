@@ -72,7 +72,7 @@ class ErrorNews:
             for former in former_ids.get(each.group_id, ()):
                 # An earlier release may have dealt with this appearance under another id.
                 known = after.get(_key(former, each.environment, each.regressed_ns))
-                if known and known.since_ns >= each.at_ns:
+                if known and (each.regressed_ns or known.since_ns >= each.at_ns):
                     after.setdefault(key, replace(known, labels=labels))
             after.setdefault(key, pending(labels, text, each.at_ns, now_ns))
         await self._report_due(after, check)

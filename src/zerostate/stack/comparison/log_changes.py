@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, TypeAlias
 
-from zerostate.stack.error_groups.origin import exception_fields
+from zerostate.stack.error_groups.messages import exception_fields
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection.fitting import fitting_page
 from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog

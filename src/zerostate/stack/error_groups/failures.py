@@ -33,7 +33,7 @@ the failed spans. A diagnosis holds while ``shape``, ``span_count`` and ``total_
 
 UNKNOWN: Final = -1
 HARMLESS: Final = -2
-"""In place of a cause: no diagnosed trace has the shape, or it is that of a cancelled task."""
+"""In place of a cause: no diagnosed trace has the shape, or it is a cancellation or rejection."""
 
 _MAX_ROWS: Final = 5_000
 """Beyond this, `Failures.condensed` combines the rows of frequent errors."""
@@ -223,7 +223,7 @@ def _identity_without_message(cause: Failure) -> Hashable:
         ),
         *(cause.environment, cause.environments, cause.version, cause.has_orphans),
         *(cause.origin["operation"], cause.is_provisional, cause.is_from_log),
-        *(cause.former_id, *cause.frames),
+        *(cause.former_ids, *cause.frames),
     )
 
 

@@ -46,7 +46,7 @@ _PAST_EFFORT: Final = 10
 
 _UPKEEP_INTERVAL_S: Final = 60
 
-_REVISION: Final = 2
+_REVISION: Final = 3
 """Raise it if the rules of grouping or the fields of `Failures` change."""
 
 
@@ -260,10 +260,11 @@ class ErrorHistory(Consumer):
         }
         occurrences = [(n, e) for n, own in found.items() for e in _occurrences(own)]
         causes = (each for own in found.values() for each in own.causes)
-        renamed = {(each.former_id, each.group_id) for each in causes if each.former_id}
+        renamed = {(each.former_ids, each.group_id) for each in causes}
         with self.data.database.transaction():
             # The sequence numbers of a database that has been rebuilt start over.
             if feed.epoch == self.data.feed.state.epoch:
+                self.table.start_revision(_REVISION)
                 self.table.add_successors(renamed)
                 self.table.store(periods, [*occurrences, *gaps])
                 self._digests.store(digests, feed.sequence)

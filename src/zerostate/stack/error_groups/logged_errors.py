@@ -13,7 +13,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.error_groups.origin import TraceError, exception_text, shortened
+from zerostate.stack.error_groups.messages import exception_text, shortened
+from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin
 from zerostate.stack.error_groups.signature import Failure
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS

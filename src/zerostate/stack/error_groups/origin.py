@@ -12,16 +12,24 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv.spans import TASK_RUN
 from zerostate.stack.error_groups.addresses import URL_PARTS, AddressResolver
 from zerostate.stack.error_groups.excerpt import MAX_SPANS, excerpt
+from zerostate.stack.error_groups.location import Location, is_rejection, locate
+from zerostate.stack.error_groups.messages import (
+    MAX_MESSAGE_CHARS,
+    error_message,
+    exception_events,
+    exception_fields,
+    exception_text,
+    shortened,
+)
 from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
 from zerostate.stack.error_groups.task_errors import (
     ProgramError,
     program_error,
     without_cancelled_tasks,
 )
-from zerostate.stack.otlp import AnyValue, Attributes, Event, Span, SpanKind, StatusCode
-from zerostate.stack.selection.fitting import fitting_records
-from zerostate.stack.selection.trace_sample import condition_of
-from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
+from zerostate.stack.selection.fitting import fitting_records, fitting_traces
+from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, condition_of
 from zerostate.stack.store import (
     LogQuery,
     LogReader,
@@ -29,18 +37,15 @@ from zerostate.stack.store import (
     SpanOutline,
     StoredSpan,
     Trace,
-    separate_outlines,
 )
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
 from zerostate.stack.store.model.outlines import outline_of
-from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import (
     Fault,
-    http_status,
     rejection_of,
     status_of,
 )
@@ -51,18 +56,17 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     RootCause,
     root_cause,
 )
-from zerostate.trace_analysis.error_groups.origin import SpanOutcome, error_origin
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
 from zerostate.trace_analysis.runs.call_sites import stack_of
 
 MAX_LOGS: Final = 10_000
 """Maximum number of a trace's logged exceptions to load, newest first."""
 
-MAX_MESSAGE_CHARS: Final = 200
-"""Maximum length of the error message. The full text is in the span details."""
-
 _MAX_ANCESTORS: Final = 4
 """Number of spans above a failed call that are loaded in search of its exception."""
+
+_MAX_END_FAILURES: Final = 8
+"""Number of failed spans that are loaded from each end of a large trace, one query each."""
 
 HANDLED_NOTE: Final = " (root span succeeded)"
 
@@ -82,6 +86,9 @@ class TraceError(NamedTuple):
         endpoint: The service and the name of the request or job that contains the origin.
         program: The error of the task's program, if that is what failed.
         callers: The application's frames, if the exception itself has none.
+        outer: The exception in which an ancestor repeats the error of a call.
+        is_rejection: Whether the origin only passes on the status that rejected the request.
+        former: The diagnosis of release 0.5.0, if that has another origin.
     """
 
     origin: ErrorOrigin
@@ -93,6 +100,9 @@ class TraceError(NamedTuple):
     endpoint: tuple[str, str] | None = None
     program: ProgramError | None = None
     callers: Sequence[Frame] = ()
+    outer: Attributes = ()
+    is_rejection: bool = False
+    former: "TraceError | None" = None
 
 
 @final
@@ -124,11 +134,11 @@ class ErrorDiagnoser:
             outline_of(row, "true" if exception_events(row.span) else "false")
             for row in trace.spans
         ]
-        spans, origin, _ = await asyncio.to_thread(_locate, outlines, {}, {})
+        found = await asyncio.to_thread(locate, outlines, {}, {})
         is_conclusive = (
-            origin is not None
-            and origin.value == "true"
-            and all(span.parent_id != origin.span_id for span in spans)
+            found is not None
+            and found.origin.value == "true"
+            and all(span.parent_id != found.origin.span_id for span in found.spans)
         )
         logs = self._logs if reads_logs and not is_conclusive else None
         return await self._diagnose(trace.trace_id, outlines, logs, trace.spans)
@@ -149,7 +159,6 @@ class ErrorDiagnoser:
         log_reader: LogReader | None,
         loaded: Sequence[StoredSpan] = (),
     ) -> TraceError | None:
-        load = partial(self._spans, trace_id, loaded)
         if any(span.name == TASK_RUN.name for span in outlines):
             flags = await self._values(trace_id, attr.CANCELLED, loaded)
             cancelled = {key for key, flag in flags.items() if flag in (True, "true")}
@@ -160,9 +169,51 @@ class ErrorDiagnoser:
             return None
         logged = await _logged_exceptions(log_reader, trace_id)
         types = await self._error_types(trace_id, outlines, loaded)
-        spans, origin, log = await asyncio.to_thread(_locate, outlines, logged, types)
-        if origin is None:
+        rows = await self._call_details(trace_id, outlines, loaded)
+        found = await asyncio.to_thread(locate, outlines, logged, types, rows)
+        if found is None:
             return None
+        error = await self._describe(trace_id, found, outlines, rows or loaded)
+        if found.former is None:
+            return error
+        former = await self._describe(trace_id, found.former, outlines, rows)
+        return error._replace(former=former)
+
+    async def _call_details(
+        self,
+        trace_id: bytes,
+        outlines: Sequence[SpanOutline],
+        loaded: Sequence[StoredSpan],
+    ) -> Sequence[StoredSpan]:
+        """Return the spans that `locate` needs. Of a large trace, only failures are loaded."""
+        failed = [span for span in outlines if span.status == StatusCode.ERROR]
+        if not any(
+            span.kind in (SpanKind.CLIENT, SpanKind.PRODUCER) for span in failed
+        ):
+            return ()
+        if loaded:
+            return loaded
+        analysis = adapt_reader(self._reader).analysis
+        size = (await analysis.sizes([trace_id])).get(trace_id)
+        is_small = size is not None and size.span_count <= MAX_READ_SPANS
+        if is_small and (traces := await fitting_traces(analysis, [trace_id])):
+            return traces[trace_id].spans
+        del failed[_MAX_END_FAILURES:-_MAX_END_FAILURES]
+        return [
+            row
+            for span in failed
+            for row in await self._reader.spans(trace_id, span.stored_id)
+        ]
+
+    async def _describe(
+        self,
+        trace_id: bytes,
+        found: Location,
+        outlines: Sequence[SpanOutline],
+        loaded: Sequence[StoredSpan],
+    ) -> TraceError:
+        load = partial(self._spans, trace_id, loaded)
+        spans, origin = found.spans, found.origin
         stored = await load(origin.stored_id)
         row = next((row for row in stored if row.span.kind == origin.kind), None)
         if row is None:
@@ -196,24 +247,22 @@ class ErrorDiagnoser:
         # HTTP client spans are named after the method alone.
         is_method = origin.kind == SpanKind.CLIENT and " " not in origin.name
         path = url["path"] if url and is_method else None
+        events = exception_events(span)
+        exception = dict(events[-1].attributes if events else found.log)
+        kind, message, stacktrace = exception_fields(exception or dict(found.outer))
+        # The chain of a call without a response only describes the caller's HTTP client.
+        root = root_cause(kind, message, "" if caller else stacktrace)
         result: ErrorOrigin = {
             "spanId": origin.span_id.hex(),
             "service": service,
             "headline": headline,
             "operation": f"{origin.name} {path}" if path else origin.name,
-            "message": _message(span, exception_text(log or ())),
+            "message": error_message(span, root, found.outer),
         }
-        events = exception_events(span)
-        exception = dict(events[-1].attributes if events else log or ())
-        kind, message, stacktrace = exception_fields(exception)
-        # The chain of a call without a response only describes the caller's HTTP client.
-        root = root_cause(kind, message, "" if caller else stacktrace)
-        if (root.type, root.message) != (kind, message):
-            result["message"] = shortened(": ".join(filter(None, root[:2])))
         endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
         program = await program_error(row, outlines, load)
         needs_callers = is_call and not (caller or root.frames)
-        callers = await _callers(row, root, load) if needs_callers else ()
+        callers = await _callers(row, root, load) if needs_callers else root.frames
         return TraceError(
             result,
             caller,
@@ -224,6 +273,8 @@ class ErrorDiagnoser:
             endpoint,
             program,
             callers,
+            found.outer,
+            await is_rejection(found, row, load),
         )
 
     async def _spans(
@@ -296,39 +347,6 @@ async def _logged_exceptions(
         for log in reversed(await fitting_records(reader, query) if reader else ())
         if exception_text(log.record.attributes)
     }
-
-
-def _locate(
-    outlines: Sequence[SpanOutline],
-    logged: Mapping[tuple[bytes, str], Attributes],
-    error_types: Mapping[bytes, str],
-) -> tuple[list[SpanOutline], SpanOutline | None, Attributes | None]:
-    """Return the spans with display names for services, the origin and its logged exception."""
-    with CPU_LIMITER:
-        spans = separate_outlines(outlines)
-        texts = [logged.get((span.stored_id, span.service)) for span in spans]
-        services = [Service(span.service, span.namespace) for span in spans]
-        names = display_names(services)
-        spans = [
-            span
-            if names[service] == span.service
-            else span._replace(service=names[service])
-            for span, service in zip(spans, services, strict=True)
-        ]
-        index = error_origin(
-            [
-                SpanOutcome(
-                    span.timed,
-                    span.service,
-                    span.kind == SpanKind.CLIENT,
-                    span.status == StatusCode.ERROR,
-                    span.value == "true" or text is not None,
-                    error_types.get(span.stored_id, ""),
-                )
-                for span, text in zip(spans, texts, strict=True)
-            ]
-        )
-    return (spans, None, None) if index is None else (spans, spans[index], texts[index])
 
 
 async def _callers(
@@ -414,34 +432,3 @@ def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[s
         if span.parent_id not in ids
         and 0 <= span.start_ns - call.start_ns <= call.duration_ns
     } - {call.service}
-
-
-def _message(span: Span, logged: str) -> str:
-    events = reversed(exception_events(span))
-    text = next((exception_text(event.attributes) for event in events), "")
-    attributes = dict(span.attributes)
-    status = http_status(attributes)
-    fallback = f"HTTP {status}" if status else first_text(attributes, attr.ERROR_TYPE)
-    return shortened(text or logged or span.status.message or fallback)
-
-
-def shortened(text: str) -> str:
-    """Return the first line of an error message, with at most `MAX_MESSAGE_CHARS`."""
-    text = text.strip().partition("\n")[0]
-    return (
-        text if len(text) <= MAX_MESSAGE_CHARS else text[: MAX_MESSAGE_CHARS - 1] + "…"
-    )
-
-
-def exception_events(span: Span) -> list[Event]:
-    return [event for event in span.events if event.name == "exception"]
-
-
-def exception_fields(attributes: Mapping[str, AnyValue]) -> list[str]:
-    return [first_text(attributes, key) for key in keys.EXCEPTION]
-
-
-def exception_text(attributes: Attributes) -> str:
-    values = dict(attributes)
-    parts = (values.get(key) for key in ("exception.type", "exception.message"))
-    return ": ".join(part for part in parts if isinstance(part, str) and part)

@@ -384,7 +384,7 @@ def _failures_of(
 ) -> dict[bytes, Failure | None]:
     failures: dict[bytes, Failure | None] = {}
     for key, cause in causes.items():
-        if cause is None:
+        if cause is None or cause.is_rejection:
             failures[key] = None
             continue
         with problems.isolate(_DIAGNOSIS):

@@ -1,46 +1,40 @@
 """The parts of a diagnosis that group it with others and find them with TraceQL."""
 
-import hashlib
 import re
-from collections.abc import Hashable
 from typing import Final, NamedTuple, Self
 
 from zerostate.semconv.attributes import STDERR
-from zerostate.stack.error_groups.origin import (
-    HANDLED_NOTE,
+from zerostate.stack.error_groups.group_ids import (
+    MAX_HASHED_CHARS,
+    identity,
+    released_ids,
+    stable_hash,
+)
+from zerostate.stack.error_groups.messages import (
     MAX_MESSAGE_CHARS,
-    TraceError,
     exception_events,
     exception_fields,
     shortened,
 )
+from zerostate.stack.error_groups.origin import HANDLED_NOTE, TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.selection.trace_sample import Window, quoted
-from zerostate.stack.store.aggregates.failure_shapes import CALLEE_KEYS, VERSION_KEY
+from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import NAMESPACE_KEY, Service
-from zerostate.trace_analysis.call_status import http_status
 from zerostate.trace_analysis.conventions import (
-    CONNECTION_ERRORS,
-    DATABASE_STATE_ERRORS,
-    DB_SYSTEM,
     STATUS_KEYS,
     URL,
     first_text,
 )
 from zerostate.trace_analysis.error_groups.fingerprint import (
     ERROR_CLASS,
-    SCHEMA_OBJECT,
     RootCause,
+    class_name,
     message_pattern,
-    normalise_message,
     root_cause,
-)
-from zerostate.trace_analysis.error_groups.stack_traces import (
-    BROWSER_FRAME,
-    MAX_LINE_CHARS,
 )
 
 _UNTYPED: Final = (
@@ -56,7 +50,6 @@ _UNTYPED: Final = (
 
 _NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
 _ERROR_CLASS: Final = re.compile(ERROR_CLASS)
-_MAX_HASHED_CHARS: Final = 100_000
 
 
 class Signature(NamedTuple):
@@ -147,7 +140,7 @@ class Failure(NamedTuple):
         environments: Those of the origin span and of the trace's other failed spans.
         is_provisional: Whether later spans of other traces may identify the callee.
         is_from_log: Whether the exception is that of a log record.
-        former_id: The `group_id` that release 0.4.0 gave it, if that is another.
+        former_ids: The other ids that earlier releases gave it, newest first.
         user: The `user_hash` of the trace's user.
     """
 
@@ -171,7 +164,7 @@ class Failure(NamedTuple):
     environments: tuple[str, ...]
     is_provisional: bool
     is_from_log: bool
-    former_id: str = ""
+    former_ids: tuple[str, ...] = ()
     user: int = 0
 
     @classmethod
@@ -189,13 +182,13 @@ class Failure(NamedTuple):
         own = _ERROR_CLASS.search(error.line)
         name = own[0] if own else failure.exception_type.rpartition(".")[2]
         return failure._replace(
-            group_id=_hash(fingerprint),
+            group_id=stable_hash(fingerprint),
             # The spans of a program's different errors would have equal hashes.
-            content_hash=_hash(fingerprint),
+            content_hash=stable_hash(fingerprint),
             ignores_message=False,
             title=shortened(f"{name or 'Error'} in {error.program or 'a program'}"),
             frames=[],
-            former_id="",
+            former_ids=(),
         )
 
     @classmethod
@@ -203,22 +196,18 @@ class Failure(NamedTuple):
         span, resource = cause.row.span, cause.row.origin.resource
         own = Service.of(resource)
         is_own = cause.origin["service"] in (own.name, own.qualified_name)
-        kind, message, stacktrace = exception_fields(cause.exception)
+        # A callee's failure is one group, whichever exceptions its callers make of it.
+        exception = cause.exception or dict(cause.outer if is_own else ())
+        kind, message, stacktrace = exception_fields(exception)
         # The frames of a call without a response are the caller's, which is not at fault.
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
-        service, database = (
-            (cause.origin["service"], own[:2]),
-            _database_details(cause, root),
-        )
-        group_id = _hash((*service, *(database or _details(cause, root))))
-        was_unparsed = BROWSER_FRAME.search(stacktrace[:_MAX_HASHED_CHARS])
-        former_root = root_cause(kind, message, "") if was_unparsed else root
-        former_id = _hash((*service, *_details(cause, former_root)))
+        group_id, ignores_message = identity(cause, root)
+        released = dict.fromkeys(released_ids(cause, root))
         return cls(
             group_id=group_id,
-            former_id="" if former_id == group_id else former_id,
+            former_ids=tuple(each for each in released if each != group_id),
             content_hash=_content_hash(cause),
-            ignores_message=bool(cause.caller or root.is_located) and not database,
+            ignores_message=ignores_message,
             signature=Signature.of(cause),
             origin=cause.origin,
             title=_title(cause, root, is_own=is_own),
@@ -246,49 +235,7 @@ class Failure(NamedTuple):
 
 def user_hash(user: str) -> int:
     """Return 64 bits that stand for a user id, or 0 without one."""
-    return int(_hash(user), 16) if user else 0
-
-
-def _hash(value: Hashable) -> str:
-    return hashlib.sha256(repr(value).encode()).hexdigest()[:16]
-
-
-def _class_name(root: RootCause) -> str:
-    """Omit the module, which stack traces and attributes include inconsistently."""
-    return re.split(r"[.\\]", root.type[:MAX_MESSAGE_CHARS])[-1]
-
-
-def _database_details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
-    """Return the fingerprint of a database's error whose message names its cause, or nothing."""
-    if cause.caller:
-        return ()
-    span = cause.row.span
-    call = dict(span.attributes) if span.kind == SpanKind.CLIENT else {}
-    system = first_text(call, *DB_SYSTEM)
-    line = (root.message or span.status.message)[:MAX_LINE_CHARS].partition("\n")[0]
-    if (state := re.search(DATABASE_STATE_ERRORS, line)) or (
-        system and (state := re.search(CONNECTION_ERRORS, line))
-    ):
-        return "database", system, first_text(call, *CALLEE_KEYS), state[0]
-    if system and not root.is_located and (names := re.findall(SCHEMA_OBJECT, line)):
-        return "database", _class_name(root), normalise_message(line), *names
-    return ()
-
-
-def _details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
-    if cause.caller:
-        # Refused, reset and timed-out connections are symptoms of the same outage.
-        return ()
-    if root.is_located:
-        return _class_name(root), *root.location
-    span, origin = cause.row.span, cause.origin
-    message = normalise_message(
-        root.message or span.status.message or origin["message"]
-    )
-    if root.location:
-        return _class_name(root), message, *root.location
-    operation = normalise_message(origin["operation"])
-    return _class_name(root), http_status(dict(span.attributes)), operation, message
+    return int(stable_hash(user), 16) if user else 0
 
 
 def _content_hash(cause: TraceError) -> str:
@@ -298,20 +245,21 @@ def _content_hash(cause: TraceError) -> str:
     from their groups at the next change of the fingerprint.
     """
     span, attributes = cause.row.span, dict(cause.row.span.attributes)
-    texts = (span.name, span.status.message, *exception_fields(cause.exception))
+    exception = cause.exception or dict(cause.outer)
+    texts = (span.name, span.status.message, *exception_fields(exception))
     parts = (
         cause.row.origin.service_name,
         cause.origin["service"] if span.kind == SpanKind.CLIENT else "",
         first_text(dict(cause.row.origin.resource.attributes), NAMESPACE_KEY),
         first_text(attributes, *STATUS_KEYS),
         first_text(attributes, *URL).partition("?")[0] if not cause.exception else "",
-        *(_NUMBER.sub("", text[:_MAX_HASHED_CHARS]) for text in texts),
+        *(_NUMBER.sub("", text[:MAX_HASHED_CHARS]) for text in texts),
     )
-    return _hash(parts)
+    return stable_hash(parts)
 
 
 def _title(cause: TraceError, root: RootCause, *, is_own: bool) -> str:
     if not is_own or cause.caller:
         return cause.origin["headline"].removesuffix(HANDLED_NOTE)
-    name = _class_name(root)
+    name = class_name(root.type)
     return f"{'Error' if name in _UNTYPED else name} in {cause.origin['service']}"

@@ -2,7 +2,7 @@
 
 import json
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple, Self, final
 
 from zerostate.stack.derived.database import Database
@@ -90,22 +90,48 @@ class ErrorTable:
                 [(number, *each) for number, each in periods.items()],
             )
 
-    def add_successors(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Record former and current ids. A group from before the upgrade passes on its history."""
-        for pair in pairs:
-            added = self._database.rows(
-                "insert or ignore into error_ids values (?1, ?2,"
-                " exists (select 1 from error_ids where former = ?1 and id = ?1))"
-                " returning inherits_state",
-                *pair,
+    def start_revision(self, revision: int) -> None:
+        """List the groups that predate a revision of the rules as their own successors, once."""
+        if self._database.rows(
+            "insert or ignore into error_ids values (?1, ?1, 0) returning id",
+            f"revision:{revision}",
+        ):
+            self._database.rows(
+                "insert or ignore into error_ids select distinct id, id, 0 from errors"
             )
-            if any(inherits for (inherits,) in added):
-                self._database.rows(
-                    f"insert into errors(period, {_COLUMNS})"  # noqa: S608  # constants
-                    " select period, ?2, environment, service, version, first_ns, last_ns"
-                    f" from errors where id = ?1 {_OR_EXTEND}",
-                    *pair,
-                )
+
+    def add_successors(self, renamed: Iterable[tuple[Sequence[str], str]]) -> None:
+        """Record the former ids of occurrences, newest first, with their current id.
+
+        The newest former group that existed passes on its history and its state. The other
+        ids only serve links, and their ``inherits_state`` is null.
+        """
+        for former_ids, key in renamed:
+            self._database.write(
+                "insert or ignore into error_ids values (?, ?, null)",
+                [(former, key) for former in former_ids],
+            )
+            if predecessor := next(filter(self._predates_upgrade, former_ids), None):
+                self._pass_on(predecessor, key)
+
+    def _predates_upgrade(self, group_id: str) -> bool:
+        statement = "select 1 from error_ids where former = ?1 and id = ?1"
+        return bool(self._database.rows(statement, group_id))
+
+    def _pass_on(self, former: str, key: str) -> None:
+        if self._database.rows(
+            "update error_ids set inherits_state = 1"
+            " where former = ? and id = ? and inherits_state is null returning id",
+            former,
+            key,
+        ):
+            self._database.rows(
+                f"insert into errors(period, {_COLUMNS})"  # noqa: S608  # constants
+                " select period, ?2, environment, service, version, first_ns, last_ns"
+                f" from errors where id = ?1 {_OR_EXTEND}",
+                former,
+                key,
+            )
 
     def former_ids(self) -> dict[str, list[str]]:
         """Return the ids that the occurrences of each group had under earlier rules."""
@@ -120,7 +146,8 @@ class ErrorTable:
         """Return the former ids of groups, with the own id of one that predates the upgrade."""
         found = defaultdict(set)
         for former, key in self._database.rows(
-            "select former, id from error_ids where id in (select value from json_each(?))",
+            "select former, id from error_ids where inherits_state is not null"
+            " and id in (select value from json_each(?))",
             json.dumps(list(group_ids)),
         ):
             found[key].add(former)
@@ -176,7 +203,10 @@ class ErrorTable:
         return _by_group(rows)
 
     def new_since(self, time_ns: int) -> dict[tuple[str, str], int]:
-        """Return the first time of each group and environment, if it is not before a time."""
+        """Return the first time of each group and environment, if it is not before a time.
+
+        Of the groups into which an upgrade has split one, only the earliest was new.
+        """
         rows = self._database.rows(
             "select id, environment, min(first_ns) from errors as own where period >= ?1"  # noqa: S608  # constants
             f" and not {_IS_GAP}"
@@ -184,7 +214,24 @@ class ErrorTable:
             " and environment = own.environment) group by 1, 2 having min(first_ns) >= ?2",
             *(time_ns // PERIOD_NS, time_ns),
         )
-        return {(key, environment): at_ns for key, environment, at_ns in rows}
+        return {
+            (key, environment): at_ns
+            for key, environment, at_ns in rows
+            if not self._has_earlier_sibling(key, environment, at_ns)
+        }
+
+    def _has_earlier_sibling(self, key: str, environment: str, at_ns: int) -> bool:
+        rows = self._database.rows(
+            "select 1 from error_ids as own join error_ids as sibling using (former)"
+            " join error_ids as split on split.former = own.former and split.id = own.former"
+            " join errors on errors.id = sibling.id"
+            " where own.id = ? and own.inherits_state is not null"
+            " and environment = ? and first_ns < ? limit 1",
+            key,
+            environment,
+            at_ns,
+        )
+        return bool(rows)
 
     def expire(self, oldest_ns: int) -> None:
         """Drop old occurrences whose telemetry is gone, except the first of a current group."""

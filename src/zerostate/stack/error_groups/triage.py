@@ -97,7 +97,9 @@ class ErrorTriage:
         decisions = dict(self.decisions())
         predecessors = defaultdict(set)
         for cause in failures.causes:
-            predecessors[cause.group_id].add(cause.former_id or cause.group_id)
+            ids = cause.former_ids or (cause.group_id,)
+            decided = (each for each in ids if each in decisions)
+            predecessors[cause.group_id].add(next(decided, ids[0]))
         _adopt(decisions, grouping, predecessors)
         resolved = _times_ns(decisions, "resolved", totals)
         regressed = await self._regressions(resolved, waits=waits)
@@ -301,10 +303,12 @@ def _inherit(entries: Section, key: str, ids: set[str], *, is_first: bool) -> No
     elif not is_first:
         return
     if ids <= entries.keys():
-        entries[key] = max(
+        inherited = max(
             (entries[each] for each in ids),
             key=lambda entry: (_MOST_VISIBLE_LAST.index(entry.state), entry.at_ns),
         )
+        # After a split, the hashes may be those of a sibling, which would adopt the entry.
+        entries[key] = replace(inherited, hashes=own.hashes if own else ())
     else:
         entries.pop(key, None)
 

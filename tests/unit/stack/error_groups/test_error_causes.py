@@ -13,6 +13,7 @@ from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.cli.stack.error_groups import error_lines
 from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups import signature as error_signature
+from zerostate.stack.error_groups.group_ids import released_ids
 from zerostate.stack.otlp import SpanKind
 
 __all__ = ["with_stack"]
@@ -127,7 +128,9 @@ def test_users_are_exact_or_a_lower_bound(with_stack):
 @contextmanager
 def former_rules(directory):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(error_signature, "_database_details", lambda *_: ())
+        patch.setattr(
+            error_signature, "identity", lambda *error: (released_ids(*error)[1], False)
+        )
         patch.setattr(error_history, "_REVISION", 0)
         yield
     with closing(sqlite3.connect(next(directory.rglob("incidents.db")))) as db:

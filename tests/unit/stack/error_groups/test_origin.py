@@ -147,7 +147,7 @@ def test_propagated_error_outranks_failed_recovery(error_type, expected):
 @pytest.fixture(params=["in a request", "in the background"])
 def diagnose_both(request, monkeypatch):
     """Return a function that diagnoses a trace in full, and from at most 12 of its spans."""
-    located, locate = [], error_origin._locate
+    located, locate = [], error_origin.locate
     is_request = request.param == "in a request"
     memory = ResultMemory().request() if is_request else nullcontext()
 
@@ -164,7 +164,7 @@ def diagnose_both(request, monkeypatch):
                 await store.logs.write_protobuf(logs)
             diagnoser = error_origin.ErrorDiagnoser(store.logs, store.reader)
             whole = await diagnoser.diagnose(trace_id(1))
-            monkeypatch.setattr(error_origin, "_locate", recording)
+            monkeypatch.setattr(error_origin, "locate", recording)
             for module in (error_origin, error_excerpt):
                 monkeypatch.setattr(module, "MAX_SPANS", 12)
             with memory, collect_omissions() as omissions:

@@ -14,7 +14,7 @@ from zerostate.cli.query import QueryClient
 from zerostate.cli.stack.error_groups import error_lines, fetch_errors
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.error_groups import signature as error_signature
+from zerostate.stack.error_groups import group_ids
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.triage.store import TRIAGE_FILE
 from zerostate.stack.ui import AccessGuard
@@ -146,7 +146,7 @@ def test_state_follows_its_occurrences_when_the_grouping_changes(
             await stack.decide("KeyError", "ignored"),
             await stack.decide("OSError", "resolved"),
         }
-        monkeypatch.setattr(error_signature, "_details", lambda _, root: (root.type,))
+        monkeypatch.setattr(group_ids, "_details", lambda _, root: (root.type,))
         # The occurrences from before the change are out of range.
         stack.clock.advance(7200)
         stack.restart()
