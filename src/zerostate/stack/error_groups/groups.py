@@ -59,15 +59,21 @@ def error_groups(failures: Failures, window: Window) -> Grouping:
     start_ns = min(window.start_ns, max(first_ns, window.requested_start_ns))
     window = replace(window, start_ns=start_ns)
     groups, hashes, examples = [], {}, {}
+    ranks: dict[str, tuple[int, float]] = {}
+    impacts = np.array([_IMPACTS.index(each.impact) for each in failures.causes])
     with CPU_LIMITER:
         for own in _by_group(rows, failures.causes):
             groups.append(group := _group_json(own, failures, window))
+            # Handled occurrences must not lift a group above one that fails more requests.
+            impact = _IMPACTS.index(group["impact"])
+            is_worst = impacts[own["cause"]] == impact
+            ranks[group["id"]] = impact, -round(own["weight"][is_worst].sum())
             causes = dict.fromkeys(own["cause"].tolist())
             distinct = dict.fromkeys(failures.causes[at].content_hash for at in causes)
             hashes[group["id"]] = tuple(distinct)[:_MAX_HASHES]
             examples[group["id"]] = failures.failure(own[0])
     is_analysed = has_mark(rows, Mark.DIAGNOSED) & ~has_mark(rows, Mark.LOGGED)
-    groups.sort(key=lambda g: (_IMPACTS.index(g["impact"]), -g["count"], g["id"]))
+    groups.sort(key=lambda g: (ranks[g["id"]], -g["count"], g["id"]))
     body: ErrorGroups = {
         "groups": groups,
         "startTimeUnixNano": str(window.start_ns),

@@ -25,9 +25,12 @@ _STATUSES: Final[Mapping[str, tuple[str, ...]]] = {
     **{name: (name,) for name in ("regressed", "resolved", "ignored")},
 }
 
-_ORDERS: Final[Mapping[str, Callable[[ErrorGroup], int]]] = {
+_ORDERS: Final[Mapping[str, Callable[[ErrorGroup], int | tuple[bool, bool]]]] = {
     # The groups are sorted by impact already.
-    "impact": lambda group: group["status"] != "regressed",
+    "impact": lambda group: (
+        group["impact"] != "request",
+        group["status"] != "regressed",
+    ),
     "count": lambda group: -group["count"],
     "last-seen": lambda group: -int(group["lastSeenUnixNano"]),
     "first-seen": lambda group: -int(group["firstSeenUnixNano"]),
