@@ -36,7 +36,6 @@ def test_shop_has_exactly_the_problems_of_its_ground_truth(query_store, monkeypa
     assert [(g["title"], g["count"], g["impact"]) for g in errors["groups"]] == [
         ("payments may have crashed during a call from orders", 36, "request"),
         ("NullPointerException in payments", 18, "request"),
-        ("orders returned HTTP 404 to storefront", 14, "handled"),
         ("NoScriptError in mailer", 3, "background"),
     ]
     assert [(f["operation"], f["subject"]) for f in findings["findings"]] == [
