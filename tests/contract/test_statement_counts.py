@@ -13,7 +13,8 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.statements import queries_route
-from zerostate.stack.derived import follower, statement_reading
+from zerostate.stack.derived import counting as statement_reading
+from zerostate.stack.derived import follower
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.sources import Sources
@@ -248,7 +249,7 @@ def test_extended_minute_counts_each_call_once(with_store):
             await store.write(recording.batch(first_s, end_s))
             reader.outdate(minute, minute * 60 + first_s)
             reading = await reader.read([minute], {})
-        return reading.statements.summed(0, stored_spans=120)
+        return reading.counts.statements.summed(0, stored_spans=120)
 
     counts = with_store(scenario)
 

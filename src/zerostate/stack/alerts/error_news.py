@@ -152,6 +152,9 @@ class ErrorNews:
                 return explained
         labels = {**alert.labels, "service": group["service"]}
         labels |= {"environment": environment} if environment else {}
+        former = ({**labels, "id": each} for each in group.get("formerIds", ()))
+        if any(map(self._announcer.is_silenced, former)):
+            return finished
         lead = "New error" if kind == "new" else "Returning error"
         summary = f"{lead}{in_environment(environment)}: {describe(group)}"
         text = self._announcer.annotations(summary, f"/errors?group={group['id']}")

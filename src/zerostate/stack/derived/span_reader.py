@@ -10,16 +10,12 @@ from typing import Final, NamedTuple, Self, final
 import numpy as np
 
 from zerostate._base.caches import LruCache
-from zerostate.stack.derived.statement_reading import count_statements
+from zerostate.stack.derived.counting import Counts, count_period
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
-from zerostate.trace_analysis.incidents.measure.request_counts import (
-    RequestCounts,
-)
 from zerostate.trace_analysis.incidents.measure.spans import Spans, roots
-from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
 from zerostate.trace_analysis.incidents.measure.summaries import with_shared_operations
 from zerostate.trace_analysis.incidents.network.tasks import charges_with_tasks
 from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
@@ -42,7 +38,7 @@ _OPEN_MINUTES: Final = 3
 
 _NAME_BYTES: Final = 400
 
-_PART: Final = "the measurement of some traces"
+MEASUREMENT: Final = "the measurement of some traces"
 _MAX_ATTEMPTS: Final = 200
 """The parts of a batch that are tried in the search for the traces that cannot be measured."""
 
@@ -68,28 +64,20 @@ def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[
 
 class Reading(NamedTuple):
     charges: Charges
-    statements: StatementCounts
-    requests: RequestCounts
+    counts: Counts
 
     @classmethod
     def join(cls, parts: Sequence[Self]) -> Self:
         return cls(
             Charges.join([each.charges for each in parts]),
-            StatementCounts.join([each.statements for each in parts]),
-            RequestCounts.join([each.requests for each in parts]),
-        )
-
-    def during(self, times_s: range, charges: Charges) -> "Reading":
-        """Return the counters of a period, with the given charges."""
-        return Reading(
-            charges, self.statements.during(times_s), self.requests.during(times_s)
+            Counts.join([each.counts for each in parts]),
         )
 
     @property
     def size_bytes(self) -> int:
-        names = sum(map(len, self.statements.names))
-        names += _NAME_BYTES * len(self.requests.keys)
-        rows = self.statements.rows.nbytes + self.requests.rows.nbytes
+        statements, requests = self.counts
+        names = sum(map(len, statements.names)) + _NAME_BYTES * len(requests.keys)
+        rows = statements.rows.nbytes + requests.rows.nbytes
         return _size_bytes(self.charges) + rows + names
 
 
@@ -116,7 +104,7 @@ class SpanReader:
 
     async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
         """Read one of the `batches` from the store."""
-        with self._problems.isolate(_PART):
+        with self._problems.isolate(MEASUREMENT):
             return await self._read(batch, counts)
         # Only the minutes whose spans cannot be converted are omitted.
         halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
@@ -129,7 +117,7 @@ class SpanReader:
             charges = earlier.charges
             first_s = max(first_s, _first_affected_s(charges, since_s, batch[0]))
             charges = charges.where(charges.rows["request_start_s"] < first_s)
-            kept = [earlier.during(range(first_s), charges)]
+            kept = [Reading(charges, earlier.counts.during(range(first_s)))]
         spans = await self._spans(first_s, end_s)
         starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
         is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
@@ -139,24 +127,22 @@ class SpanReader:
             spans = await self._spans(first_s, reach_s)
         for minute in batch:
             self._cache.discard(minute)
-        counted = StatementCounts()
-        with self._problems.isolate("the count of statements"):
+        counted = Counts.join([])
+        with self._problems.isolate(MEASUREMENT):
             period_s = range(first_s, end_s)
-            counted = await count_statements(self._samples, spans, period_s, MARGIN_S)
+            counted = await count_period(self._samples, spans, period_s, MARGIN_S)
 
         def measure() -> Reading:
             with CPU_LIMITER:
-                new = Reading(
-                    _charges(spans, first_s, end_s, self._problems),
-                    counted,
-                    _requests(spans, self._problems).during(range(first_s, end_s)),
-                )
+                new = Reading(_charges(spans, first_s, end_s, self._problems), counted)
                 whole = Reading.join([*kept, new]) if kept else new
                 for minute in batch[:-_OPEN_MINUTES]:
                     self._open.discard(minute)
                 for minute in batch[-_OPEN_MINUTES:] if self._extends else ():
                     times_s = range(minute * 60, minute * 60 + 60)
-                    own = whole.during(times_s, _of_minute(whole.charges, minute))
+                    own = Reading(
+                        _of_minute(whole.charges, minute), whole.counts.during(times_s)
+                    )
                     self._open.put(minute, (own, math.inf), own.size_bytes)
                 return whole._replace(charges=with_shared_operations(whole.charges))
 
@@ -198,7 +184,7 @@ def _measurable(spans: Spans, problems: Problems) -> Charges:
     parts, pending, attempts = list[Charges](), deque([spans]), 0
     while pending and attempts < _MAX_ATTEMPTS:
         part, attempts = pending.popleft(), attempts + 1
-        with problems.isolate(_PART):
+        with problems.isolate(MEASUREMENT):
             parts.append(charges_with_tasks(part.detached(MARGIN_S, MAX_REQUEST_S)))
             continue
         # The traces that fail are usually alike, so each kind of root is tried separately.
@@ -223,13 +209,6 @@ def _charges(spans: Spans, first_s: int, end_s: int, problems: Problems) -> Char
     return replace(
         charges, rows=rows.compress((starts_s >= first_s) & (starts_s < end_s))
     )
-
-
-def _requests(spans: Spans, problems: Problems) -> RequestCounts:
-    """Count requests in the steps by which an open minute is extended."""
-    with problems.isolate("the count of requests"):
-        return RequestCounts.of(spans.detached(MARGIN_S, MAX_REQUEST_S), MARGIN_S)
-    return RequestCounts()
 
 
 def _first_affected_s(charges: Charges, since_s: float, minute: int) -> int:

@@ -189,12 +189,8 @@ def _any_of(conditions: Sequence[list[str]]) -> str:
 
 
 def _endpoints(totals: Mapping[tuple[str, str], float]) -> list[AffectedEndpoint]:
-    """List the most affected requests and jobs, without the ids in their paths."""
-    general = {each: (each[0], normalise_message(each[1])) for each in totals}
-    variants = Counter(general.values())
-    counts: Counter[tuple[str, str]] = Counter()
-    for each, total in totals.items():
-        counts[general[each] if variants[general[each]] > 1 else each] += round(total)
+    """List the most affected requests and jobs."""
+    counts = Counter({each: round(total) for each, total in totals.items()})
     return [
         {"service": service, "name": name, "count": count}
         for (service, name), count in counts.most_common(_MAX_ENDPOINTS)

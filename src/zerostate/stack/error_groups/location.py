@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from zerostate.stack.error_groups.impact import Consequence, consequence_of, requests_of
 from zerostate.stack.error_groups.messages import exception_events, exception_fields
 from zerostate.stack.otlp import Attributes, SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
@@ -14,6 +15,7 @@ from zerostate.trace_analysis.conventions import OVERLOAD_STATUSES
 from zerostate.trace_analysis.error_groups.origin import SpanOutcome, Step, error_origin
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
 from zerostate.trace_analysis.incidents.measure.spans import Kind, Shape
+from zerostate.trace_analysis.requests.model import Outcome, Requests
 
 
 class Location(NamedTuple):
@@ -29,6 +31,7 @@ class Location(NamedTuple):
     spans: list[SpanOutline]
     origin: SpanOutline
     log: Attributes
+    consequence: Consequence
     outer: Attributes = ()
     former: "Location | None" = None
 
@@ -58,8 +61,11 @@ def locate(
         ]
         if (index := error_origin(outcomes)) is None:
             return None
-        coarse = Location(spans, spans[index], logs[index])
-        return _refined(coarse, outcomes, logs, rows) if rows else coarse
+        requests = requests_of(spans, rows)
+        coarse = Location(
+            spans, spans[index], logs[index], consequence_of(index, spans, requests)
+        )
+        return _refined(coarse, outcomes, logs, rows, requests) if rows else coarse
 
 
 async def is_rejection(
@@ -77,7 +83,12 @@ async def is_rejection(
     if row.span.kind != SpanKind.CLIENT and (found.log or exception_events(row.span)):
         return False
     above = list(_ancestors(found.origin, found.spans))
-    top = found.spans[above[-1]] if above else found.origin
+    path = found.origin, *(found.spans[index] for index in above)
+    # A protocol may reject a request with HTTP 200.
+    marked = [each for each in path if each.status == StatusCode.ERROR]
+    if row.span.kind != SpanKind.CLIENT and marked == [found.origin]:
+        return True
+    top = path[-1]
     requests = await load(top.stored_id) if top.kind == SpanKind.SERVER else ()
     return any(rejection_of(dict(each.span.attributes)) == status for each in requests)
 
@@ -106,6 +117,7 @@ def _refined(
     outcomes: list[SpanOutcome],
     logs: Sequence[Attributes],
     rows: Sequence[StoredSpan],
+    requests: Requests,
 ) -> Location:
     """Add the attributes of failures and of their retries to `outcomes`, and search again."""
     spans = coarse.spans
@@ -118,6 +130,11 @@ def _refined(
             if events := exception_events(row.span):
                 exceptions[index] = events[-1].attributes
             outcomes[index] = _detailed(outcomes[index], row, exceptions[index])
+    for entry, request in requests.by_entry.items():
+        if request.outcome is Outcome.FAILED and request.deciding != entry:
+            outcomes[request.deciding] = replace(
+                outcomes[request.deciding], fails_request=True
+            )
     if (origin := error_origin(outcomes)) is None:
         return coarse
     call = outcomes[origin]
@@ -132,6 +149,7 @@ def _refined(
         spans,
         spans[origin],
         logs[origin],
+        consequence_of(origin, spans, requests),
         outer=next(outer, ()) if call.step else (),
         former=None if spans[origin] == coarse.origin else coarse,
     )

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import pairwise
 from typing import Final, NamedTuple, cast, final
 
 from zerostate.errors import PeerLostError, TraceNotFoundError
@@ -14,7 +13,6 @@ from zerostate.stack.error_groups.addresses import URL_PARTS, AddressResolver
 from zerostate.stack.error_groups.excerpt import MAX_SPANS, excerpt
 from zerostate.stack.error_groups.location import Location, is_rejection, locate
 from zerostate.stack.error_groups.messages import (
-    MAX_MESSAGE_CHARS,
     error_message,
     exception_events,
     exception_fields,
@@ -46,10 +44,8 @@ from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import (
     Fault,
-    rejection_of,
     status_of,
 )
-from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_groups.fingerprint import (
     MAX_FRAMES,
@@ -68,8 +64,6 @@ _MAX_ANCESTORS: Final = 4
 _MAX_END_FAILURES: Final = 8
 """Number of failed spans that are loaded from each end of a large trace, one query each."""
 
-HANDLED_NOTE: Final = " (root span succeeded)"
-
 
 class TraceError(NamedTuple):
     """The error origin of a trace.
@@ -79,10 +73,9 @@ class TraceError(NamedTuple):
         has_orphans: Whether the unresponsive service left spans without a parent.
         row: The origin span.
         exception: The attributes of its last exception event, or of its exception log.
-        impact: If the root span succeeded or rejected its request, ``job`` for a failure in
-            work that it left behind, and otherwise ``handled``. ``background`` if the root
-            is a client span without children, such as a worker's polling. ``logged`` for a
-            log record outside failed traces. Otherwise ``request``.
+        impact: ``request`` if the outermost request failed. Otherwise ``job`` for a failure of
+            work for which no request waits, ``background`` for a call outside any request,
+            and else ``handled``. ``logged`` for a log record outside failed traces.
         endpoint: The service and the name of the request or job that contains the origin.
         program: The error of the task's program, if that is what failed.
         callers: The application's frames, if the exception itself has none.
@@ -169,17 +162,17 @@ class ErrorDiagnoser:
             return None
         logged = await _logged_exceptions(log_reader, trace_id)
         types = await self._error_types(trace_id, outlines, loaded)
-        rows = await self._call_details(trace_id, outlines, loaded)
+        rows = await self._details(trace_id, outlines, loaded)
         found = await asyncio.to_thread(locate, outlines, logged, types, rows)
         if found is None:
             return None
-        error = await self._describe(trace_id, found, outlines, rows or loaded)
+        error = await self._describe(trace_id, found, outlines, rows)
         if found.former is None:
             return error
         former = await self._describe(trace_id, found.former, outlines, rows)
         return error._replace(former=former)
 
-    async def _call_details(
+    async def _details(
         self,
         trace_id: bytes,
         outlines: Sequence[SpanOutline],
@@ -187,10 +180,6 @@ class ErrorDiagnoser:
     ) -> Sequence[StoredSpan]:
         """Return the spans that `locate` needs. Of a large trace, only failures are loaded."""
         failed = [span for span in outlines if span.status == StatusCode.ERROR]
-        if not any(
-            span.kind in (SpanKind.CLIENT, SpanKind.PRODUCER) for span in failed
-        ):
-            return ()
         if loaded:
             return loaded
         analysis = adapt_reader(self._reader).analysis
@@ -219,7 +208,7 @@ class ErrorDiagnoser:
         if row is None:
             raise TraceNotFoundError("No traces found")
         span = row.span
-        impact, entry, note = await _impact(origin, spans, load)
+        impact, endpoint, note = found.consequence
         service, headline = origin.service, f"Error origin{note} in {origin.service}"
         attributes = dict(span.attributes)
         caller, has_orphans = "", False
@@ -259,7 +248,6 @@ class ErrorDiagnoser:
             "operation": f"{origin.name} {path}" if path else origin.name,
             "message": error_message(span, root, found.outer),
         }
-        endpoint = entry.service, entry.name[:MAX_MESSAGE_CHARS]
         program = await program_error(row, outlines, load)
         needs_callers = is_call and not (caller or root.frames)
         callers = await _callers(row, root, load) if needs_callers else root.frames
@@ -372,45 +360,6 @@ async def _callers(
             if outer.frames and shortened(outer.message) == message:
                 return outer.frames
     return []
-
-
-async def _impact(
-    origin: SpanOutline,
-    spans: Sequence[SpanOutline],
-    load: Callable[[bytes], Awaitable[Sequence[StoredSpan]]],
-) -> tuple[Impact, SpanOutline, str]:
-    """Return `TraceError.impact`, the affected request or job, and the headline's note."""
-    by_id = {span.span_id: span for span in spans}
-    path = [origin]
-    while parent := by_id.pop(path[-1].parent_id, None):
-        path.append(parent)
-    # A proxy names its span after the method alone.
-    routes = [s for s in path if s.kind == SpanKind.SERVER and "/" in s.name]
-    entry = routes[-1] if routes else path[-1]
-    roots = [root for root in spans if not root.parent_id]
-    if roots == spans == [origin] and origin.kind == SpanKind.CLIENT:
-        return "background", entry, ""
-    top, note = path[-1], HANDLED_NOTE
-    if not roots or any(root.status == StatusCode.ERROR for root in roots):
-        is_outermost = top.kind == SpanKind.SERVER and roots in ([], [top])
-        rows = await load(top.stored_id) if is_outermost else ()
-        if not any(rejection_of(dict(each.span.attributes)) for each in rows):
-            return "request", entry, ""
-        note = ""
-    for span, parent in pairwise(path):
-        is_detached = (
-            span.kind == SpanKind.CONSUMER
-            or (parent.kind == SpanKind.PRODUCER and span.service != parent.service)
-            # Only the clocks of one service are comparable.
-            or (
-                span.service == parent.service
-                and span.start_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS
-            )
-        )
-        if is_detached:
-            has_failed = span.status == StatusCode.ERROR
-            return ("job", span, "") if has_failed else ("handled", span, note)
-    return "handled", entry, note
 
 
 def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:

@@ -10,13 +10,14 @@ from zerostate.stack.error_groups.group_ids import (
     released_ids,
     stable_hash,
 )
+from zerostate.stack.error_groups.impact import HANDLED_NOTE
 from zerostate.stack.error_groups.messages import (
     MAX_MESSAGE_CHARS,
     exception_events,
     exception_fields,
     shortened,
 )
-from zerostate.stack.error_groups.origin import HANDLED_NOTE, TraceError
+from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name

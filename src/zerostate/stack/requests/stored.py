@@ -12,7 +12,7 @@ from zerostate.stack.derived.counters import MinuteCounters
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
-from zerostate.stack.derived.span_reader import Reading
+from zerostate.stack.derived.span_reader import MEASUREMENT, Reading
 from zerostate.stack.requests.figures import RequestFigures
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
 from zerostate.trace_analysis.incidents.measure.request_counts import (
@@ -40,7 +40,9 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
             recent = await self._recent(minutes, waits=waits)
             stored = await asyncio.to_thread(self._stored, minutes, recent.replaced)
             counts = RequestCounts.join([stored, *recent.counters.values()])
-            is_complete = recent.is_complete
+            is_complete = (
+                recent.is_complete and MEASUREMENT not in self._problems.recent()
+            )
         return RequestFigures(
             counts, query, self._first_open_minute(), is_complete=is_complete
         )
@@ -70,7 +72,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
     def _extract(
         self, batch: Sequence[int], reading: Reading, state: FeedState
     ) -> dict[int, RequestCounts]:
-        counts = reading.requests.unusual().in_steps(0, 60)
+        counts = reading.counts.requests.unusual().in_steps(0, 60)
         return {
             minute: counts.during(range(minute * 60, minute * 60 + 60)).unusual()
             for minute in batch

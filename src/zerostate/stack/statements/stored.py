@@ -99,7 +99,7 @@ class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
     ) -> dict[int, StatementCounts]:
         found = {}
         for minute in batch:
-            own = reading.statements.during(range(minute * 60, minute * 60 + 60))
+            own = reading.counts.statements.during(range(minute * 60, minute * 60 + 60))
             found[minute] = own.summed(minute * 60, state.counts.get(minute, 0))
         return found
 

@@ -38,6 +38,8 @@ class SpanOutcome:
     step: Step | None = None
     """None unless the span is a call whose attributes are known."""
     is_rejected: bool = False
+    fails_request: bool = False
+    """Whether it fails a request whose own span has succeeded, as a resolver does."""
     message: str = ""
     """The message of its exception or status, or else its status code."""
 
@@ -92,7 +94,7 @@ def error_origin(spans: Sequence[SpanOutcome]) -> int | None:
     def rank(index: int) -> tuple[bool, bool, _Evidence, int]:
         end_ns = starts[index] + timed[index].duration_ns
         return (
-            timed[index].is_root,
+            timed[index].is_root or spans[index].fails_request,
             not calls.is_repaired(index),
             evidence[index],
             end_ns,

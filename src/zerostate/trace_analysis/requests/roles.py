@@ -60,7 +60,8 @@ def role_of(
     is_rpc = system == JSON_RPC or (system and is_server)
     if is_rpc or first_text(attributes, *keys.GRAPHQL_TYPE, *MCP_METHOD):
         return Role.OPERATION
-    return Role.PROCESS if first_text(attributes, *keys.PROCESS) else Role.NONE
+    is_process = first_text(attributes, *keys.PROCESS).lower() == "true"
+    return Role.PROCESS if is_process else Role.NONE
 
 
 def processes_message(attributes: Mapping[str, object]) -> bool:

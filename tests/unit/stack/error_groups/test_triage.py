@@ -172,7 +172,7 @@ def test_list_is_filtered_and_sorted_and_names_endpoints(with_stack):
         assert list(await stack.statuses(sort="first-seen")) == ["OSError", "KeyError"]
         (group,) = await stack.groups(words="TAX.py /pay")
         assert [(each["name"], each["count"]) for each in group["endpoints"]] == [
-            ("GET /cart/*", 2),
+            ("GET /cart/?", 2),
             ("POST /pay", 1),
         ]
         assert (await stack.groups(group=group["id"]))[0]["stackTrace"] == frames

@@ -49,7 +49,6 @@ from zerostate.trace_analysis.incidents.measure.spans import (
 )
 from zerostate.trace_analysis.requests.conventions import (
     GRAPHQL_PATH,
-    PROCESS,
     ROLE_KEYS,
 )
 from zerostate.trace_analysis.requests.roles import FIELD_NAME, ID_IN_NAME
@@ -172,9 +171,6 @@ def _parse(text: str) -> exp.Select:
 def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
     """Add the columns of an attribute, and return an expression of its value as text."""
     name, attribute = f"c{len(columns)}", Attribute(scope, key)
-    if key in PROCESS:
-        columns[name] = Column(attribute, Type.BOOLEAN, is_label=True)
-        return f"CASE WHEN {name} THEN 'true' END"
     columns[name] = Column(attribute, Type.STRING, is_label=True)
     if key not in _NUMERIC_KEYS:
         return name

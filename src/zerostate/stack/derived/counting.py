@@ -1,9 +1,9 @@
-"""The statements of a period's sample, with those of the huge traces that it has cut."""
+"""The statements and requests of a period's sample, with those of the huge traces that it has cut."""
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple, Self
 
 import numpy as np
 
@@ -12,6 +12,7 @@ from zerostate.stack.store.capabilities.period_sample import STEP_NS, STEP_S
 from zerostate.stack.store.capabilities.span_samples import BUCKETS, SpanSamples
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import Converted, joined
+from zerostate.trace_analysis.incidents.measure.request_counts import RequestCounts
 from zerostate.trace_analysis.incidents.measure.spans import Spans
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
 from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
@@ -21,14 +22,29 @@ _MAX_PENDING_SPANS: Final = 200_000
 """The steps that have been read are counted once they have this many spans, to limit memory."""
 
 
-async def count_statements(
+class Counts(NamedTuple):
+    statements: StatementCounts
+    requests: RequestCounts
+
+    @classmethod
+    def join(cls, parts: Sequence[Self]) -> Self:
+        return cls(
+            StatementCounts.join([each.statements for each in parts]),
+            RequestCounts.join([each.requests for each in parts]),
+        )
+
+    def during(self, times_s: range) -> "Counts":
+        return Counts(self.statements.during(times_s), self.requests.during(times_s))
+
+
+async def count_period(
     samples: SpanSamples, sample: Spans, times_s: range, margin_s: int
-) -> StatementCounts:
-    """Count the statements that start in `times_s`, by step.
+) -> Counts:
+    """Count the statements and requests that start in `times_s`, by step.
 
     The steps that the sample has cut are read in full, unless they are too large for that.
     """
-    parts: list[StatementCounts] = []
+    parts: list[Counts] = []
     pending: dict[int, Spans] = {}
     first_s = times_s.start
     for step_s in (each for each in sample.cut_steps_s if each < times_s.stop):
@@ -42,19 +58,22 @@ async def count_statements(
         with suppress(TooManySpansError):
             pending[step_s] = await samples.of_range(first_ns, last_ns, BUCKETS)
 
-    def total() -> StatementCounts:
+    def total() -> Counts:
         rest = _count(sample, pending, margin_s).during(range(first_s, times_s.stop))
-        return StatementCounts.join([*parts, rest]) if parts else rest
+        return Counts.join([*parts, rest]) if parts else rest
 
     return await asyncio.to_thread(total)
 
 
-def _count(sample: Spans, steps: Mapping[int, Spans], margin_s: int) -> StatementCounts:
-    """Count the statements of a sample in which some steps are replaced."""
+def _count(sample: Spans, steps: Mapping[int, Spans], margin_s: int) -> Counts:
+    """Count a sample in which some steps are replaced."""
     if steps:
         sample = joined([_copy(sample, steps.keys()), *map(_copy, steps.values())])
     with CPU_LIMITER:
-        return StatementCounts.of(sample.detached(margin_s, MAX_REQUEST_S), STEP_S)
+        spans = sample.detached(margin_s, MAX_REQUEST_S)
+        return Counts(
+            StatementCounts.of(spans, STEP_S), RequestCounts.of(spans, STEP_S)
+        )
 
 
 def _copy(spans: Spans, omitted_s: Collection[int] = ()) -> Converted:

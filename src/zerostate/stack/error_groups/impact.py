@@ -1,0 +1,103 @@
+"""The request that an error belongs to, and what the error did to it."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from zerostate.stack.error_groups.schemas import Impact
+from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.store import StoredSpan
+from zerostate.stack.store.model.outlines import SpanOutline
+from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
+from zerostate.trace_analysis.requests.model import (
+    AnalysedSpan,
+    Outcome,
+    Requests,
+    Work,
+)
+from zerostate.trace_analysis.requests.roles import operation_name
+
+HANDLED_NOTE: Final = " (root span succeeded)"
+
+
+class Consequence(NamedTuple):
+    """The fields of a `TraceError` that depend on its request, and the note of its headline."""
+
+    impact: Impact
+    endpoint: tuple[str, str]
+    note: str = ""
+
+
+def requests_of(spans: Sequence[SpanOutline], rows: Sequence[StoredSpan]) -> Requests:
+    """Divide a trace into requests. Only the spans among `rows` have attributes."""
+    stored = {(row.span.span_id, row.span.kind): row for row in rows}
+
+    def analysed(span: SpanOutline) -> AnalysedSpan:
+        row = stored.get((span.stored_id, span.kind))
+        return AnalysedSpan(
+            span.timed,
+            span.service,
+            span.name,
+            dict(row.span.attributes) if row else {},
+            is_server=span.kind == SpanKind.SERVER,
+            is_failed=span.status == StatusCode.ERROR,
+            scope=row.origin.scope.name if row else "",
+        )
+
+    return Requests(list(map(analysed, spans)))
+
+
+def consequence_of(
+    origin: int, spans: Sequence[SpanOutline], requests: Requests
+) -> Consequence:
+    path = [origin]
+    while (parent := requests.parents[path[-1]]) is not None:
+        path.append(parent)
+    by_entry = requests.by_entry
+    entries = [
+        at
+        for at in reversed(path)
+        if at in by_entry and by_entry[at].work is not Work.BACKGROUND
+    ]
+    top = spans[path[-1]]
+    if not entries or (len(spans) == 1 and top.kind == SpanKind.CLIENT):
+        # The jobs of a worker lack their parent while the span of its process is open.
+        is_job = top.status == StatusCode.ERROR and top.kind != SpanKind.CLIENT
+        return Consequence("job" if is_job else "background", _endpoint(top))
+    served = [at for at in entries if spans[at].kind == SpanKind.SERVER]
+    named = [at for at in served if by_entry[at].naming != at]
+    # A proxy names its span after the method alone.
+    routed = [at for at in served if "/" in spans[at].name]
+    endpoint = _endpoint(spans[by_entry[(named or routed or entries)[0]].naming])
+    outcome = by_entry[entries[0]].outcome
+    # The span of a browser or a script succeeds with any response of status 200.
+    if (
+        served
+        and by_entry[served[0]].deciding != served[0]
+        and outcome is Outcome.SUCCEEDED
+    ):
+        outcome = by_entry[served[0]].outcome
+    if outcome is Outcome.FAILED:
+        return Consequence("request", endpoint)
+    has_succeeded = not top.parent_id and top.status != StatusCode.ERROR
+    note = HANDLED_NOTE if has_succeeded else ""
+    for span, above in pairwise(spans[at] for at in path):
+        if _is_detached(span, above):
+            if span.status == StatusCode.ERROR:
+                return Consequence("job", _endpoint(span))
+            return Consequence("handled", _endpoint(span), note)
+    return Consequence("handled", endpoint, note)
+
+
+def _endpoint(span: SpanOutline) -> tuple[str, str]:
+    return span.service, operation_name(span.name)
+
+
+def _is_detached(span: SpanOutline, parent: SpanOutline) -> bool:
+    """Return whether a span is work that its parent left behind."""
+    if span.kind == SpanKind.CONSUMER:
+        return True
+    if span.service != parent.service:
+        return parent.kind == SpanKind.PRODUCER
+    # Only the clocks of one service are comparable.
+    return span.start_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS

@@ -1,0 +1,47 @@
+"""Tests that background work is evidence for incidents, but no request."""
+
+import pytest
+
+from kit.stack.incidents import causes
+from kit.stack.recording import MYSQL, Recording
+from zerostate.stack.otlp import SpanKind
+
+_QUERY = {"kind": SpanKind.CLIENT, "facts": MYSQL}
+
+
+@pytest.mark.parametrize(("first_request_s", "count"), [(600, 0), (0, 1), (10**6, 1)])
+def test_spans_before_the_first_request_of_each_server_are_no_job(
+    first_request_s, count
+):
+    spans = Recording().serve("web GET /", range(0, 1_000, 2))
+    for pid, times_s in enumerate([(400, 430), (460, 490)], 1):
+        process = {"process.pid": pid}
+        spans.serve("web load", times_s, kind=SpanKind.INTERNAL, resource=process)
+        spans.serve("web GET /", range(first_request_s, 1_000, 2), resource=process)
+
+    assert len(spans.incidents(1_000)) == count
+
+
+@pytest.mark.parametrize(("service", "stopped"), [("web", []), ("worker", ["worker"])])
+def test_lone_queries_are_a_sign_of_life_only_without_requests(service, stopped):
+    spans = Recording().serve("web GET /", range(0, 1_000, 2))
+    spans.serve(f"{service} SELECT", range(0, 600, 35), **_QUERY)
+
+    assert [causes(each)[0] for each in spans.incidents(1_000)] == stopped
+
+
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [
+        ({"time_s": 0.3}, []),
+        ({"time_s": 3}, [("mysql", 0)]),
+        ({"error": "denied"}, [("mysql", 0)]),
+    ],
+)
+def test_stalls_and_failures_of_polls_are_reported_without_requests(fault, expected):
+    spans = Recording().serve("worker SELECT", range(300), **_QUERY)
+    spans.serve("worker SELECT", range(300, 400), **_QUERY, **fault)
+
+    assert [
+        (causes(e)[0], e["affectedRequests"]) for e in spans.incidents(400)
+    ] == expected
