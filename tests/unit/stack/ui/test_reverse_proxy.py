@@ -10,6 +10,7 @@ from zerostate.errors import ConfigError
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.server.public_url import (
     LOOPBACK_PROXIES,
+    has_prefix,
     is_valid_prefix,
     possible_prefixes,
 )
@@ -146,3 +147,8 @@ def test_invalid_public_url_is_rejected(url):
 def test_invalid_trusted_proxy_is_rejected():
     with pytest.raises(ConfigError, match="--trusted-proxy"):
         StackConfig(data_dir=Path(), trusted_proxies=("nginx",))
+
+
+def test_prefix_is_recognised_before_a_path_that_is_no_known_route() -> None:
+    assert has_prefix("/traces/unknown", "/traces")
+    assert not has_prefix("/traces-2/unknown", "/traces")
