@@ -5,9 +5,19 @@ from typing import Final
 
 from zerostate.trace_analysis.conventions import CONFIDENTIAL_WORDS
 
-_PARAMETER: Final = re.compile(
-    rf"""(?i)((?:{CONFIDENTIAL_WORDS}|[?&]key)=)(?:"[^"\n]*"|'[^'\n]*'|[^\s&;]+)"""
-)
+_NAME: Final = rf"(?:{CONFIDENTIAL_WORDS}|secret[._-]?key|[?&]key)"
+
+_QUOTED: Final = r"""(?x:
+    " (?: \\. | [^"\\\n] )* (?: " | \\?… )
+  | ' (?: \\. | [^'\\\n] )* (?: ' | \\?… )
+  | "[^"\n]*" | '[^'\n]*'  # The last backslash is no escape.
+  | \{ [^{}\n]* [}…]
+)"""
+"""A value in quotes or in ODBC's braces, whose end may be cut off."""
+
+_VALUE: Final = rf"(?:{_QUOTED}+[^\s&;]*|(?:(?:basic|bearer) )?[^\s&;]+)"
+
+_PARAMETER: Final = re.compile(rf"({_NAME}=){_VALUE}", re.IGNORECASE)
 
 _USER_INFO: Final = re.compile(r"(?<=://)[^\s/]+(?=[@…])")
 """The user and password of a URL. If an ellipsis ends the authority, the @ may be cut off."""
