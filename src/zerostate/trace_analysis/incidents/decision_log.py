@@ -13,6 +13,7 @@ from typing import Final, NamedTuple, SupportsFloat
 
 import numpy as np
 
+from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.incidents.blame import Blame
 from zerostate.trace_analysis.incidents.decisions import Consultation
 from zerostate.trace_analysis.incidents.detector.gaps import Gap
@@ -68,7 +69,8 @@ def describe(record: logging.LogRecord) -> bool:
     if not isinstance(call, Consultation):
         return True
     arguments = {
-        name.lstrip("_"): _description(each) for name, each in call.arguments.items()
+        name.lstrip("_"): _safe_description(each)
+        for name, each in call.arguments.items()
     }
     decision = Decision(
         rule=call.rule,
@@ -76,7 +78,7 @@ def describe(record: logging.LogRecord) -> bool:
             each.identity for each in arguments.values() if each.identity
         ),
         inputs={name: each.text for name, each in arguments.items() if each.text},
-        verdict=_description(call.result).text or "nothing",
+        verdict=_safe_description(call.result).text or "nothing",
         applies=call.applies,
     )
     inputs = "; ".join(f"{name}: {text}" for name, text in decision.inputs.items())
@@ -89,6 +91,15 @@ def describe(record: logging.LogRecord) -> bool:
         inputs,
     )
     return True
+
+
+def _safe_description(value: object) -> _Description:
+    """Describe a value without secrets, or name the exception that prevented it."""
+    try:
+        identity, text = _description(value)
+    except Exception as error:  # noqa: BLE001  # an error in a log filter would fail the rule
+        return _Description(text=f"<{type(error).__name__}>")
+    return _Description(without_secrets(identity), without_secrets(text))
 
 
 def _number(value: float) -> str:

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from functools import wraps
 from inspect import signature
 from typing import Final, NamedTuple, ParamSpec, TypeVar, cast
@@ -48,14 +49,28 @@ def _logged(
         result = function(*args, **kwargs)
         if not LOGGER.isEnabledFor(logging.DEBUG):
             return result
-        outcome: object = result
-        if isinstance(result, Iterator):
-            items = list(result)
-            outcome = items
-            result = cast("_Result", iter(items))
         arguments = signature(function).bind(*args, **kwargs).arguments
-        consultation = Consultation(name, arguments, outcome, bool(outcome) is decisive)
-        LOGGER.debug(name, extra={"consultation": consultation})
+
+        def log(outcome: object) -> None:
+            applies = bool(outcome) is decisive
+            consultation = Consultation(name, arguments, outcome, applies)
+            LOGGER.debug(name, extra={"consultation": consultation})
+
+        if isinstance(result, Iterator):
+            return cast("_Result", _logging_items(result, log))
+        log(result)
         return result
 
     return logged
+
+
+def _logging_items(
+    items: Iterator[object], log: Callable[[object], None]
+) -> Iterator[object]:
+    """Log the items that the caller has read. Reading ahead could change a result."""
+    read = []
+    with suppress(GeneratorExit):
+        for item in items:
+            read.append(item)
+            yield item
+    log(read)

@@ -1,12 +1,14 @@
 """Tests of the log from which a conclusion can be retraced."""
 
 import logging
+from collections.abc import Iterator
 
 import pytest
 
 from kit.stack.incidents import body_of
 from kit.stack.recording import Recording
-from zerostate.trace_analysis.incidents.decisions import LOGGER, RULES
+from zerostate.trace_analysis.incidents.decision_log import describe
+from zerostate.trace_analysis.incidents.decisions import LOGGER, RULES, rule
 from zerostate.trace_analysis.incidents.holds import rules as holds
 from zerostate.trace_analysis.incidents.reasons.sources import SOURCES
 
@@ -30,8 +32,8 @@ def decisions(caplog):
     return [record.decision for record in caplog.records]
 
 
-def _deciding(decisions, rule):
-    return next(each for each in decisions if each.rule == rule and each.applies)
+def _deciding(decisions, name):
+    return next(each for each in decisions if each.rule == name and each.applies)
 
 
 def test_log_leads_from_the_alarm_to_the_cause(decisions):
@@ -75,3 +77,50 @@ def test_every_hold_and_source_of_evidence_is_a_declared_rule():
     functions = [*(judge for judge, _ in holds.RULES), *SOURCES]
 
     assert [each for each in functions if not hasattr(each, "__wrapped__")] == []
+
+
+@pytest.fixture
+def log(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> pytest.LogCaptureFixture:
+    """Enable the log for rules that exist only during the test."""
+    monkeypatch.setattr(f"{rule.__module__}.RULES", set())
+    monkeypatch.setattr(LOGGER, "filters", [describe])
+    caplog.set_level(logging.DEBUG, LOGGER.name)
+    return caplog
+
+
+def test_log_masks_secrets_in_names(caplog: pytest.LogCaptureFixture) -> None:
+    spans = Recording()
+    for at in range(400):
+        spans.add("web login password=hunter", at, error="no" if at >= 300 else None)
+
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        spans.incidents(400)
+
+    logged = caplog.text + str([record.decision for record in caplog.records])
+    assert logged.count("hunter") == 0
+    assert "password=REDACTED" in caplog.text
+
+
+def test_input_without_a_description_does_not_fail_its_rule(
+    log: pytest.LogCaptureFixture,
+) -> None:
+    @rule
+    def has_any(names: set[str | None]) -> bool:
+        return bool(names)
+
+    assert has_any({"web", None})
+    assert "decides: yes <- names: <TypeError>" in log.text
+
+
+def test_logged_generator_runs_only_as_far_as_it_is_read(
+    log: pytest.LogCaptureFixture,
+) -> None:
+    @rule
+    def suspects() -> Iterator[str]:
+        yield "mysql"
+        raise AssertionError
+
+    assert next(suspects()) == "mysql"
+    assert "decides: [mysql]" in log.text
