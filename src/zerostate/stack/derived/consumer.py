@@ -125,6 +125,8 @@ class Consumer(ABC):
                 return False
             task = self._current_round()
             await asyncio.wait([task], timeout=min(left_s, _BACKLOG_WAIT_S))
+            if task.cancelled():
+                return False
             if task.done() and self._health.problem and self._started_rounds >= wanted:
                 return False
         return True

@@ -30,7 +30,7 @@ class Scheduler:
     """The order and the pace of the rounds of all consumers.
 
     Notifications depend on the `urgent` consumers, so the `deferred` ones wait until those
-    have no backlog. A consumer that fails holds up no other.
+    have no backlog. While a consumer fails, the others go on, but no round starts early.
     """
 
     def __init__(
@@ -48,6 +48,7 @@ class Scheduler:
         self._credit_s = _MAX_CREDIT_S
         self._version: object = None
         self._has_backlog = False
+        self._is_failure_reported = False
 
     async def run(self) -> None:
         """Run rounds until cancelled."""
@@ -69,11 +70,27 @@ class Scheduler:
         )
         if self._has_backlog or elapsed_s >= INTERVAL_S or (has_news and credit_s > 0):
             self._started_s, self._version = monotonic(), version
-            await self.advance()
+            await self._advance_despite_failure()
             credit_s -= monotonic() - self._started_s
             # The cost of a backlog delays no round beyond the next.
             self._credit_s = max(credit_s, -INTERVAL_S * _EARLY_SHARE)
         return 0 if self._has_backlog else POLL_INTERVAL_S
+
+    async def _advance_despite_failure(self) -> None:
+        """Advance, and raise a lasting failure again only when the others have caught up.
+
+        The runner pauses after each failure, which would slow down their backlog.
+        """
+        while True:
+            try:
+                await self.advance()
+            except StoreUnavailableError:
+                if self._is_failure_reported and _can_progress(self._consumers):
+                    continue
+                self._is_failure_reported = True
+                raise
+            self._is_failure_reported = False
+            return
 
     async def advance(self) -> None:
         """Apply the feed's changes to each kind of result, or a slice of its backlog.
@@ -85,7 +102,7 @@ class Scheduler:
             await consumer.advance()
         for listener in self._data.listeners:
             listener.set()
-        if any(each.backlog and not each.health.problem for each in self._urgent):
+        if _can_progress(self._urgent):
             advanced = self._urgent
             with self._data.reporting_damage():
                 for consumer in self._deferred:
@@ -112,3 +129,7 @@ class Scheduler:
         for consumer in self._consumers:
             await consumer.erase_deleted()
         await asyncio.to_thread(self._data.database.scrub)
+
+
+def _can_progress(consumers: Sequence[Consumer]) -> bool:
+    return any(each.backlog and not each.health.problem for each in consumers)

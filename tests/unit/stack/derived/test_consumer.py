@@ -80,3 +80,35 @@ def test_feed_keeps_the_removals_that_any_consumer_lacks(
     asyncio.run(run())
 
     assert cursors == [3]
+
+
+def test_waiting_read_does_not_restart_a_stopped_round() -> None:
+    async def run() -> None:
+        async with watched() as stack:
+            consumer = _Consumer(stack.analyses.data)
+            reader = await _start_read(consumer)
+            consumer.stop()
+
+            assert not await reader
+            assert consumer.health.rounds == 0
+
+    asyncio.run(run())
+
+
+def test_lasting_failure_pauses_the_backlog_of_others_only_once() -> None:
+    async def run() -> None:
+        async with watched() as stack:
+            data = stack.analyses.data
+            healthy = _Consumer(data)
+            healthy.backlog = 5
+            failing = _Consumer(data)
+            failing.backlog = 1
+            failing.fails = True
+            scheduler = Scheduler(data, urgent=[healthy, failing], deferred=[])
+
+            for remaining in (4, 0):
+                with pytest.raises(StoreUnavailableError):
+                    await scheduler._run_due()
+                assert healthy.backlog == remaining
+
+    asyncio.run(run())
