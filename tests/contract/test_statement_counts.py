@@ -13,8 +13,7 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.statements import queries_route
-from zerostate.stack.derived import counting as statement_reading
-from zerostate.stack.derived import follower
+from zerostate.stack.derived import counting, follower
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.sources import Sources
@@ -118,7 +117,7 @@ def test_calls_of_a_huge_trace_are_counted(
     with_store, monkeypatch, max_pending, requests
 ):
     monkeypatch.setattr(period_sample, "STEP_SPANS", 20)
-    monkeypatch.setattr(statement_reading, "_MAX_PENDING_SPANS", max_pending)
+    monkeypatch.setattr(counting, "_MAX_PENDING_SPANS", max_pending)
     recording = Recording()
     export = recording.add("web GET /export", 49, 22)
     for number in range(40):

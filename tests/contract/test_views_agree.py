@@ -270,10 +270,9 @@ def test_views_agree_before_and_after_their_results_are_stored(
                 routes = query_routes(store.reader, data.clock, analyses=analyses)
                 views = await _views(checked_client(Starlette(routes=routes)))
                 assert views.queries["estimated"] == (size == "sampled steps")
-                assert size in (
-                    "sampled steps",
-                    "huge traces",
-                ) or "estimated" not in str(views.endpoints)
+                assert size == "sampled steps" or "estimated" not in str(
+                    views.endpoints
+                )
                 _check_services(views)
                 _check_statements(views)
                 _check_failures(views)
