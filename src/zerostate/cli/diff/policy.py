@@ -2,19 +2,20 @@
 
 import re
 import tomllib
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
 from zerostate._base.settings_file import no_such_setting, read_text
+from zerostate.cli.diff.released_statements import released_statements
 from zerostate.cli.text import format_count
 from zerostate.errors import ConfigError
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
-from zerostate.trace_analysis.runs.executions import Operation
+from zerostate.trace_analysis.runs.executions import Operation, Run
 from zerostate.trace_analysis.statements.folding import fold_repetitions
 
 MIN_ITERATIONS: Final = 2
@@ -37,11 +38,19 @@ class Policy:
     ignore_statements: Sequence[str] = ()
     ignore_paths: Sequence[str] = ()
 
-    def apply(self, result: Difference) -> None:
+    def apply(self, result: Difference, runs: Iterable[Run] = ()) -> None:
         """Remove the ignored changes, and unmark the regressions that do not fail the check."""
+        changed = {operation for operation, own in result.changes.items() if own}
+        former = released_statements(runs, changed) if self.ignore_statements else {}
         ignored = 0
         for operation, changes in result.changes.items():
-            kept = [each for each in changes if not self._ignores(operation, each)]
+            kept = [
+                each
+                for each in changes
+                if not self._ignores(
+                    operation, each, former.get((operation, each.subject), ())
+                )
+            ]
             ignored += sum(e.is_regression for e in changes if e not in kept)
             changes[:] = (
                 replace(each, is_regression=False)
@@ -53,7 +62,9 @@ class Policy:
             count = format_count(ignored, "regression")
             result.notes.append(f"pyproject.toml ignores {count}.")
 
-    def _ignores(self, operation: Operation, change: Change) -> bool:
+    def _ignores(
+        self, operation: Operation, change: Change, former_texts: Iterable[str]
+    ) -> bool:
         places = filter(
             None, map(_PLACE.fullmatch, (change.location, *change.frames[:1]))
         )
@@ -65,7 +76,8 @@ class Policy:
             _contains(statement, pattern)
             or _contains(statement, fold_repetitions(pattern))
             for pattern in self.ignore_statements
-            for statement in (change.subject, readable_name(change.subject))
+            for text in (change.subject, *former_texts)
+            for statement in (text, readable_name(text))
         ) or any(
             _is_within(name, pattern) for name in names for pattern in self.ignore_paths
         )

@@ -79,7 +79,7 @@ async def compare_runs(
 
         for operation, change in time_changes(runs, old, new):
             result.changes[operation].append(change)
-    policy.apply(result)
+    policy.apply(result, runs)
     return result
 
 
