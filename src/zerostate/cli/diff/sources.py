@@ -21,6 +21,11 @@ from zerostate.trace_analysis.requests.model import AnalysedSpan
 from zerostate.trace_analysis.runs.differences import Difference, difference
 from zerostate.trace_analysis.runs.executions import Run, RunSpan, merge_runs, read_run
 from zerostate.trace_analysis.runs.summaries import matched_summaries
+from zerostate.trace_analysis.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+    selects,
+)
 from zerostate.verification.traces import TraceSpan, parse_trace
 
 if TYPE_CHECKING:
@@ -55,11 +60,10 @@ async def compare_runs(
 
     def is_selected(span: TraceSpan) -> bool:
         name = str(span.resource.get("service.name", ""))
-        names = {"", name, f"{span.resource.get('service.namespace', '')}/{name}"}
-        keys = "deployment.environment.name", "deployment.environment"
-        return service in names and environment in {
+        namespace = first_text(span.resource, NAMESPACE_KEY)
+        return selects(service, name, namespace) and environment in {
             "",
-            first_text(span.resource, *keys),
+            first_text(span.resource, *ENVIRONMENT_KEYS),
         }
 
     policy = read_policy(Path.cwd())

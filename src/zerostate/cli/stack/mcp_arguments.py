@@ -1,6 +1,5 @@
 """Validation of MCP tool arguments, and the filters that the tools share."""
 
-import json
 import re
 from typing import Any, Final, final
 
@@ -11,6 +10,10 @@ from mcp_types import CallToolResult, InputRequiredResult, Tool
 from typing_extensions import override
 
 from zerostate._base.settings_file import did_you_mean
+from zerostate.trace_analysis.service_names import (
+    environment_condition,
+    spelling_condition,
+)
 
 _COMMENT: Final = r"//[^\n]*|/\*.*?\*/"
 _OPAQUE: Final = rf'"(?:[^"\\]|\\.)*"|`[^`]*`|{_COMMENT}'
@@ -57,12 +60,9 @@ def restrict(traceql: str, service: str, environment: str) -> str:
 
     An empty query selects all spans. `service` is a name or ``namespace/name``.
     """
-    terms = [_of_service(service)] if service else []
+    terms = [spelling_condition(service)] if service else []
     if environment:
-        terms.append(
-            f"({_equals('deployment.environment.name', environment)}"
-            f" || {_equals('deployment.environment', environment)})"
-        )
+        terms.append(environment_condition(environment))
 
     def add_terms(match: re.Match[str]) -> str:
         condition = match[1]
@@ -73,19 +73,3 @@ def restrict(traceql: str, service: str, environment: str) -> str:
         return "{" + " && ".join(conditions) + "}"
 
     return _SPAN_FILTER.sub(add_terms, traceql.strip() or "{}") if terms else traceql
-
-
-def _of_service(service: str) -> str:
-    # A name may contain slashes too, so each one is a possible separator.
-    choices = [_equals("service.name", service)]
-    for slash in re.finditer("/", service):
-        namespace, name = service[: slash.start()], service[slash.end() :]
-        in_namespace = _equals("service.namespace", namespace)
-        if not namespace:
-            in_namespace = f"({in_namespace} || resource.service.namespace = nil)"
-        choices.append(f"({in_namespace} && {_equals('service.name', name)})")
-    return f"({' || '.join(choices)})"
-
-
-def _equals(key: str, value: str) -> str:
-    return f"resource.{key} = {json.dumps(value, ensure_ascii=False)}"

@@ -17,7 +17,7 @@ from zerostate.stack.pipelines.exporters.http_client import origin_of
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings
 from zerostate.stack.pipelines.headers import validate_headers
 from zerostate.stack.pipelines.settings import SettingsReader
-from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS
+from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS
 
 Kind: TypeAlias = Literal[
     "webhook", "slack", "discord", "telegram", "teams", "ntfy", "email", "alertmanager"

@@ -16,11 +16,7 @@ from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.store import Labels, Reader
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.coverage import Coverage
-from zerostate.stack.store.model.service_identity import (
-    NAMESPACE_KEY,
-    Service,
-    display_names,
-)
+from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Expression,
@@ -34,6 +30,7 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
+from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 from zerostate.units import NS_PER_S
 
 MAX_OPERATIONS: Final = 100

@@ -24,7 +24,7 @@ from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.selection.trace_sample import Window, quoted
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.stack.store.model.service_identity import NAMESPACE_KEY, Service
+from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.conventions import (
     STATUS_KEYS,
     URL,
@@ -37,6 +37,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     message_pattern,
     root_cause,
 )
+from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 
 _UNTYPED: Final = (
     "",

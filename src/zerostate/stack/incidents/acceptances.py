@@ -8,6 +8,7 @@ from zerostate.stack.triage.store import Entry, Section, TriageStore
 from zerostate.trace_analysis.incidents.detector.records import track_hash
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.thresholds import ONSET_S
+from zerostate.trace_analysis.service_names import denotes
 from zerostate.units import NS_PER_S
 
 _SECTION: Final = "accepted_incidents"
@@ -18,7 +19,6 @@ async def accept(
 ) -> None:
     """Accept an open incident. Raises like `TriageStore.update`."""
     names = {each.service for each in incident.operations} | {incident.main.subsystem}
-    services = {each.rpartition("/")[2] for each in names}
     # Its callers' requests would otherwise become an incident of their own.
     secondary = [
         each
@@ -26,7 +26,7 @@ async def accept(
         if each.is_secondary and each.is_open
         if each.start_s >= incident.start_s - 2 * ONSET_S
         and each.track.series.environment == incident.main.environment
-        and each.track.series.server.rpartition("/")[2] in services
+        and any(denotes(name, each.track.series.server) for name in names)
     ]
     hashes = {track_hash(each.track) for each in (*incident.changes, *secondary)}
 

@@ -32,6 +32,7 @@ from zerostate.trace_analysis.incidents.incident import Incident, short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
 from zerostate.trace_analysis.incidents.wording.facts import format_length, listed
+from zerostate.trace_analysis.service_names import denotes
 from zerostate.units import NS_PER_S
 
 MAX_INCIDENTS: Final = 200
@@ -424,5 +425,4 @@ def _blind_spots(silences: Sequence[tuple[Change, Hold]], early_spans: int) -> s
 
 def _is_named(name: str, service: str) -> bool:
     """Compare a display name with a filter; either may include a namespace."""
-    is_qualified = name.endswith(f"/{service}") and "://" not in name
-    return service in ("", name) or is_qualified or service.endswith(f"/{name}")
+    return not service or denotes(service, name) or denotes(name, service)

@@ -10,14 +10,14 @@ from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader, Trace
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange, TraceSize
 from zerostate.stack.store.evaluation.matching import all_of
-from zerostate.stack.store.model.service_identity import (
-    ENVIRONMENT_KEYS,
-    NAMESPACE_KEY,
-    Service,
-    display_names,
-)
+from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import Expression, Filter
+from zerostate.trace_analysis.service_names import (
+    environment_condition,
+    selects,
+    service_condition,
+)
 
 MAX_READ_SPANS: Final = 20_000
 """Maximum number of spans that one sample loads: about a second of CPU time."""
@@ -81,7 +81,7 @@ class Window:
         return {
             each: name
             for each, name in self.names.items()
-            if service in ("", name, each.name, each.qualified_name)
+            if selects(service, each.name, each.namespace)
         }
 
     def name_of(self, service: Service) -> str:
@@ -92,21 +92,20 @@ class Window:
 
     def of_service(self, service: Service) -> str:
         """Return the condition for the spans of a service in the environment."""
-        terms = [f"resource.service.name = {quoted(service.name)}"]
-        if self.name_of(service) != service.name:
-            namespace = quoted(service.namespace) if service.namespace else "nil"
-            terms.append(f"resource.{NAMESPACE_KEY} = {namespace}")
-        return " && ".join(filter(None, [*terms, self._in_environment()]))
+        has_namesake = self.name_of(service) != service.name
+        terms = (
+            service_condition(
+                service.name, service.namespace if has_namesake else None
+            ),
+            environment_condition(self.environment),
+        )
+        return " && ".join(filter(None, terms))
 
     def spans(self, *conditions: Expression | None) -> SpanRange:
-        condition = all_of(*conditions, condition_of(self._in_environment()))
-        return SpanRange(condition, self.start_ns, self.end_ns - 1)
-
-    def _in_environment(self) -> str:
-        terms = (
-            f"resource.{key} = {quoted(self.environment)}" for key in ENVIRONMENT_KEYS
+        condition = all_of(
+            *conditions, condition_of(environment_condition(self.environment))
         )
-        return f"({' || '.join(terms)})" if self.environment else ""
+        return SpanRange(condition, self.start_ns, self.end_ns - 1)
 
 
 def within_budget(

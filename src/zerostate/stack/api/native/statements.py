@@ -23,7 +23,10 @@ from zerostate.trace_analysis.incidents.measure.statement_counts import (
     StatementCounts,
     sum_by,
 )
-from zerostate.trace_analysis.service_names import qualified_name, service_names
+from zerostate.trace_analysis.service_names import (
+    selects,
+    service_names,
+)
 from zerostate.units import NS_PER_US
 
 MAX_QUERIES: Final = 100
@@ -75,8 +78,7 @@ class _Ranking:
         ]
         is_selected = [
             filters.get("environment", "") in ("", environment)
-            and filters.get("service", "")
-            in ("", name, qualified_name(name, namespace))
+            and selects(filters.get("service", ""), name, namespace)
             and filters.get("database", "") in ("", database)
             for environment, name, namespace, database in scopes
         ]

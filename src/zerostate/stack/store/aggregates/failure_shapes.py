@@ -24,7 +24,6 @@ from zerostate.semconv.attributes import STDERR
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS, NAMESPACE_KEY
 from zerostate.trace_analysis.conventions import (
     PEER_KEYS,
     STATUS_KEYS,
@@ -39,6 +38,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     SCHEMA_OBJECT,
     normalise_message,
 )
+from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
 
 LEVELS: Final = ("by_operation", "by_frames", "by_message")
 

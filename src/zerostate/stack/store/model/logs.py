@@ -12,8 +12,8 @@ from zerostate.stack.store.model.records import (
     Accepted,
     SpanOrigin,
 )
-from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,15 +1,15 @@
 """Service identity: ``service.namespace`` and ``service.name``, within an environment."""
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zerostate.stack.otlp import Resource, service_name
-from zerostate.trace_analysis.service_names import qualified_name, service_names
-
-NAMESPACE_KEY: Final = "service.namespace"
-
-ENVIRONMENT_KEYS: Final = ("deployment.environment.name", "deployment.environment")
-"""Resource attributes for the deployment environment: the current key, then the deprecated key."""
+from zerostate.trace_analysis.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+    qualified_name,
+    service_names,
+)
 
 
 class Service(NamedTuple):

@@ -22,7 +22,6 @@ from zerostate.stack.store.aggregates.failure_shapes import (
     VERSION_KEY,
 )
 from zerostate.stack.store.model.sampling_weight import DUCKDB_WEIGHT
-from zerostate.stack.store.model.service_identity import ENVIRONMENT_KEYS, NAMESPACE_KEY
 from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Dialect
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
@@ -34,6 +33,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     VARIABLE,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
+from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
 
 _FUNCTIONS: Final = {
     "duckdb": ("hash", "regexp_extract_all", "regexp_replace({}, 'g')"),

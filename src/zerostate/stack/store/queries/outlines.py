@@ -23,7 +23,6 @@ from zerostate.stack.store.model.outlines import (
     separate_outlines,
 )
 from zerostate.stack.store.model.records import Label
-from zerostate.stack.store.model.service_identity import NAMESPACE_KEY
 from zerostate.stack.store.queries.backend import (
     SPANS,
     BackendSnapshot,
@@ -40,6 +39,7 @@ from zerostate.stack.traceql.syntax import (
     Scope,
     Type,
 )
+from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 
 MAX_OUTLINES: Final = 1_000_000
 """Maximum number of outlines per trace: about 500 MB."""

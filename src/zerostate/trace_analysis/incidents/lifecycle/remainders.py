@@ -15,6 +15,7 @@ from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S
 from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect, Observer
+from zerostate.trace_analysis.service_names import denotes
 
 _MIN_WEIGHTS: Final = {
     Effect.SLOW: thresholds.MIN_BASELINE,
@@ -108,9 +109,7 @@ def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
     if not incident.is_open:
         return incident
     failed = {
-        (each.service.rpartition("/")[2], each.operation)
-        for each in incident.operations
-        if each.failed
+        (each.service, each.operation) for each in incident.operations if each.failed
     }
     own = [
         each.progress
@@ -118,7 +117,10 @@ def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
         for series, effect, *_ in [each.track]
         if (series.signal, effect) == (Signal.REQUEST, Effect.FAILING)
         and series.environment == incident.main.environment
-        and (series.service.rpartition("/")[2], series.operation) in failed
+        and any(
+            operation == series.operation and denotes(name, series.service)
+            for name, operation in failed
+        )
         and each.start_s <= incident.end_s <= each.progress.end_s + QUIET_S
     ]
     is_bypassed = bool(own) and all(each.status is Status.RECOVERED for each in own)
@@ -130,9 +132,12 @@ def unexplained(
 ) -> Iterator[Change]:
     """Yield the parts of secondary changes that none of the incidents accounts for."""
     covers = defaultdict(list)
+    names = defaultdict(list)
     for incident in incidents:
         for service, cover in _covers(incident):
-            covers[incident.main.environment, service.rpartition("/")[2]].append(cover)
+            key = incident.main.environment, service.rpartition("/")[2]
+            covers[key].append(cover)
+            names[key].append(service)
     times_s = {key: np.array([e[:2] for e in own]).T for key, own in covers.items()}
     for change in changes:
         series = change.track.series
@@ -142,7 +147,11 @@ def unexplained(
         is_near = (starts_s <= change.progress.end_s + thresholds.RECURRENCE_S) & (
             ends_s >= change.start_s - thresholds.RECURRENCE_S
         )
-        own = [covers[key][at] for at in np.flatnonzero(is_near)]
+        own = [
+            covers[key][at]
+            for at in np.flatnonzero(is_near)
+            if denotes(names[key][at], series.server)
+        ]
         if change.track.symptom:
             # Clients that wait or give up send fewer requests, but only while a fault lasts.
             if not any(each.coincides(change) for each in own):

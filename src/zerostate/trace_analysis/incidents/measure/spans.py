@@ -19,7 +19,11 @@ from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
-from zerostate.trace_analysis.service_names import qualified_name
+from zerostate.trace_analysis.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+    stored_name,
+)
 from zerostate.trace_analysis.source_lines import frame_of
 from zerostate.trace_analysis.statements.statement import BLOCKING
 from zerostate.units import NS_PER_S
@@ -30,8 +34,8 @@ MAX_TEXT_CHARS: Final = 300
 
 
 ORIGIN_KEYS: Final = {
-    "namespace": ("service.namespace",),
-    "environment": ("deployment.environment.name", "deployment.environment"),
+    "namespace": (NAMESPACE_KEY,),
+    "environment": ENVIRONMENT_KEYS,
     "version": ("service.version", "vcs.ref.head.revision"),
     "instance": ("k8s.pod.name", "service.instance.id"),
     "host": ("k8s.node.name", "host.name"),
@@ -106,9 +110,7 @@ class Origin(NamedTuple):
     def of(cls, name: str, resource: Mapping[str, object]) -> Self:
         fields = {key: first_of(resource, each) for key, each in ORIGIN_KEYS.items()}
         namespace = fields["peer"] or fields["namespace"]
-        return cls(
-            qualified_name(name, namespace) if namespace else name, name, **fields
-        )
+        return cls(stored_name(name, namespace), name, **fields)
 
 
 def _first_line(message: str) -> str:

@@ -27,6 +27,11 @@ from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S, STEP_S
 from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+from zerostate.trace_analysis.service_names import (
+    environment_condition,
+    qualified_name,
+    service_condition,
+)
 
 _MAX_ORIGINS: Final = 50
 _MAX_ALTERNATIVES: Final = 10
@@ -285,13 +290,10 @@ def any_of(conditions: Iterable[str]) -> str:
 
 
 def of_service(origin: Origin) -> str:
-    conditions = [f"resource.service.name = {literal(origin.name)}"]
-    if origin.namespace:
-        conditions.append(f"resource.service.namespace = {literal(origin.namespace)}")
-    if origin.environment:
-        name = literal(origin.environment)
-        conditions.append(
-            f"(resource.deployment.environment.name = {name}"
-            f" || resource.deployment.environment = {name})"
-        )
-    return " && ".join(conditions)
+    is_qualified = origin.service == qualified_name(origin.name, origin.namespace)
+    namespace = origin.namespace if origin.namespace or is_qualified else None
+    conditions = (
+        service_condition(origin.name, namespace),
+        environment_condition(origin.environment),
+    )
+    return " && ".join(filter(None, conditions))

@@ -29,6 +29,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     ONSET_S,
 )
 from zerostate.trace_analysis.incidents.wording.facts import fact, shorten_error
+from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 
 _MIN_RATE_RATIO: Final = 10
 _MIN_TRACED_SHARE: Final = 0.8
@@ -85,7 +86,7 @@ def logged_exception(
     """
     series, period_s = change.track.series, (change.start_s, change.progress.last_s + 1)
     namespace = series.service.removesuffix(name).removesuffix("/")
-    attributes = attribute_filter({"service.namespace": namespace} if namespace else {})
+    attributes = attribute_filter({NAMESPACE_KEY: namespace} if namespace else {})
     parameters = (
         ("environment", series.environment),
         ("severity", "error"),

@@ -21,10 +21,14 @@ export function quoted(text) {
  */
 export function ofService(service, environment) {
   const named = (/** @type {string} */ name) => `resource.service.name = ${quoted(name)}`;
+  const inNamespace = (/** @type {string} */ name) =>
+    name
+      ? `resource.service.namespace = ${quoted(name)}`
+      : '(resource.service.namespace = "" || resource.service.namespace = nil)';
   // Either part may itself contain slashes.
   const qualified = [...service.matchAll(/\//g)].map(
     ({ index = 0 }) =>
-      `resource.service.namespace = ${index ? quoted(service.slice(0, index)) : "nil"} && ${named(service.slice(index + 1))}`,
+      `${inNamespace(service.slice(0, index))} && ${named(service.slice(index + 1))}`,
   );
   const condition = qualified.length
     ? `(${[...qualified, named(service)].join(" || ")})`
