@@ -36,7 +36,9 @@ class Notifier:
 
     def start(self):
         reader, triage = self.store.reader, TriageStore(self.directory)
-        silences = Silences(triage, self.clock)
+        silences = Silences(
+            triage, self.clock, lambda: self.analyses.data.presence.services
+        )
         self.triage = triage
         self.analyses = analyses_of(
             self.store, self.clock, self.directory, triage=triage

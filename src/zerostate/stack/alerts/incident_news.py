@@ -39,6 +39,7 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import (
     Record,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
 
 _UPDATE_LEADS: Final = {"worsened": "Much worse", "revised": "Revised cause"}
@@ -93,6 +94,7 @@ class IncidentNews:
         """Remove the text of tracked incidents. Open ones get it from the remaining spans."""
         is_firing = any(alert.state is State.FIRING for alert in before.values())
         current = await self._current(before, check) if is_firing else {}
+        services = self._finder.evaluator.data.presence.services
         after: dict[str, Alert] = {}
         for key, tracked in before.items():
             if key.startswith(NO_DATA) and await has_requests(tracked, self._finder):
@@ -104,7 +106,7 @@ class IncidentNews:
             alert = replace(tracked, annotations=text)
             if alert.state is State.FIRING:
                 _, incident = current.get(key, (None, None))
-                if incident and _has_labels(incident, alert):
+                if incident and _has_labels(incident, alert, services):
                     new = self._alert(key, incident, check.now_ns)
                     after[key] = replace(alert, annotations=new.annotations)
                     continue
@@ -269,9 +271,14 @@ def _announce(alert: Alert, event: str, check: Check) -> None:
     check.queue.append(Notification("firing", alert.labels, text, alert.fired_ns))
 
 
-def _has_labels(incident: Incident, alert: Alert) -> bool:
+def _has_labels(incident: Incident, alert: Alert, services: ServiceDirectory) -> bool:
     """Return whether the remaining spans still have all the names in an alert's labels."""
     texts = {
         alert.labels[name] for name in alert.labels.keys() - identity(alert.labels)
     }
-    return texts <= {incident["environment"], *names_of(incident)}
+    environment = incident["environment"]
+    start_s = int(incident["startTimeUnixNano"]) / NS_PER_S
+    names = (
+        services.spellings(name, environment, start_s) for name in names_of(incident)
+    )
+    return texts <= {environment}.union(*names)

@@ -12,20 +12,29 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
+from zerostate.stack.alerts.destinations import environment_of
 from zerostate.stack.alerts.notifications import format_time
 from zerostate.stack.triage.store import Entry, Section, TriageStore
+from zerostate.trace_analysis.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
 
 MAX_DELAY_NS: Final = 365 * 86_400 * NS_PER_S
 """Maximum time until a silence starts. A later start is probably a mistyped year."""
 
 _SECTION: Final = "silences"
+_SERVICE_LABELS: Final = ("service", "cause")
 _SCOPE: Final = re.compile(r"^(resource|span)\.")
 
 
 @final
 class Silences:
-    def __init__(self, store: TriageStore, clock: Clock) -> None:
+    def __init__(
+        self,
+        store: TriageStore,
+        clock: Clock,
+        services: Callable[[], ServiceDirectory] = ServiceDirectory,
+    ) -> None:
+        self._services = services
         self._store = store
         self._clock = clock
 
@@ -38,6 +47,14 @@ class Silences:
         pairs += [(_SCOPE.sub("", name), text) for name, text in labels.items()]
         if service := labels.get("resource.service.name"):
             pairs.append(("service", service))
+        environment = environment_of(labels)
+        now_s = self._clock.wall_ns() / NS_PER_S
+        pairs += [
+            (name, spelling)
+            for name, text in pairs
+            if name in _SERVICE_LABELS
+            for spelling in self._services().spellings(text, environment, now_s)
+        ]
         hashes = set(map(_label_hash, pairs))
         return any(hashes.issuperset(entry.hashes) for entry in active.values())
 

@@ -208,7 +208,9 @@ class _Stack:
         reader = with_logged_exceptions(store.reader, store.logs)
         derived = StoredAnalyses(self._config, store, triage, running)
         analyses = derived.analyses
-        silences = Silences(triage, running.clock)
+        silences = Silences(
+            triage, running.clock, lambda: analyses.data.presence.services
+        )
         page_url = self._config.public_url.rstrip("/") or urls.ui
         alerting = rules and Alerting(
             rules,

@@ -16,6 +16,7 @@ from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.thresholds import DAY_S
+from zerostate.trace_analysis.service_directory import Lifetime, ServiceDirectory
 from zerostate.trace_analysis.service_names import service_names
 from zerostate.units import NS_PER_MS
 
@@ -111,6 +112,15 @@ class Presence:
 
     def __init__(self, database: Database) -> None:
         self._database = database
+        self.services = ServiceDirectory()
+        """The stored services. Removed ones remain until the next `load_services`."""
+
+    def load_services(self) -> None:
+        rows = self._database.rows(
+            "select environment, name, namespace, min(first_s), max(last_s)"
+            " from presence_hours group by environment, name, namespace"
+        )
+        self.services = ServiceDirectory(map(Lifetime._make, rows))
 
     def upgrade(self) -> None:
         """Move the rows of the table ``presence``, which had one for each minute until format 5."""
@@ -198,6 +208,10 @@ class Presence:
                 "insert into presence_hours values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
                 rows,
             )
+        self.services = self.services.extended(
+            Lifetime(row.environment, row.name, row.namespace, row.first_s, row.last_s)
+            for row in rows
+        )
 
     def _hours(
         self, first_s: float, last_s: float, environment: str | None = None

@@ -15,6 +15,7 @@ from zerostate.stack.incidents import schemas
 from zerostate.stack.incidents.acceptances import accept
 from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
 from zerostate.stack.incidents.concurrent_changes import period_ns, periods_of
+from zerostate.stack.incidents.display_names import displayed_change, displayed_incident
 from zerostate.stack.incidents.encoding import (
     held_change_json,
     incident_json,
@@ -91,7 +92,7 @@ class IncidentListing:
         if not (record and (episode := record.last_seen)):
             return None
         incident = Incident([episode], [], id=record.id)
-        body = incident_json(incident, episode.chart, self._now_s())
+        body = self._json(incident, episode.chart, self._now_s())
         return body | {"status": "withdrawn"}
 
     async def changes(
@@ -101,10 +102,10 @@ class IncidentListing:
         if (found := await self._find(incident_id, waits=waits)) is None:
             return None
         now_s, (incident, _) = self._now_s(), found
-        body = incident_json(*found, now_s)
+        body = self._json(*found, now_s)
         first_s = incident.start_s - period_ns(body) / NS_PER_S
         others = [
-            incident_json(other, chart, now_s)
+            self._json(other, chart, now_s)
             for other, chart in self.evaluator.results.incidents
             if other.start_s < incident.start_s
             and (other.end_s >= first_s or other.status(now_s) is Status.ONGOING)
@@ -164,11 +165,15 @@ class IncidentListing:
         self, found: Sequence[tuple[Incident, Chart]], now_s: float
     ) -> list[schemas.Incident]:
         active = self._acknowledgements.active()
-        bodies = [incident_json(*each, now_s) for each in found]
+        bodies = [self._json(*each, now_s) for each in found]
         for body in bodies:
             if body["id"] in active:
                 body["acknowledgement"] = active[body["id"]]
         return bodies
+
+    def _json(self, incident: Incident, chart: Chart, now_s: float) -> schemas.Incident:
+        services = self.evaluator.data.presence.services
+        return incident_json(*displayed_incident(incident, chart, services), now_s)
 
     async def _find_open(self, incident_id: str) -> Incident | None:
         if (found := await self._find(incident_id)) is None:
@@ -257,7 +262,7 @@ class IncidentListing:
             if environment in ("", each.environment) and _is_named(each.name, service)
         ]
         held = [
-            (change, hold)
+            (displayed_change(change, presence.services), hold)
             for change, hold in results.holds
             if change.start_s < end_s
             and (change.is_open or change.progress.end_s >= first_s)

@@ -1,13 +1,21 @@
 """Incidents distinguish services of the same name, and spell each service in one way."""
 
+import asyncio
+import json
+
+import pytest
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
 
-from kit.stack.incidents import causes
+from kit.stack.incidents import causes, watched
 from kit.stack.logs import log_request, text_record
+from kit.stack.notifier import notifier
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
+from zerostate.stack.alerts.silences import Silences
+from zerostate.trace_analysis.incidents.incident import short_hash
+from zerostate.trace_analysis.service_directory import Lifetime, ServiceDirectory
 
 _SHOP = {"service.namespace": "shop"}
 
@@ -38,3 +46,50 @@ def test_incident_does_not_hide_the_error_logs_of_a_namesake():
     found = spans.incidents(600, logs=[_error_logs()])
 
     assert sorted(causes(each)[0] for each in found) == ["blog/web", "shop/web"]
+
+
+def test_incident_from_logs_has_the_display_name_and_keeps_its_id():
+    async def run():
+        async with watched(_shop().batch()) as stack:
+            await stack.store.logs.write_protobuf(_error_logs())
+            [incident] = await stack.incidents(600)
+            stack.restart()
+            for name in ("web", "shop/web"):
+                assert await stack.incidents(service=name) == [incident]
+            return incident
+
+    incident = asyncio.run(run())
+
+    assert incident["summary"].startswith("web was logging errors")
+    assert "shop/web" not in json.dumps(incident)
+    assert incident["id"].endswith(short_hash("", "shop/web"))
+
+
+@pytest.mark.parametrize("label", ["service", "cause"])
+@pytest.mark.parametrize(
+    ("name", "notified"), [("web", []), ("shop/web", []), ("blog/web", ["web"])]
+)
+def test_silence_matches_either_spelling(tmp_path, label, name, notified):
+    async def run():
+        async with notifier(tmp_path) as stack:
+            silences = Silences(stack.triage, stack.clock)
+            await silences.add({label: name}, 3_600 * 10**9, {}, lambda *_: None)
+            await stack.tick()
+            await stack.store.write(_shop().batch(end_s=400))
+            await stack.store.logs.write_protobuf(_error_logs())
+            for seconds in (380, 20, 20):
+                await stack.tick(seconds)
+            return [each["labels"]["service"] for each in stack.alerts()]
+
+    assert asyncio.run(run()) == notified
+
+
+def test_plain_name_is_ambiguous_only_while_a_namesake_is_active():
+    services = ServiceDirectory(
+        [Lifetime("", "web", "blog", 0, 100), Lifetime("", "web", "shop", 0, 9_000)]
+    )
+
+    assert services.display_name("shop/web", "", 50) == "shop/web"
+    assert services.spellings("web", "", 50) == {"web"}
+    assert services.display_name("shop/web", "", 9_000) == "web"
+    assert services.spellings("web", "", 9_000) == {"web", "shop/web"}
