@@ -48,6 +48,7 @@ class Consumer(ABC):
         name: What it derives, for the log.
         read_wait_s: How long a read waits for current results.
         version: The `ChangeFeed.version` that its results cover.
+        covered_sequence: The `cursor` at the end of its last complete round.
     """
 
     name: ClassVar[str]
@@ -56,6 +57,7 @@ class Consumer(ABC):
     def __init__(self, data: DerivedData) -> None:
         self.data: Final = data
         self.version: object = ()
+        self.covered_sequence = 0
         self._health = Health(success_s=data.started_s)
         self._round: asyncio.Task[None] | None = None
         self._started_rounds = 0
@@ -160,6 +162,7 @@ class Consumer(ABC):
         if is_complete:
             self._last_complete = self._started_rounds
             self.version = version
+            self.covered_sequence = self.cursor
         self._health = Health(
             success_s=now_s if is_complete else old.success_s,
             problem=problem,

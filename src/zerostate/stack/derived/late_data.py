@@ -17,7 +17,8 @@ async def has_late_data(consumer: Consumer, minutes: range) -> bool:
         state = feed.state if feed.version is None else await feed.poll()
     except StoreError:
         return True
-    cursor = consumer.cursor
+    # The cursor itself advances at the start of a round, before there are results.
+    cursor = consumer.covered_sequence
     round_s = consumer.health.success_s
     past = range(minutes.start, min(minutes.stop, int(round_s // 60) - _LIVE_MINUTES))
     return any(

@@ -9,6 +9,7 @@ import numpy as np
 
 from zerostate.errors import InvalidQueryError, ZeroStateError
 from zerostate.stack.comparison.log_changes import places_of
+from zerostate.stack.derived.late_data import has_late_data
 from zerostate.stack.derived.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
 from zerostate.stack.derived.schemas import ConcurrentChanges
 from zerostate.stack.incidents import schemas
@@ -24,6 +25,7 @@ from zerostate.stack.incidents.encoding import (
 )
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.tracker import Results
+from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
 from zerostate.trace_analysis.incidents.charts import Chart
@@ -77,6 +79,8 @@ class IncidentListing:
         the other methods return the results of the last round.
         """
         is_current = await self.evaluator.is_ready(waits=waits)
+        if is_current and not waits:
+            is_current = not await has_late_data(self.evaluator, minutes_of(*times))
         return await asyncio.to_thread(
             self._body, times, service, environment, is_current=is_current
         )
@@ -288,7 +292,8 @@ class IncidentListing:
         elif not is_current:
             state = "lagging"
             done = self.evaluator.data.progress(self.evaluator.health.backlog_spans)
-            notice = f"The evaluation has not caught up with the spans ({done:.0%} done), so incidents may be missing."
+            progress = f" ({done:.0%} done)" if self.evaluator.is_behind else ""
+            notice = f"The evaluation has not caught up with the spans{progress}, so incidents may be missing."
         elif results.problems:
             notice = f"An internal error stopped {listed(results.problems)}, so incidents may be missing or incomplete. The stack's log has the details."
         elif len(found) > MAX_INCIDENTS:

@@ -407,3 +407,34 @@ def test_a_round_summarises_one_slice_of_a_backlog(monkeypatch):
             assert len(reads) == 1
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("at_s", "is_complete"), [(10, False), (190, True)])
+def test_incidents_are_incomplete_until_an_import_is_evaluated(
+    timer, monkeypatch, at_s, is_complete
+):
+    refresh = summariser.Summariser.refresh
+    results = []
+
+    async def run():
+        async with _running() as (stack, evaluator, _):
+
+            async def query():
+                times = 0, stack.clock.wall_ns()
+                body = await stack.listing.incidents(times, waits=False)
+                results.append(body["complete"])
+
+            async def query_during_round(*arguments):
+                await query()
+                return await refresh(*arguments)
+
+            await timer.sleeps_s.get()
+            await stack.store.write(Recording().serve("web GET", [at_s]).batch())
+            await query()
+            monkeypatch.setattr(summariser.Summariser, "refresh", query_during_round)
+            await evaluator.advance()
+            await query()
+
+    asyncio.run(run())
+
+    assert results == [is_complete, is_complete, True]
