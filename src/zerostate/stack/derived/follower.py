@@ -22,7 +22,7 @@ from zerostate.stack.store.context.result_memory import ResultMemory
 from zerostate.units import NS_PER_S
 
 MAX_DIRECT_SPANS: Final = 100_000
-"""A range of up to this size lies in a few segments, and can be read when it is requested."""
+"""A store of up to this size lies in a few segments, and can be read when it is requested."""
 
 _SETTLING_NS: Final = 40 * NS_PER_S
 """A minute is analysed this long after its end, when missing spans are no longer expected."""

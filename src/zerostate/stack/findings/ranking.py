@@ -15,7 +15,13 @@ from zerostate.stack.findings.schemas import (
     RankedFindings,
     TraceFindings,
 )
-from zerostate.stack.findings.tally import Requests, Tally, TraceTally, tally_of
+from zerostate.stack.findings.tally import (
+    Requests,
+    StoredTally,
+    Tally,
+    TraceTally,
+    tally_of,
+)
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.selection.fitting import fitting_sample
@@ -98,7 +104,7 @@ class FindingRanker:
         self,
         window: Window,
         service: str = "",
-        stored: Tally | None = None,
+        stored: StoredTally | None = None,
         *,
         allows_preview: bool = False,
     ) -> RankedFindings:
@@ -119,10 +125,13 @@ class FindingRanker:
         if stored is None:
             sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
         known, other_ids = set(sample.trace_ids), []
-        if not sample.is_complete:
+        if stored:
+            # Otherwise each range would add other traces of the minutes that it shares.
+            spans = spans._replace(first_ns=stored.end_ns)
+        if not sample.is_complete and spans.first_ns <= spans.last_ns:
             newest = await self._analysis.newest_traces(spans, RECENT_TRACES)
             other_ids = [key for key in newest if key not in known]
-        uncovered = rows if stored is None else _uncovered(rows, stored)
+        uncovered = rows if stored is None else _uncovered(rows, stored.tally)
         other_ids = _slowest(uncovered, {*known, *other_ids}) + other_ids
         sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
         sampled, others = [
@@ -135,12 +144,21 @@ class FindingRanker:
             for each in others.values()
             if each.first_ns < window.end_ns and each.last_ns >= window.start_ns
         ]
-        inside = inside if stored is None else _additions(inside, stored)
+        inside = inside if stored is None else _additions(inside, stored.tally)
         is_exact = sample.is_complete and len(sampled) == len(known)
-        parts = [stored or Tally(), *(each.tally for each in sampled.values()), *inside]
+        parts = [
+            stored.tally if stored else Tally(),
+            *(each.tally for each in sampled.values()),
+            *inside,
+        ]
         tally = await asyncio.to_thread(Tally.sum, parts)
         findings = await asyncio.to_thread(
-            _ranked, window, rows, tally, is_exact=is_exact
+            _ranked,
+            window,
+            rows,
+            tally,
+            is_exact=is_exact,
+            min_analysed=_MIN_ANALYSED if stored else 0,
         )
         # The investigation of slow operations can take seconds.
         slowdowns, is_preview = await self._latency.findings(
@@ -248,7 +266,12 @@ def _trace_count(tally: Tally, rows: Iterable[OperationMetrics]) -> int:
 
 
 def _ranked(
-    window: Window, rows: Sequence[OperationMetrics], tally: Tally, *, is_exact: bool
+    window: Window,
+    rows: Sequence[OperationMetrics],
+    tally: Tally,
+    *,
+    is_exact: bool,
+    min_analysed: int,
 ) -> list[RankedFinding]:
     """Extrapolate the problems of the services of `rows`, unless `tally` has every trace."""
     calls: defaultdict[tuple[Service, str], float] = defaultdict(float)
@@ -268,7 +291,12 @@ def _ranked(
         precision: Precision = "lower_bound"
         if problem.weight and is_exact and service not in weighted:
             precision = "exact"
-        elif problem.weight and own.weight and kind != FindingKind.INCOMPLETE_TRACE:
+        elif (
+            problem.weight
+            and own.weight
+            and own.analysed >= min_analysed
+            and kind != FindingKind.INCOMPLETE_TRACE
+        ):
             total = max(total, calls[service, operation] * problem.weight / own.weight)
             precision = "estimated"
         if kind == FindingKind.INCOMPLETE_TRACE:

@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.measure.spans import Array, span_keys
 from zerostate.units import NS_PER_S
 
 SPANS_PER_TRACE: Final = 400
-"""One trace is chosen for this many spans, so the smallest stored range has about 250."""
+"""One trace is chosen for this many spans, so the smallest store with tallies has about 250."""
 
 _MAX_TRACES: Final = 40
 _SLOWEST_RATIO: Final = 0.25

@@ -39,3 +39,4 @@ class RankedFindings(TypedDict):
     findings: list[RankedFinding]
     analysedTraces: int
     preview: bool
+    complete: NotRequired[bool]

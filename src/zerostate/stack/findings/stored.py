@@ -1,4 +1,4 @@
-"""The stored tallies of findings, which serve the ranges that are too large to sample anew."""
+"""The stored tallies of findings, which serve all ranges of a large store."""
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
@@ -10,11 +10,12 @@ from typing_extensions import override
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
-from zerostate.stack.derived.follower import MAX_DIRECT_SPANS, MinuteDigests, is_large
+from zerostate.stack.derived.follower import MinuteDigests, is_large
+from zerostate.stack.derived.late_data import has_late_data
 from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.findings.ranking import tallies_of
 from zerostate.stack.findings.sampling import CHOICE, choices
-from zerostate.stack.findings.tally import Tally
+from zerostate.stack.findings.tally import StoredTally, Tally
 from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, within_budget
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
@@ -35,15 +36,17 @@ _Digest: TypeAlias = dict[int, Tally]
 class StoredFindings(MinuteDigests[Array, Tally, _Digest]):
     name = "findings"
 
-    async def tally(self, start_ns: int, end_ns: int) -> Tally | None:
-        """Return the tally of a range's entire minutes, or None if it is better sampled."""
-        state = self._feed.state
+    async def tally(self, start_ns: int, end_ns: int) -> StoredTally | None:
+        """Return the tally of a range's entire minutes, or None if too few of them have one."""
         minutes = range(-(-start_ns // MINUTE_NS), end_ns // MINUTE_NS)
+        is_late = await has_late_data(self, minutes)
+        state = self._feed.state
 
         def spans(numbers: Collection[int]) -> int:
             return sum(state.counts.get(n, 0) for n in numbers if n in minutes)
 
-        if (total := spans(state.counts)) <= MAX_DIRECT_SPANS:
+        total = spans(state.counts)
+        if not (total and is_large(state)):
             return None
         pending = await self._outdated(state)
         past = [each for each in pending if each < self._first_open_minute()]
@@ -58,7 +61,12 @@ class StoredFindings(MinuteDigests[Array, Tally, _Digest]):
             digests = self._table.covering(periods)
             return Tally.sum(e[n] for e in digests for n in e if n in minutes)
 
-        return await asyncio.to_thread(add_up)
+        last = max(n for n in state.counts.keys() - pending if n in minutes)
+        return StoredTally(
+            await asyncio.to_thread(add_up),
+            (last + 1) * MINUTE_NS,
+            is_complete=not (is_late and spans(past)),
+        )
 
     @override
     def _is_worthwhile(self, state: FeedState, /) -> bool:

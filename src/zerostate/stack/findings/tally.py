@@ -90,6 +90,19 @@ class Tally(NamedTuple):
         )
 
 
+class StoredTally(NamedTuple):
+    """The stored tally of a range.
+
+    Attributes:
+        end_ns: The end of the last minute that it covers.
+        is_complete: Whether it lacks no imported or late spans.
+    """
+
+    tally: Tally
+    end_ns: int
+    is_complete: bool
+
+
 class TraceTally(NamedTuple):
     """The tally of one trace, with a weight of 1.
 

@@ -1075,6 +1075,7 @@ export interface RankedFindings {
   findings: RankedFinding[];
   analysedTraces: number;
   preview: boolean;
+  complete?: boolean;
 }
 
 export interface RankedQueries {

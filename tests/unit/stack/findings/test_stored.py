@@ -1,4 +1,4 @@
-"""The findings of a large range come from stored tallies, which follow the spans."""
+"""The findings of a large store come from stored tallies, which follow the spans."""
 
 import asyncio
 import random
@@ -13,7 +13,6 @@ from zerostate.stack.api.routes import query_routes
 from zerostate.stack.derived import follower
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.findings import ranking, sampling
-from zerostate.stack.findings import stored as findings
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.queries.analysis import SqlAnalysis
 
@@ -22,7 +21,6 @@ _END_S = 6 * 3_600
 
 @pytest.fixture(autouse=True)
 def _small_limits(monkeypatch):
-    monkeypatch.setattr(findings, "MAX_DIRECT_SPANS", 50)
     monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", 50)
     monkeypatch.setattr(sampling, "SPANS_PER_TRACE", 1)
     monkeypatch.setattr(ranking, "RECENT_TRACES", 1)
@@ -205,3 +203,23 @@ def test_long_tails_of_many_operations_need_no_investigation(factor):
         assert body["preview"] == (factor > 1)
 
     _run(scenario, batch(of_service("shop", *spans)))
+
+
+def test_short_range_uses_the_stored_tallies(monkeypatch):
+    async def scenario(stack):
+        monkeypatch.delattr(SqlAnalysis, "sampled_traces")
+        monkeypatch.delattr(SqlAnalysis, "newest_traces")
+        assert await _counts(stack, 9_000, 9_060) == {"carts": 1}
+
+    _run(scenario, _requests([9_001], "carts"))
+
+
+def test_findings_are_incomplete_until_an_import_is_analysed():
+    async def scenario(stack):
+        await stack.store.write(_requests([9_001], "carts"))
+        assert not (await _body(stack, wait="false"))["complete"]
+        assert (await _body(stack, 0, 6_000, wait="false"))["complete"]
+        await _evaluate(stack)
+        assert (await _body(stack, wait="false"))["complete"]
+
+    _run(scenario)

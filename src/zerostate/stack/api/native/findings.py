@@ -20,6 +20,7 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.findings.ranking import FindingRanker, findings_of_trace
 from zerostate.stack.incidents.explained_findings import explaining_incident
 from zerostate.stack.store import Reader
+from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import attempt
 
 
@@ -79,6 +80,11 @@ class FindingsApi:
         body = await self._ranker.findings(
             window, params.get("service", ""), stored, allows_preview=allows_preview
         )
+        body["complete"] = stored is None or stored.is_complete
+        if not body["complete"]:
+            report_omission(
+                "backlog", "imported or late spans are still being analysed"
+            )
         param = get_param(params, "incidents")
         if param and parse_bool(*param) and body["findings"]:
             times = window.start_ns, window.end_ns
