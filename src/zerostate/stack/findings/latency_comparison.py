@@ -10,6 +10,7 @@ from zerostate.stack.comparison.attribute_comparison import (
     Value,
     differences,
 )
+from zerostate.stack.findings.endpoints import Operation
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import StoredSpan, Trace
@@ -21,6 +22,7 @@ from zerostate.trace_analysis.incidents.attribution import Attribution, attribut
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Spans, keys_of
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
 from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.requests.roles import operation_name
 
 _MIN_SHARE: Final = 0.5
 """Minimum share of the slow requests that must have the value."""
@@ -32,14 +34,18 @@ _RESOURCE_KEYS: Final = [
     if key not in keys.EPHEMERAL
 ]
 
-Operation: TypeAlias = tuple[Service, str, int]
+
+_ByOperation: TypeAlias = defaultdict[Operation, list[StoredSpan]]
 
 
 class Suspect(NamedTuple):
+    """An attribute value. `is_on_entry` means that the server span above the operation has it."""
+
     operation: Operation
     scope: str
     key: str
     value: str
+    is_on_entry: bool = False
 
 
 class Comparison:
@@ -57,11 +63,11 @@ class Comparison:
         with CPU_LIMITER:
             self._slow = list(map(AnalysedTrace.of, slow))
             self._fast = list(map(AnalysedTrace.of, fast))
-            slow_spans = _by_operation(each.rows for each in self._slow)
-            fast_spans = _by_operation(each.rows for each in self._fast)
+            slow_spans, slow_entries = _requests(self._slow)
+            fast_spans, fast_entries = _requests(self._fast)
             causes = attribute(
-                _below(self._slow, slow_spans[operation]),
-                _below(self._fast, fast_spans[operation]),
+                _below(self._slow, slow_entries[operation]),
+                _below(self._fast, fast_entries[operation]),
             )
             self.cause = next((c for c in causes if c.effect is Effect.SLOW), None)
             self._examples = _examples(self._slow, self.cause) if self.cause else []
@@ -71,16 +77,21 @@ class Comparison:
                 for index in trace.tree.ancestry(located)
                 if trace.tree.entries[index] == index
             ]
-            self.suspects = [
-                each
-                for link in self.chain
-                for each in _suspects(link, slow_spans[link], fast_spans[link])
-            ]
+            self.suspects: list[Suspect] = []
+            for link in self.chain:
+                own = list(_suspects(link, slow_spans[link], fast_spans[link]))
+                self.suspects += own
+                self.suspects += (
+                    each._replace(is_on_entry=True)
+                    for each in _suspects(link, slow_entries[link], fast_entries[link])
+                    if each not in own
+                )
 
     def example(self, suspect: Suspect) -> tuple[AnalysedTrace, int]:
         """Return a slow trace that has the value, and its span at `cause`."""
         for trace, index in self._examples:
-            own = _by_operation([trace.rows])[suspect.operation]
+            spans, entries = _requests([trace])
+            own = (entries if suspect.is_on_entry else spans)[suspect.operation]
             if any(_has(row, suspect) for row in own):
                 return trace, index
         return self._examples[0]
@@ -116,18 +127,35 @@ def _suspects(
 
 
 def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
-    span = trace.rows[index].span
-    return trace.services[index], span.name, span.kind
+    span = trace.rows[trace.tree.requests.of(index).naming].span
+    return trace.services[index], operation_name(span.name), span.kind
+
+
+def _requests(traces: Iterable[AnalysedTrace]) -> tuple[_ByOperation, _ByOperation]:
+    """Return the naming spans and the entry spans of one request per endpoint and trace."""
+    spans: _ByOperation = defaultdict(list)
+    entries: _ByOperation = defaultdict(list)
+    for trace in traces:
+        requests = trace.tree.requests.by_entry
+        firsts = {_operation_of(trace, at): at for at in sorted(requests, reverse=True)}
+        for operation, entry in firsts.items():
+            spans[operation].append(trace.rows[requests[entry].naming])
+            entries[operation].append(trace.rows[entry])
+    return spans, entries
 
 
 def _by_operation(
     traces: Iterable[Sequence[StoredSpan]],
-) -> defaultdict[Operation, list[StoredSpan]]:
+) -> _ByOperation:
     """Return one span of each operation per trace, so that the samples are independent."""
     spans = defaultdict(list)
     for rows in traces:
         firsts = {
-            (Service.of(row.origin.resource), row.span.name, row.span.kind): row
+            (
+                Service.of(row.origin.resource),
+                operation_name(row.span.name),
+                row.span.kind,
+            ): row
             for row in reversed(rows)
         }
         for operation, row in firsts.items():

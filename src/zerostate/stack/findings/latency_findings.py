@@ -8,32 +8,36 @@ The samples are reused while the operation is steady; the confirmation is always
 import asyncio
 import math
 import re
-from collections import Counter, defaultdict
-from collections.abc import Hashable, Sequence
+from collections import Counter
+from collections.abc import Hashable, Mapping
 from typing import Final, NamedTuple, final
 
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
+from zerostate.stack.findings.endpoints import Operation, endpoint_condition
 from zerostate.stack.findings.latency_comparison import (
     Comparison,
-    Operation,
     Suspect,
     has_suspects,
 )
 from zerostate.stack.findings.schemas import RankedFinding
-from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.selection.trace_sample import (
     Window,
     condition_of,
     quoted,
     sample_traces,
 )
-from zerostate.stack.store import Durations, OperationMetrics
+from zerostate.stack.store import Durations, Reader
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
-from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis
+from zerostate.stack.store.capabilities.analysis import (
+    TIMEOUT,
+    Analysis,
+    Population,
+    population_of,
+)
 from zerostate.stack.store.context.omissions import has_omission
+from zerostate.stack.traceql.syntax import Filter, Relation, Structural, StructuralMode
 from zerostate.trace_analysis.findings.finding import MAX_SUBJECT_CHARS
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import Scale
@@ -120,7 +124,8 @@ class _Investigation(NamedTuple):
 
 @final
 class LatencyAnalyser:
-    def __init__(self, analysis: Analysis, clock: Clock) -> None:
+    def __init__(self, reader: Reader, analysis: Analysis, clock: Clock) -> None:
+        self._reader = reader
         self._analysis = analysis
         self._clock = clock
         self._investigations = LruCache[Hashable, _Investigation](_CACHE_BYTES)
@@ -129,20 +134,20 @@ class LatencyAnalyser:
         self,
         window: Window,
         service: str,
-        rows: Sequence[OperationMetrics],
+        endpoints: Mapping[Operation, Durations],
         *,
         investigates: bool,
     ) -> tuple[list[RankedFinding], bool]:
-        """Return the findings of `rows`, and whether an investigation was left out.
+        """Return the findings of `endpoints`, and whether an investigation was left out.
 
-        The rows are those of `service` unless it is empty.
+        The endpoints are those of `service` unless it is empty.
         """
         findings, now_ns, has_skipped = [], self._clock.wall_ns(), False
         scale = (window.end_ns - window.requested_start_ns).bit_length()
         scope = self._analysis.generation, window.environment, service, scale
         explained: set[Operation] = set()
         max_age_ns, ranks = _RESAMPLE_NS, Counter[Operation]()
-        for operation, modes in _bimodal(rows)[:MAX_OPERATIONS]:
+        for operation, modes in _bimodal(endpoints)[:MAX_OPERATIONS]:
             ranks[operation] += 1
             if operation in explained:
                 continue
@@ -161,7 +166,7 @@ class LatencyAnalyser:
                 if has_skipped or has_omission(TIMEOUT):
                     continue
                 max_age_ns = 2 * _RESAMPLE_NS
-                result = await self._investigate(window, rows, operation, modes)
+                result = await self._investigate(window, endpoints, operation, modes)
                 if result is None and has_omission(TIMEOUT):
                     continue
                 explanation, finding = result or (None, None)
@@ -180,17 +185,40 @@ class LatencyAnalyser:
         if window.start_ns <= explanation.start_ns < window.end_ns and (
             await self._analysis.sizes([explanation.trace_id])
         ):
-            return await _confirm(self._analysis, window, explanation)
+            return await self._confirm(window, explanation)
         return None
+
+    async def _confirm(
+        self, window: Window, explanation: _Explanation
+    ) -> RankedFinding | None:
+        suspect = explanation.suspect
+        has_value = f"{suspect.scope}.{quoted(suspect.key)} = {quoted(suspect.value)}"
+        spans = window.spans(
+            condition_of(endpoint_condition(window, suspect.operation))
+        )
+        if not suspect.is_on_entry:
+            slow, fast = await self._analysis.split(spans, condition_of(has_value))
+            return _finding(window, explanation, slow, fast)
+        in_service = window.of_service(suspect.operation[0])
+        entries = Filter(condition_of(f"{in_service} && kind = server && {has_value}"))
+        populations = []
+        for mode in (StructuralMode.RIGHT, StructuralMode.NEITHER):
+            below = Structural(
+                Relation.DESCENDANT, mode, entries, Filter(spans.condition)
+            )
+            populations.append(
+                await population_of(self._reader, below, spans.first_ns, spans.last_ns)
+            )
+        return _finding(window, explanation, *populations)
 
     async def _investigate(
         self,
         window: Window,
-        rows: Sequence[OperationMetrics],
+        endpoints: Mapping[Operation, Durations],
         operation: Operation,
         modes: _Modes,
     ) -> tuple[_Explanation, RankedFinding] | None:
-        lasted = f"{_requests(window, operation)} && duration"
+        lasted = f"{endpoint_condition(window, operation)} && duration"
         slow, fast = (
             window.spans(condition_of(f"{lasted} {test}"))
             for test in (
@@ -205,11 +233,10 @@ class LatencyAnalyser:
         if not await asyncio.to_thread(has_suspects, *samples):
             return None
         comparison = await asyncio.to_thread(Comparison, operation, *samples)
-        allowed = {(row.identity, row.operation, row.kind) for row in rows}
-        suspects = [each for each in comparison.suspects if each.operation in allowed]
+        suspects = [each for each in comparison.suspects if each.operation in endpoints]
         for suspect in suspects[:_MAX_TRIALS]:
             explanation = _explain(suspect, comparison, modes)
-            if finding := await _confirm(self._analysis, window, explanation):
+            if finding := await self._confirm(window, explanation):
                 return explanation, finding
         return None
 
@@ -222,18 +249,12 @@ def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:
     )
 
 
-def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]:
+def _bimodal(
+    endpoints: Mapping[Operation, Durations],
+) -> list[tuple[Operation, _Modes]]:
     """Return the operations with a slow mode, by the time that it costs."""
-    histograms = defaultdict(list)
-    for row in rows:
-        if (
-            row.kind in (SpanKind.SERVER, SpanKind.CONSUMER)
-            and row.status != StatusCode.ERROR
-        ):
-            histograms[row.identity, row.operation, row.kind].append(row.durations)
     ranked = []
-    for operation, parts in histograms.items():
-        durations = Durations.union(parts)
+    for operation, durations in endpoints.items():
         fast_ns, *levels_ns = durations.quantiles_ns(_QUANTILES)
         if durations.weight < 2 * MIN_REQUESTS:
             continue
@@ -252,7 +273,7 @@ def _bimodal(rows: Sequence[OperationMetrics]) -> list[tuple[Operation, _Modes]]
                 modes = _Modes(floor_ns, top_ns, below - fast, fast)
                 if below - near < max(modes.slow * _MIN_FAR_RATIO, MIN_REQUESTS / 2):
                     continue
-                if len(histograms) > _MANY_OPERATIONS and _is_tail(durations, modes):
+                if len(endpoints) > _MANY_OPERATIONS and _is_tail(durations, modes):
                     continue
                 ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns
@@ -271,14 +292,6 @@ def _is_tail(durations: Durations, modes: _Modes) -> bool:
     deviation = math.sqrt(expected * (1 - _MIN_FAR_RATIO))
     by_chance = expected + _CHANCE_DEVIATIONS * deviation
     return below - near < min(by_chance, durations.weight * _MAX_TAIL_RATIO)
-
-
-def _requests(window: Window, operation: Operation) -> str:
-    service, name, kind = operation
-    return (
-        f"{window.of_service(service)} && name = {quoted(name)}"
-        f" && kind = {kind_name(kind)} && status != error"
-    )
 
 
 def _explain(suspect: Suspect, comparison: Comparison, modes: _Modes) -> _Explanation:
@@ -306,15 +319,10 @@ def _explain(suspect: Suspect, comparison: Comparison, modes: _Modes) -> _Explan
     )
 
 
-async def _confirm(
-    analysis: Analysis, window: Window, explanation: _Explanation
+def _finding(
+    window: Window, explanation: _Explanation, slow: Population, fast: Population
 ) -> RankedFinding | None:
     suspect = explanation.suspect
-    has_value = f"{suspect.scope}.{quoted(suspect.key)} = {quoted(suspect.value)}"
-    slow, fast = await analysis.split(
-        window.spans(condition_of(_requests(window, suspect.operation))),
-        condition_of(has_value),
-    )
     affected, others = round(slow.weight), round(fast.weight)
     if (
         min(affected, others) < MIN_REQUESTS

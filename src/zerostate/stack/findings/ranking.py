@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, final
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
+from zerostate.stack.findings.endpoints import RequestFilter, endpoint_durations
 from zerostate.stack.findings.latency_findings import LatencyAnalyser
 from zerostate.stack.findings.schemas import (
     Finding,
@@ -97,12 +98,13 @@ class FindingRanker:
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._clock = clock
         self._analysis = adapt_reader(reader).analysis
-        self._latency = LatencyAnalyser(self._analysis, clock)
+        self._latency = LatencyAnalyser(reader, self._analysis, clock)
         self._cache = LruCache[tuple[int, bytes, TraceSize], TraceTally](_CACHE_BYTES)
 
     async def findings(
         self,
         window: Window,
+        served: RequestFilter,
         service: str = "",
         stored: StoredTally | None = None,
         *,
@@ -160,9 +162,10 @@ class FindingRanker:
             is_exact=is_exact,
             min_analysed=_MIN_ANALYSED if stored else 0,
         )
+        endpoints = await asyncio.to_thread(endpoint_durations, rows, served)
         # The investigation of slow operations can take seconds.
         slowdowns, is_preview = await self._latency.findings(
-            window, service, rows, investigates=not allows_preview
+            window, service, endpoints, investigates=not allows_preview
         )
         findings += slowdowns
         findings.sort(

@@ -143,6 +143,11 @@ class RequestFigures:
             for row, name in named
         ]
 
+    def served(self, spans: Sequence[OperationMetrics]) -> list[OperationMetrics]:
+        """Return the spans of one service that name its served requests."""
+        work, rows = self.measure(spans, View.ENDPOINT)
+        return rows if work is Work.SERVED else []
+
     def of_call(self, edge: CallMetrics) -> Outcomes:
         """Return the outcomes of the calls from one service to another, over the whole range."""
         if edge.connection != Connection.REQUEST:

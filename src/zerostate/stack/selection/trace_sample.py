@@ -60,13 +60,9 @@ class Window:
     ) -> Self:
         start_ns, end_ns = times
         first_ns, _ = await reader.start_range() or (0, 0)
-        minutes = minutes_of(start_ns, end_ns)
-        query = MetricsQuery(
-            environment=environment or None,
-            first_minute=minutes.start,
-            last_minute=minutes.stop - 1,
+        rows = await reader.operation_metrics(
+            _metrics_query(start_ns, end_ns, environment)
         )
-        rows = await reader.operation_metrics(query)
         return cls(
             min(max(start_ns, first_ns), end_ns - 1),
             end_ns,
@@ -75,6 +71,11 @@ class Window:
             display_names(row.identity for row in rows),
             start_ns,
         )
+
+    @property
+    def query(self) -> MetricsQuery:
+        """The query of `rows`."""
+        return _metrics_query(self.requested_start_ns, self.end_ns, self.environment)
 
     def named(self, service: str) -> dict[Service, str]:
         """Return the `names` that a plain or qualified name selects; all if it is empty."""
@@ -106,6 +107,15 @@ class Window:
             *conditions, condition_of(environment_condition(self.environment))
         )
         return SpanRange(condition, self.start_ns, self.end_ns - 1)
+
+
+def _metrics_query(start_ns: int, end_ns: int, environment: str) -> MetricsQuery:
+    minutes = minutes_of(start_ns, end_ns)
+    return MetricsQuery(
+        environment=environment or None,
+        first_minute=minutes.start,
+        last_minute=minutes.stop - 1,
+    )
 
 
 def within_budget(

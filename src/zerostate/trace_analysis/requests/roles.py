@@ -19,7 +19,9 @@ from zerostate.trace_analysis.requests import conventions as keys
 
 MAX_NAME_CHARS: Final = 300
 
-ID_IN_NAME: Final = r"([/ ])(?:[0-9a-fA-F-]{16,}|[0-9]+)\b"
+ID: Final = r"(?:[0-9a-fA-F-]{16,}|[0-9]+)"
+
+ID_IN_NAME: Final = rf"([/ ]){ID}\b"
 """An id in a span name, after the captured separator. Valid in Python and RE2."""
 
 FIELD_NAME: Final = r"[^./]+"

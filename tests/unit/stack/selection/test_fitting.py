@@ -114,7 +114,10 @@ def test_sample_omits_only_the_trace_that_does_not_fit():
 def test_findings_omit_only_the_trace_that_does_not_fit():
     async def scenario(stack):
         window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
-        return await FindingRanker(stack.store.reader, stack.clock).findings(window)
+        figures = await stack.analyses.requests.figures(window.query, waits=True)
+        return await FindingRanker(stack.store.reader, stack.clock).findings(
+            window, figures.served
+        )
 
     with collect_omissions() as omissions:
         body = _run(scenario, *_oversized(1), *(span(n, 1) for n in range(2, 30)))

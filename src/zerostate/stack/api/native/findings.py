@@ -76,11 +76,20 @@ class FindingsApi:
             stored = await self._analyses.findings.tally(
                 window.requested_start_ns, window.end_ns
             )
+        figures = await self._analyses.requests.figures(
+            window.query, waits=waits(request)
+        )
         allows_preview = params.get("preview") == "true" and not waits(request)
         body = await self._ranker.findings(
-            window, params.get("service", ""), stored, allows_preview=allows_preview
+            window,
+            figures.served,
+            params.get("service", ""),
+            stored,
+            allows_preview=allows_preview,
         )
-        body["complete"] = stored is None or stored.is_complete
+        body["complete"] = figures.is_complete and (
+            stored is None or stored.is_complete
+        )
         if not body["complete"]:
             report_omission(
                 "backlog", "imported or late spans are still being analysed"

@@ -21,6 +21,7 @@ from zerostate.stack.traceql.syntax import (
     Intrinsic,
     MetricsFunction,
     Series,
+    SpansetExpression,
     Type,
     Unary,
 )
@@ -197,32 +198,38 @@ class PlainAnalysis:
     async def _population(
         self, spans: SpanRange, condition: Expression | None
     ) -> Population:
-        length_ns = spans.last_ns + 1 - spans.first_ns
-        step_ns = -(-length_ns // _STEPS)
-        results = []
-        for function, width_ns in ((_MEDIAN, length_ns), (_COUNT, step_ns)):
-            page = await self._reader.series(
-                SeriesQuery(
-                    metrics=Series(
-                        Filter(all_of(spans.condition, condition)), function
-                    ),
-                    start_ns=spans.first_ns,
-                    end_ns=spans.last_ns + 1,
-                    step_ns=width_ns,
-                    extrapolate=True,
-                )
+        spanset = Filter(all_of(spans.condition, condition))
+        return await population_of(self._reader, spanset, spans.first_ns, spans.last_ns)
+
+
+async def population_of(
+    reader: Reader, spanset: SpansetExpression, first_ns: int, last_ns: int
+) -> Population:
+    """Measure the matching spans of an inclusive range. The result is empty on timeout."""
+    length_ns = last_ns + 1 - first_ns
+    step_ns = -(-length_ns // _STEPS)
+    results = []
+    for function, width_ns in ((_MEDIAN, length_ns), (_COUNT, step_ns)):
+        page = await reader.series(
+            SeriesQuery(
+                metrics=Series(spanset, function),
+                start_ns=first_ns,
+                end_ns=last_ns + 1,
+                step_ns=width_ns,
+                extrapolate=True,
             )
-            if page.is_partial:
-                report_timeout()
-            if page.is_partial or not page.series:
-                return Population()
-            results.append([value or 0 for value in page.series[0].values])
-        [median_s], counts = results
-        if not any(counts):
-            return Population()
-        mean_step = statistics.fmean(range(len(counts)), counts) + 0.5
-        return Population(
-            sum(counts),
-            round(median_s * NS_PER_S),
-            spans.first_ns + mean_step * step_ns,
         )
+        if page.is_partial:
+            report_timeout()
+        if page.is_partial or not page.series:
+            return Population()
+        results.append([value or 0 for value in page.series[0].values])
+    [median_s], counts = results
+    if not any(counts):
+        return Population()
+    mean_step = statistics.fmean(range(len(counts)), counts) + 0.5
+    return Population(
+        sum(counts),
+        round(median_s * NS_PER_S),
+        first_ns + mean_step * step_ns,
+    )

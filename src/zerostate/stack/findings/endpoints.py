@@ -1,0 +1,63 @@
+"""The endpoints whose durations are compared, and the spans that stand for their requests."""
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from functools import cache
+from typing import Final, TypeAlias
+
+from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp.model import kind_name
+from zerostate.stack.selection.trace_sample import Window, quoted
+from zerostate.stack.store import Durations, OperationMetrics
+from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.requests.roles import ID, operation_name
+
+_MIN_REQUEST_RATIO: Final = 0.9
+"""Queries select spans by name, so this share of them must be requests of the endpoint."""
+
+Operation: TypeAlias = tuple[Service, str, int]
+"""The service, the name with folded ids, and the kind of the span that names a request."""
+
+RequestFilter: TypeAlias = Callable[
+    [Sequence[OperationMetrics]], list[OperationMetrics]
+]
+"""A function from the spans of one service to those that name its served requests."""
+
+
+def endpoint_durations(
+    rows: Iterable[OperationMetrics], served: RequestFilter
+) -> dict[Operation, Durations]:
+    """Return the durations of each endpoint's spans without an error status. Blocks."""
+    fold = cache(operation_name)
+    by_service = defaultdict[Service, list[OperationMetrics]](list)
+    span_weights = defaultdict[Operation, float](float)
+    for row in rows:
+        if row.status != StatusCode.ERROR:
+            by_service[row.identity].append(row)
+            span_weights[row.identity, fold(row.operation), row.kind] += (
+                row.durations.weight
+            )
+    parts = defaultdict[Operation, list[Durations]](list)
+    for service, own in by_service.items():
+        for row in served(own):
+            parts[service, fold(row.operation), row.kind].append(row.durations)
+    endpoints = {operation: Durations.union(own) for operation, own in parts.items()}
+    return {
+        operation: durations
+        for operation, durations in endpoints.items()
+        if durations.weight >= span_weights[operation] * _MIN_REQUEST_RATIO
+    }
+
+
+def endpoint_condition(window: Window, operation: Operation) -> str:
+    """Return the TraceQL condition for an endpoint's spans without an error status."""
+    service, name, kind = operation
+    has_name = f"name = {quoted(name)}"
+    if "?" in name:
+        pattern = rf"(?:{ID}|\?)".join(map(re.escape, name.split("?")))
+        has_name = f"name =~ {quoted(pattern)}"
+    return (
+        f"{window.of_service(service)} && {has_name}"
+        f" && kind = {kind_name(kind)} && status != error"
+    )
