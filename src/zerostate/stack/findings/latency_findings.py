@@ -10,6 +10,7 @@ import math
 import re
 from collections import Counter
 from collections.abc import Hashable, Mapping
+from statistics import NormalDist
 from typing import Final, NamedTuple, final
 
 from zerostate._base.caches import LruCache
@@ -65,10 +66,9 @@ Half of the mode must have a suspect's value, and half of those must be that slo
 median to confirm it. The rest is a margin for sampling. A mere long tail falls short.
 """
 
-_MANY_OPERATIONS: Final = 32
-"""Among more operations, some long tails reach `_MIN_FAR_RATIO` by chance in a short range."""
+_SIGNIFICANCE: Final = 0.05
+"""The level of the approximate test in `_is_chance`, which the endpoints of a ranking share."""
 
-_CHANCE_DEVIATIONS: Final = 3
 _MAX_TAIL_RATIO: Final = 0.25
 _MIN_SPREAD_RATIO: Final = 2.5
 """Durations have a long tail if their 70th percentile is this many times their 10th."""
@@ -273,14 +273,14 @@ def _bimodal(
                 modes = _Modes(floor_ns, top_ns, below - fast, fast)
                 if below - near < max(modes.slow * _MIN_FAR_RATIO, MIN_REQUESTS / 2):
                     continue
-                if len(endpoints) > _MANY_OPERATIONS and _is_tail(durations, modes):
+                if _is_chance(durations, modes, _SIGNIFICANCE / len(endpoints)):
                     continue
                 ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns
     return [(operation, modes) for _, operation, modes in sorted(ranked)]
 
 
-def _is_tail(durations: Durations, modes: _Modes) -> bool:
+def _is_chance(durations: Durations, modes: _Modes, significance: float) -> bool:
     """Return whether chance explains the slow requests among widely spread durations."""
     ratios = 0.1, 0.7, modes.fast / durations.weight / 2
     low_ns, high_ns, fast_median_ns = durations.quantiles_ns(ratios)
@@ -290,7 +290,7 @@ def _is_tail(durations: Durations, modes: _Modes) -> bool:
     near, below = durations.up_to((limit_ns, modes.ceiling_ns))
     expected = modes.slow * _MIN_FAR_RATIO
     deviation = math.sqrt(expected * (1 - _MIN_FAR_RATIO))
-    by_chance = expected + _CHANCE_DEVIATIONS * deviation
+    by_chance = expected + NormalDist().inv_cdf(1 - significance) * deviation
     return below - near < min(by_chance, durations.weight * _MAX_TAIL_RATIO)
 
 

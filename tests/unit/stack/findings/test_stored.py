@@ -1,7 +1,9 @@
 """The findings of a large store come from stored tallies, which follow the spans."""
 
 import asyncio
+import math
 import random
+from statistics import NormalDist
 
 import httpx
 import pytest
@@ -223,3 +225,18 @@ def test_findings_are_incomplete_until_an_import_is_analysed():
         assert (await _body(stack, wait="false"))["complete"]
 
     _run(scenario)
+
+
+def test_long_tail_of_a_single_operation_needs_no_investigation():
+    logarithms = NormalDist(math.log(40), 0.8)
+    spans = []
+    for rank in range(1, 50):
+        duration_ms = round(math.exp(logarithms.inv_cdf(rank / 50)))
+        spans.append(
+            span(10**6 + rank, 1, kind=SpanKind.SERVER, duration_ms=duration_ms)
+        )
+
+    async def scenario(stack):
+        assert not (await _body(stack, wait="false", preview="true"))["preview"]
+
+    _run(scenario, batch(of_service("shop", *spans)))
