@@ -174,6 +174,7 @@ class _Origin(_Array):
     language: str = ""
     peer: str = ""
     reporter: str = ""
+    kubernetes_namespace: str = ""
 
 
 class _Episode(_Map):

@@ -22,6 +22,7 @@ from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.incidents.acceptances import accepted_times_s
 from zerostate.stack.incidents.coarsening import coarsen, oldest_affordable_s
 from zerostate.stack.incidents.expired_text import TextEraser
+from zerostate.stack.incidents.namesakes import Namesakes
 from zerostate.stack.incidents.summariser import Offer, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.incidents.tracker import IncidentTracker, Results
@@ -76,6 +77,7 @@ class Evaluator(Consumer):
         evidence = EvidenceReader(sources.analysis, sources.logs, sources.metrics)
         self.surveys: Final = Surveys(data.database, evidence)
         self.offers: Final[list[Offer]] = []
+        self.namesakes: Final = Namesakes()
         self.results = Results()
         self._state: _State | None = None
         self._erasures = 0
@@ -134,6 +136,7 @@ class Evaluator(Consumer):
         self._must_erase_text = False
 
     def _offer(self, batch: Sequence[int], reading: Reading, state: FeedState) -> None:
+        self.namesakes.observe(reading.charges.origins, self.data.now_s())
         for offer in self.offers:
             offer(batch, reading, state)
 
@@ -242,6 +245,7 @@ class Evaluator(Consumer):
     def _forget(self, state: _State, minutes: Sequence[int]) -> None:
         state.explanations.forget(minutes)
         self.surveys.keep(())
+        self.namesakes.forget()
         state.tracker.forget_withdrawn()
         state.needs_scrub = True
 

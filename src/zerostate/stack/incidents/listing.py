@@ -304,6 +304,7 @@ class IncidentListing:
             notice = _blind_spots(
                 blind, results.early_spans if end_s > now_s - MAX_IDLE_S else 0
             )
+        notice = notice or self.evaluator.namesakes.notice(service, environment, now_s)
         bodies = self.encode(found[:MAX_INCIDENTS], now_s)
         holds = [held_change_json(*each, now_s) for each in _one_per_symptom(held)]
         holds = [

@@ -46,6 +46,7 @@ ORIGIN_KEYS: Final = {
     "language": ("telemetry.sdk.language",),
     "peer": ("peer.id",),
     "reporter": ("zerostate.reported.by",),
+    "kubernetes_namespace": ("k8s.namespace.name",),
 }
 """The resource attributes of each field of `Origin`, in order of precedence."""
 
@@ -105,6 +106,7 @@ class Origin(NamedTuple):
     language: str = ""
     peer: str = ""
     reporter: str = ""
+    kubernetes_namespace: str = ""
 
     @classmethod
     def of(cls, name: str, resource: Mapping[str, object]) -> Self:
