@@ -5,6 +5,7 @@ need their original labels. This also covers the renewals for Alertmanager, whic
 queued, and the queue of an earlier release.
 """
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from urllib.parse import unquote_plus
@@ -39,4 +40,10 @@ def _masked_link(link: str) -> str:
 
 def _has_secret(parameter: str) -> bool:
     decoded = unquote_plus(parameter)
-    return without_secrets(decoded) != decoded
+    # TraceQL escapes the quotes and the white space by which a secret is recognised.
+    unescaped = re.sub(r"\\(.)", _unescaped, decoded)
+    return any(without_secrets(text) != text for text in (decoded, unescaped))
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    return {"n": "\n", "r": "\r", "t": "\t"}.get(escape[1], escape[1])

@@ -9,6 +9,7 @@ import pytest
 from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.notifier import PAGE
 from zerostate.stack.alerts.destinations import Kind
+from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.notifications import (
     ERROR_GROUP,
     INCIDENT,
@@ -85,3 +86,19 @@ def test_notification_stored_with_a_secret_is_masked_after_a_restart(stack):
     stack.deliver()
 
     assert stack.webhook.received == [("firing", MASKED_URL)]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        json.dumps(json.dumps({"token": SECRET})),
+        json.dumps(["db", "--password", SECRET]),
+        f"rejected:\nBearer {SECRET}{SECRET}",
+    ],
+)
+def test_link_omits_a_filter_with_an_escaped_secret(message: str) -> None:
+    query = f"{{ statusMessage = {json.dumps(message)} }}"
+    path = page_path("/alerts", 0, 1, traceql=query)
+    notification = Notification("firing", {"alertname": "Rule"}, {}, 1, path=path)
+
+    assert masked(notification).path == page_path("/alerts", 0, 1)
