@@ -59,6 +59,11 @@ def has_prefix(path: str, prefix: str) -> bool:
     return _is_route(path.removeprefix(prefix)) or not _is_route(path)
 
 
+def is_ambiguous(path: str, prefix: str) -> bool:
+    """Return whether `path` can be both the bare prefix and a view whose prefix was stripped."""
+    return path == prefix and _is_route(path)
+
+
 def _is_route(path: str) -> bool:
     path = path.rstrip("/")
     return not path or bool(_ROUTE.fullmatch(path))

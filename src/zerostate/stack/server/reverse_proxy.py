@@ -10,7 +10,7 @@ from starlette.datastructures import Headers, MutableHeaders
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from zerostate._base.loopback import is_loopback
-from zerostate.stack.server.public_url import has_prefix, is_valid_prefix
+from zerostate.stack.server.public_url import has_prefix, is_ambiguous, is_valid_prefix
 
 _PREFIX_KEY: Final = "zerostate.prefix"
 _HOSTS_KEY: Final = "zerostate.public_hosts"
@@ -94,11 +94,15 @@ class BehindProxy:
         if not (forwarded or self._public.netloc):
             await self._app(scope, receive, send)
             return
+        may_be_view = is_ambiguous(scope["path"], self._public.path)
         scope = self._public_scope(scope, forwarded)
 
         async def send_prefixed(message: Message) -> None:
             if message["type"] == "http.response.start":
-                _prefix_headers(MutableHeaders(scope=message), path_prefix(scope))
+                response_headers = MutableHeaders(scope=message)
+                _prefix_headers(response_headers, path_prefix(scope))
+                if may_be_view:
+                    _keep_browser_path(response_headers, self._public.path)
             await send(message)
 
         await self._app(scope, receive, send_prefixed)
@@ -187,6 +191,14 @@ def _forwarded(headers: Headers) -> dict[str, str]:
         for name in ("proto", "host", "port", "prefix")
         if (value := headers.get(f"x-forwarded-{name}"))
     }
+
+
+def _keep_browser_path(headers: MutableHeaders, prefix: str) -> None:
+    """Make a redirect to the same page relative, because only the browser knows its path."""
+    path, separator, query = headers.get("location", "").partition("?")
+    if path == f"{prefix}/":
+        last_segment = prefix.rpartition("/")[2]
+        headers["location"] = f"./{last_segment}{separator}{query}"
 
 
 def _prefix_headers(headers: MutableHeaders, prefix: str) -> None:

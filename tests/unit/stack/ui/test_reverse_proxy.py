@@ -152,3 +152,19 @@ def test_invalid_trusted_proxy_is_rejected():
 def test_prefix_is_recognised_before_a_path_that_is_no_known_route() -> None:
     assert has_prefix("/traces/unknown", "/traces")
     assert not has_prefix("/traces-2/unknown", "/traces")
+
+
+@pytest.mark.parametrize("prefix", ["/queries", "/incidents"])
+@pytest.mark.parametrize("query", ["", "?service=shop"])
+@pytest.mark.parametrize("is_stripped", [False, True])
+async def test_sign_in_returns_to_a_page_named_like_the_prefix(
+    app: Starlette, prefix: str, query: str, *, is_stripped: bool
+) -> None:
+    public_url = f"https://ops.example:8443{prefix}"
+    view = prefix if is_stripped else ""
+    opened = httpx.URL(public_url + view + query)
+
+    async with client(app, public_url) as http:
+        response = await sign_in(http, ORIGIN, prefix + query)
+
+    assert opened.join(response.headers["location"]) == opened
