@@ -284,7 +284,10 @@ class IncidentListing:
         if end_s > now_s - MAX_IDLE_S and 0 < last_s < min(end_s, now_s) - NO_DATA_S:
             stops = {"": last_s}
         state, notice = _verdict(
-            services, {name: now_s - at_s for name, at_s in stops.items()}
+            services,
+            {name: now_s - at_s for name, at_s in stops.items()},
+            service,
+            environment,
         )
         has_enough = bool(found) or state == "current"
         if problem:
@@ -354,7 +357,10 @@ def _is_always_busy(minutes: Sequence[int]) -> bool:
 
 
 def _verdict(
-    services: Sequence[Service], idle_s: Mapping[str, float]
+    services: Sequence[Service],
+    idle_s: Mapping[str, float],
+    service: str,
+    environment: str,
 ) -> tuple[str, str]:
     """Return whether the data of a range allows a judgement, and the reason if it does not."""
     if idle_s:
@@ -373,7 +379,12 @@ def _verdict(
             f"a service needs {MIN_REQUESTS} requests over at least {MIN_HISTORY_S} s"
         )
         return "too_little_data", f"{prefix}: {need}."
-    return "too_little_data", f"{prefix}: the time range has no requests."
+    missing = "requests"
+    if service:
+        missing += f" for the service {service!r}"
+    if environment:
+        missing += f" in the environment {environment!r}"
+    return "too_little_data", f"{prefix}: the time range has no {missing}."
 
 
 def _closest_id(incident_id: str, results: Results) -> str:

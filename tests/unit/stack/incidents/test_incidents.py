@@ -334,3 +334,13 @@ def test_incident_in_little_data_is_a_judgement():
 
     assert (len(body["incidents"]), body["sparseServices"]) == (1, ["web"])
     assert (body["state"], body["notice"], body["enoughData"]) == ("current", "", True)
+
+
+@pytest.mark.parametrize("name", ["service", "environment"])
+def test_notice_names_the_filter_that_matches_no_requests(name: str) -> None:
+    async def run() -> None:
+        async with watched(traffic(rate=0.05)) as stack:
+            body = await stack.body(10_000, 0, 3_600, **{name: "typo"})
+        assert body["notice"].endswith(f"the {name} 'typo'.")
+
+    asyncio.run(run())
