@@ -188,7 +188,10 @@ class SpanSender:
             # The responses of all signals have the same wire format.
             return read_export_response(response.content)
         detail = one_line(read_status(response.content)[:200].strip())
-        raise QueryError(f"{url} returned HTTP {response.status_code}: {detail}")
+        error = QueryError(f"{url} returned HTTP {response.status_code}: {detail}")
+        if response.status_code in {httpx.codes.UNAUTHORIZED, httpx.codes.FORBIDDEN}:
+            error.hint = "an import takes its write token from OTEL_EXPORTER_OTLP_HEADERS, not from ZEROSTATE_TOKEN"
+        raise error
 
     def _post(self, url: str, request: bytes) -> httpx.Response:
         headers = {"Content-Type": "application/x-protobuf"}

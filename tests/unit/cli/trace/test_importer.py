@@ -322,3 +322,10 @@ def test_web_page_is_not_taken_for_an_acknowledgement():
 
     with pytest.raises(QueryError, match="not an OTLP receiver"):
         receiver.sender.send(b"")
+
+
+@pytest.mark.parametrize("status", [401, 403])
+def test_denied_import_has_a_hint_about_the_token(tmp_path, status):
+    imported, _ = _imported(tmp_path, _Receiver(httpx.Response(status)), _LINE)
+
+    assert "OTEL_EXPORTER_OTLP_HEADERS" in imported.failure.hint
