@@ -124,3 +124,7 @@ def test_logged_generator_runs_only_as_far_as_it_is_read(
 
     assert next(suspects()) == "mysql"
     assert "decides: [mysql]" in log.text
+
+
+def test_every_logged_input_has_a_name(decisions):
+    assert [each.rule for each in decisions if "" in each.inputs] == []

@@ -111,7 +111,7 @@ def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
 
 
 @rule
-def more_calls(_: Scene, loss: Loss) -> Blame | None:
+def more_calls(_scene: Scene, loss: Loss) -> Blame | None:
     """Each request makes more calls, which are not retries."""
     rows, baseline = loss.core.main.rows, loss.core.main.baseline
     if loss.series.signal is Signal.CONNECTION or not makes_more_calls(rows, baseline):
