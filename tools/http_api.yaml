@@ -397,6 +397,9 @@ sections:
       summary: The same metrics of [requests](requests.md), by operation.
       query: start end since service environment step wait
       returns: Operations
+    /api/zs/request-conditions:
+      summary: The TraceQL that [finds the requests behind a figure](requests.md#from-a-figure-to-its-traces).
+      returns: RequestConditions
     /api/zs/services:
       summary: Metrics of each service's incoming calls.
       query: start end since service environment step maxAge wait

@@ -109,12 +109,14 @@ RPC_SYSTEM: Final = ("rpc.system.name", "rpc.system")
 JSON_RPC: Final = "jsonrpc"
 MCP_METHOD: Final = ("mcp.method.name",)
 RPC_METHOD: Final = ("rpc.method",)
+GRPC_CODE: Final = "rpc.grpc.status_code"
+JSON_RPC_CODE: Final = "rpc.jsonrpc.error_code"
 RPC_STATUS: Final = (
     "rpc.status_code",
     "rpc.response.status_code",
-    "rpc.grpc.status_code",
+    GRPC_CODE,
     "rpc.connect_rpc.error_code",
-    "rpc.jsonrpc.error_code",
+    JSON_RPC_CODE,
 )
 
 SWITCHING_PROTOCOLS: Final = "101"

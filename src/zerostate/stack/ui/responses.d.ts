@@ -1140,6 +1140,7 @@ export interface RedMetrics extends Quantiles {
   total: number;
   /** number of [rejected](requests.md#outcomes) calls, which are not `errors`; omitted if there are none */
   rejected?: number;
+  hasUnmarkedErrors?: boolean;
   /** `true` if the figures are extrapolated from sampled spans */
   estimated?: boolean;
 }
@@ -1147,6 +1148,14 @@ export interface RedMetrics extends Quantiles {
 export interface Refusal {
   peer: Peer | null;
   error: string | null;
+}
+
+export interface RequestConditions {
+  served: string;
+  marked: string;
+  rejected: string;
+  innerFailures: string;
+  idInName: string;
 }
 
 export interface ResourceLimit {

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache
 from typing import Final, final
 
 from starlette.datastructures import QueryParams
@@ -18,6 +19,7 @@ from zerostate.stack.api.native.schemas import (
     Point,
     Quantiles,
     RedMetrics,
+    RequestConditions,
     SlowestSpan,
     TimeRange,
 )
@@ -25,6 +27,7 @@ from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
+from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.requests.figures import (
     Outcomes,
@@ -32,10 +35,12 @@ from zerostate.stack.requests.figures import (
     outcomes_of,
 )
 from zerostate.stack.requests.stored import StoredRequests
+from zerostate.stack.selection import request_conditions
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
+from zerostate.trace_analysis.requests.roles import ID_IN_NAME
 from zerostate.units import NS_PER_US
 
 MAX_POINTS: Final = 1_500
@@ -69,6 +74,7 @@ class OperationsApi:
         return [
             Route("/api/zs/operations", v3_errors(self._operations)),
             Route("/api/zs/endpoints", v3_errors(self._endpoints)),
+            Route("/api/zs/request-conditions", _conditions),
         ]
 
     async def _operations(self, request: Request) -> Response:
@@ -99,6 +105,21 @@ class OperationsApi:
             return json_response(body)
 
         return await build_in_thread(respond)
+
+
+async def _conditions(_request: Request) -> Response:
+    return json_response(_request_conditions())
+
+
+@cache
+def _request_conditions() -> RequestConditions:
+    return {
+        "served": request_conditions.served(),
+        "marked": "status = error",
+        "rejected": request_conditions.rejected(),
+        "innerFailures": request_conditions.inner_failures(),
+        "idInName": ID_IN_NAME,
+    }
 
 
 def by_service(
@@ -203,9 +224,13 @@ def aggregate_red_fields(
 ) -> RedMetrics:
     """Aggregate `rows` and return their `red_fields`."""
     group = list(rows)
-    return red_fields(
+    fields = red_fields(
         Durations.union(row.durations for row in group), outcomes_of(group), covered_s
     )
+    unmarked = (row for row in group if row.status != StatusCode.ERROR)
+    if fields["errors"] and outcomes_of(unmarked).failed:
+        fields["hasUnmarkedErrors"] = True
+    return fields
 
 
 def _operations(

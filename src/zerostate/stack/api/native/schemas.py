@@ -30,6 +30,7 @@ class RedMetrics(Quantiles):
     errorRatio: float
     total: float
     rejected: NotRequired[int]
+    hasUnmarkedErrors: NotRequired[bool]
     estimated: NotRequired[bool]
 
 
@@ -101,6 +102,14 @@ class DurationHistory(TimeRange, RedMetrics):
     slowest: SlowestSpan | None
     bounds: list[float]
     points: list[DurationPoint]
+
+
+class RequestConditions(TypedDict):
+    served: str
+    marked: str
+    rejected: str
+    innerFailures: str
+    idInName: str
 
 
 class SelfTime(TypedDict):

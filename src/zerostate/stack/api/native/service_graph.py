@@ -155,7 +155,7 @@ def _edge(
 ) -> Edge:
     client, server = _service_ends(edge)
     at_server = edge.server_durations
-    return {
+    fields: Edge = {
         "client": names[client] if client else edge.client,
         "server": names[server] if server else edge.server,
         "connection": cast("EdgeKind", edge.connection.name.lower()),
@@ -164,6 +164,9 @@ def _edge(
         "peers": list(edge.peers),
         "condition": edge_condition(edge),
     }
+    if outcomes.failed and outcomes.failed + outcomes.rejected > edge.failed:
+        fields["hasUnmarkedErrors"] = True
+    return fields
 
 
 def _service(
