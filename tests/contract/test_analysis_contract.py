@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from kit.stack import request_outcomes
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.selection.trace_sample import condition_of
@@ -199,3 +200,17 @@ def test_titles_have_route_of_backend_and_status_of_root(query_store):
         ids[2]: ("b", "api", "", True),
         ids[3]: ("mail", "worker", "", False),
     }
+
+
+@pytest.mark.parametrize("other_spans", [0, 2_000])
+def test_titles_have_operation_and_outcome_of_request(query_store, other_spans):
+    # Among many other spans, the attributes of operations are too rare for a column.
+    others = of_service("web", *(span(1, n + 1) for n in range(other_spans)))
+    expected = {trace_id(n): title for n, title in request_outcomes.TITLES.items()}
+
+    titles = query_store(
+        [batch(others, *request_outcomes.traces())],
+        lambda reader: adapt_reader(reader).analysis.titles(list(expected)),
+    )
+
+    assert {key: (each.name, each.failed) for key, each in titles.items()} == expected

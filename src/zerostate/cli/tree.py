@@ -14,9 +14,10 @@ from zerostate.trace_analysis.critical_path import (
     time_on_path,
 )
 from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.requests.model import AnalysedSpan
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_summary import summary_of, token_usage, tokens_text
-from zerostate.trace_analysis.trace_title import EntrySpan, title_of
+from zerostate.trace_analysis.trace_title import title_of
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -107,24 +108,20 @@ def lines_with_ids(trace: Trace, shares: Mapping[str, float]) -> list[str]:
     ] + token_lines(trace)
 
 
-def title_text(name: str, status: str) -> str:
+def title_text(name: str, status: str, *, failed: bool = False) -> str:
     """Return the title of a trace with its status, such as ``GET /books (200)``."""
+    if failed and status.startswith("2"):
+        status += ", failed"
     suffix = f" ({display_name(status, MAX_NAME_CHARS)})" if status else ""
     return display_name(readable_name(name), MAX_NAME_CHARS) + suffix
 
 
 def title_lines(trace: Trace) -> list[str]:
     """Return the line with the route and the status, if the trace is of a request."""
-    title = title_of(
-        EntrySpan(
-            root, s.start_ns, s.service, s.name, s.status == "ERROR", s.attributes
-        )
-        for s in trace.spans
-        if (root := not s.parent_span_id) or s.kind in ("SERVER", "CONSUMER")
-    )
+    title = title_of([analysed_span(span) for span in trace.spans])
     if title is None or not (title.status or title.service):
         return []
-    return [f"Request: {title_text(title.name, title.status)}"]
+    return [f"Request: {title_text(title.name, title.status, failed=title.failed)}"]
 
 
 def token_lines(trace: Trace) -> list[str]:
@@ -251,6 +248,18 @@ def _error(span: TraceSpan) -> str:
     if span.status_message:
         text += f": {one_line(span.status_message)[:_MAX_MESSAGE_CHARS]}"
     return text
+
+
+def analysed_span(span: TraceSpan) -> AnalysedSpan:
+    return AnalysedSpan(
+        timed_span(span),
+        span.service,
+        span.name,
+        span.attributes,
+        is_server=span.kind == "SERVER",
+        is_failed=span.status == "ERROR",
+        scope=span.scope,
+    )
 
 
 def timed_span(span: TraceSpan) -> TimedSpan:

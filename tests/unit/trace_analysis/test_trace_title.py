@@ -1,18 +1,27 @@
 """Tests of trace titles."""
 
+from dataclasses import replace
+
 import pytest
 
-from zerostate.trace_analysis.trace_title import EntrySpan, Title, title_of
+from zerostate.trace_analysis.clock_skew import TimedSpan
+from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.trace_title import Title, title_of
+
+ROOT = TimedSpan("root", None, 5, 20, "host")
 
 
 def root(name="GET", path="/books/7", *, is_failed=False, **attributes):
     values = {"http.request.method": "GET", "url.path": path} | attributes
-    return EntrySpan(True, 5, "proxy", name, is_failed, values)
+    return AnalysedSpan(
+        ROOT, "proxy", name, values, is_server=True, is_failed=is_failed
+    )
 
 
 def server(route, start_ns=1, **attributes):
     values = {"http.route": route} | attributes
-    return EntrySpan(False, start_ns, "api", "handler", False, values)
+    timed = TimedSpan(route, "call", start_ns, 20, "host")
+    return AnalysedSpan(timed, "api", "handler", values, is_server=True)
 
 
 @pytest.mark.parametrize(
@@ -41,7 +50,7 @@ def server(route, start_ns=1, **attributes):
         ),
         ([root("Books#show", **{"http.route": "/books/:id"})], "GET /books/:id", ""),
         ([root("checkout")], "checkout", ""),
-        ([EntrySpan(True, 0, "cron", "sync", False, {}), server("/a")], "sync", ""),
+        ([AnalysedSpan(ROOT, "cron", "sync", {}), server("/a")], "sync", ""),
     ],
 )
 def test_title_is_route_that_serves_root_path(spans, name, service):
@@ -64,12 +73,12 @@ def test_title_is_route_that_serves_root_path(spans, name, service):
     ],
 )
 def test_title_has_outcome_of_root_span(span, status, failed):
-    failed_call = server("/other")._replace(is_failed=True)
+    failed_call = replace(server("/other"), is_failed=True)
     assert title_of([span, failed_call])[2:] == (status, failed)
 
 
 def test_trace_without_root_is_named_after_its_first_entry_span():
-    entry = root("GET /books")._replace(is_root=False)
+    entry = replace(root("GET /books"), timed=replace(ROOT, parent_id="gateway"))
 
     assert title_of([server("/other", 9), entry]) == ("GET /books", "proxy", "", False)
     assert title_of([]) is None

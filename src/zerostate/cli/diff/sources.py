@@ -14,10 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from zerostate.cli.diff.policy import read_policy
-from zerostate.cli.tree import timed_span
+from zerostate.cli.tree import analysed_span
 from zerostate.errors import ConfigError, QueryError
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.requests.model import AnalysedSpan
 from zerostate.trace_analysis.runs.differences import Difference, difference
 from zerostate.trace_analysis.runs.executions import Run, RunSpan, merge_runs, read_run
 from zerostate.trace_analysis.runs.summaries import matched_summaries
@@ -184,15 +183,7 @@ def _by_trace(request: Any) -> dict[str, list[object]]:  # noqa: ANN401  # parse
 
 
 def _run_span(span: TraceSpan) -> RunSpan:
-    analysed = AnalysedSpan(
-        timed_span(span),
-        span.service,
-        span.name,
-        span.attributes,
-        is_server=span.kind == "SERVER",
-        is_failed=span.status == "ERROR",
-        scope=span.scope,
-    )
+    analysed = analysed_span(span)
     events = [(event.name, event.time_ns, event.attributes) for event in span.events]
     is_producer = span.kind == "PRODUCER"
     return RunSpan(analysed, span.resource, is_producer, span.status_message, events)

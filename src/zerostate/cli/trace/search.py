@@ -100,6 +100,7 @@ class TraceSummary:
     title: str = ""
     """The route of the request, or else `name`."""
     status: str = ""
+    failed: bool = False
     """The HTTP or gRPC status of the request."""
 
     @classmethod
@@ -126,6 +127,7 @@ class TraceSummary:
                     name=str(rest.get("rootOperationName", "")),
                     title=str(title.get("name", rest.get("rootOperationName", ""))),
                     status=str(title.get("status", "")),
+                    failed=title.get("failed") is True,
                 )
         raise QueryError("invalid response from the stack: expected a list of traces")
 
@@ -320,5 +322,7 @@ def _row(trace: TraceSummary) -> tuple[str, ...]:
         display_name(trace.service, MAX_NAME_CHARS)
         if is_named
         else "(root span missing)",
-        title_text(trace.title or trace.name, trace.status) if is_named else "",
+        title_text(trace.title or trace.name, trace.status, failed=trace.failed)
+        if is_named
+        else "",
     )

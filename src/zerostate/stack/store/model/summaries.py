@@ -1,6 +1,8 @@
 """Trace summaries computed from spans in memory."""
 
 from collections import Counter
+from collections.abc import Mapping
+from typing import NamedTuple
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.model.records import (
@@ -10,7 +12,43 @@ from zerostate.stack.store.model.records import (
     TraceSummary,
 )
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
-from zerostate.trace_analysis.trace_title import EntrySpan, Title, title_of
+from zerostate.trace_analysis.clock_skew import TimedSpan
+from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.trace_title import Title, title_of
+
+
+class TitleSpan(NamedTuple):
+    """The fields of a stored span from which titles are made."""
+
+    span_id: bytes
+    parent_id: bytes | None
+    start_ns: int
+    duration_ns: int
+    kind: int
+    status: int
+    service: str
+    operation: str | None
+    scope: str | None
+
+    def analysed(self, attributes: Mapping[str, object]) -> AnalysedSpan:
+        timed = TimedSpan(
+            self.span_id,
+            self.parent_id,
+            self.start_ns,
+            self.start_ns + self.duration_ns,
+            self.service,
+            is_consumer=self.kind == SpanKind.CONSUMER,
+            is_client=self.kind == SpanKind.CLIENT,
+        )
+        return AnalysedSpan(
+            timed,
+            self.service,
+            self.operation or "",
+            attributes,
+            is_server=self.kind == SpanKind.SERVER,
+            is_failed=self.status == StatusCode.ERROR,
+            scope=self.scope or "",
+        )
 
 
 def root_of(trace: Trace) -> StoredSpan | None:
@@ -23,19 +61,24 @@ def trace_title(trace: Trace, remote_parent_id: bytes = b"") -> Title | None:
 
     An entry span whose parent is `remote_parent_id` counts as the root.
     """
-    return title_of(
-        EntrySpan(
-            not span.parent_span_id or span.parent_span_id == remote_parent_id,
+    spans = []
+    for row in trace.spans:
+        span = row.span
+        is_served = span.kind in (SpanKind.SERVER, SpanKind.CONSUMER)
+        is_root = is_served and span.parent_span_id == remote_parent_id
+        fields = TitleSpan(
+            span.span_id,
+            None if is_root else span.parent_span_id,
             span.start_ns,
+            span.duration_ns,
+            span.kind,
+            span.status.code,
             row.origin.service_name,
             span.name,
-            span.status.code == StatusCode.ERROR,
-            dict(span.attributes),
+            row.origin.scope.name,
         )
-        for row in trace.spans
-        if not (span := row.span).parent_span_id
-        or span.kind in (SpanKind.SERVER, SpanKind.CONSUMER)
-    )
+        spans.append(fields.analysed(dict(span.attributes)))
+    return title_of(spans)
 
 
 def summary_of(trace: Trace) -> TraceSummary:

@@ -90,7 +90,9 @@ class SqlAnalysis:
         )
 
     async def titles(self, trace_ids: Sequence[bytes]) -> dict[bytes, Title]:
-        return await self._run(partial(find_titles, trace_ids))
+        return await self._run(
+            lambda snapshot: find_titles(trace_ids, snapshot, partial(_sizes, snapshot))
+        )
 
     async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         if not trace_ids:

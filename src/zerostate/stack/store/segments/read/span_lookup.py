@@ -6,22 +6,29 @@ from contextlib import closing
 from typing import Any, Final, final
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 from sqlglot import exp, select
 
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.context.result_memory import attempt, reserve
 from zerostate.stack.store.evaluation.matching import deduplicate_and_sort
 from zerostate.stack.store.model.records import StoredSpan, Trace
+from zerostate.stack.store.model.summaries import TitleSpan
 from zerostate.stack.store.queries.titles import (
     ENTRY_KEYS,
     ENTRY_KINDS,
-    IS_ENTRY,
+    OPERATION_KEYS,
     EntryRow,
+    in_excerpt,
+    key_pattern,
 )
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
+from zerostate.stack.store.segments.format.json_text import scope_from_text
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.segment_cache import matching_indices
 from zerostate.stack.store.segments.read.stored_spans import (
@@ -31,11 +38,9 @@ from zerostate.stack.store.segments.read.stored_spans import (
     stored_spans,
 )
 from zerostate.stack.store.segments.read.table_rows import columns_at
+from zerostate.trace_analysis.requests.conventions import GRAPHQL_PATH
 
-_ENTRY: Final = (
-    *("trace_id", "parent_id", "start_ns", "span_id", "service", "operation", "status"),
-    OVERFLOW,
-)
+_ENTRY: Final = ("trace_id", *TitleSpan._fields, OVERFLOW)
 
 
 @final
@@ -90,20 +95,23 @@ class SpanLookup:
         """Implement `EntryReader.entry_spans`. Only the needed columns are read."""
         for segment, table in tables.items():
             stored = segment.labels.columns.values
-            names = (*_ENTRY, *(n for n in stored if attribute_key(n) in ENTRY_KEYS))
+            keys = {
+                name: key
+                for name in stored
+                if (key := attribute_key(name)) in ENTRY_KEYS
+            }
+            names = (*_ENTRY, *keys)
             if table is None:
-                batches = self._read_file(segment, names, IS_ENTRY)
+                batches = self._read_file(segment, names, in_excerpt(keys, OVERFLOW))
             else:
                 rows = matching_indices(table, self._trace_ids, None)
-                is_entry = np.asarray(table["parent_id"].take(rows).is_null())
-                is_entry |= np.isin(table["kind"].to_numpy()[rows], ENTRY_KINDS)
-                batches = columns_at(table, rows[is_entry], names)
+                batches = columns_at(table, _excerpt(table, rows, keys), names)
             with closing(batches):
                 for batch in batches:
                     with attempt(keep=False):
                         attributes = attributes_of(batch, _ENTRY)
                     yield from zip(
-                        *(batch[n] for n in _ENTRY[:-1]), attributes, strict=True
+                        batch["trace_id"], _title_spans(batch), attributes, strict=True
                     )
 
     def _read_file(
@@ -131,6 +139,34 @@ class SpanLookup:
             raise UnreadableError(
                 f"invalid value in segment: {error}", [segment]
             ) from error
+
+
+def _excerpt(
+    table: pa.Table, rows: npt.NDArray[Any], keys: Mapping[str, str]
+) -> npt.NDArray[Any]:
+    """Return those of `rows` that match `in_excerpt`."""
+    overflow = table[OVERFLOW].take(rows).cast(pa.string())
+
+    def has_any(wanted: Collection[str]) -> npt.NDArray[np.bool_]:
+        in_overflow = pc.match_substring_regex(overflow, key_pattern(wanted))
+        is_present = np.array(pc.fill_null(in_overflow, fill_value=False), bool)
+        for name, key in keys.items():
+            if key in wanted:
+                is_present |= np.asarray(table[name].is_valid().take(rows))
+        return is_present
+
+    kinds = table["kind"].to_numpy()[rows]
+    is_root = np.asarray(table["parent_id"].take(rows).is_null())
+    is_failed = table["status"].to_numpy()[rows] == StatusCode.ERROR
+    is_operation = has_any(OPERATION_KEYS) & ~has_any(GRAPHQL_PATH)
+    is_inner = (kinds <= SpanKind.INTERNAL) & (is_failed | is_operation)
+    return rows.compress(is_root | np.isin(kinds, ENTRY_KINDS) | is_inner)
+
+
+def _title_spans(batch: Mapping[str, Sequence[Any]]) -> Iterator[TitleSpan]:
+    scopes = {text: scope_from_text(text)[0].name for text in set(batch["scope"])}
+    columns = {**batch, "scope": [scopes[text] for text in batch["scope"]]}
+    return map(TitleSpan, *(columns[name] for name in TitleSpan._fields))
 
 
 def trace_id_in(trace_ids: Iterable[bytes]) -> exp.Expr:
