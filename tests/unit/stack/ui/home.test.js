@@ -199,7 +199,13 @@ test("isSymptom needs the period and a failing endpoint of one incident", () => 
 
 test("totalOf weights error ratios by calls, and takes the highest p95", () => {
   const total = totalOf([...busy(10), { calls: 300, errors: 0, callsPerSecond: 6, p95: 9 }]);
-  assert.deepEqual(total, { calls: 400, callsPerSecond: 8, errorRatio: 0.025, p95: 9 });
+  assert.deepEqual(total, {
+    calls: 400,
+    callsPerSecond: 8,
+    errorRatio: 0.025,
+    rejected: 0,
+    p95: 9,
+  });
 });
 
 test("byUrgency sorts by errors, then by calls", () => {

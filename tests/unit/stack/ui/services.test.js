@@ -16,17 +16,14 @@ import {
 } from "./static/services/heat.js";
 import { curve, drawingOf } from "./static/services/layout.js";
 import { serviceUrl, withParams } from "./static/services/urls.js";
-import {
-  callQuery,
-  conditionsOf,
-  equals,
-  spansWith,
-  tracesUrl,
-} from "./static/services/span_filters.js";
+import { callQuery, conditionsOf, setConditions } from "./static/services/request_queries.js";
+import { equals, spansWith, tracesUrl } from "./static/services/span_filters.js";
 import { fillGaps, fitSteps, stepsOf } from "./static/services/steps.js";
 import { sorted } from "./static/services/table.js";
 import { chosenVersions } from "./static/services/versions.js";
 import { centreOn, fitView, zoomed } from "./static/services/zoom.js";
+
+setConditions({ served: "(kind = server || kind = consumer)", marked: "status = error" });
 
 const MINUTE_MS = 60_000;
 const T0_MS = 1_700_000_040_000;
@@ -216,15 +213,15 @@ test("query builders escape span strings", () => {
   );
   assert.equal(equals("span.tier", "gold"), 'span.tier = "gold"');
   assert.match(
-    callQuery(call("a", "b", "messaging"), true),
-    /status = error }\) \|\| .*kind = producer && status = error } > /,
+    callQuery(call("a", "b", "messaging"), "failed"),
+    /status = error }\)\) \|\| .*kind = producer && status = error } > /,
   );
   assert.match(
     callQuery({ ...call("a", "b"), condition: "span.at = 81" }),
     /\) \|\| .*kind = client && span.at = 81/,
   );
   assert.deepEqual(
-    conditionsOf({ service: "a", rootOperations: ["x", "y"] }, false)[1],
+    conditionsOf({ service: "a", rootOperations: ["x", "y"] })[1],
     '(name = "x" || name = "y")',
   );
   assert.equal(spansWith(), "{ }");

@@ -39,6 +39,9 @@ const SHARED_ROUTE = /^\/api\/zs\/(errors|findings|incidents|service-graph|servi
 /** The routes that would otherwise wait for the evaluation of the newest data. */
 const STORED_ROUTE = /^\/api\/zs\/(errors|findings|incidents|queries)\b/;
 
+/** The routes that would otherwise wait until the newest requests are counted. */
+const COUNTED_ROUTE = /^\/api\/zs\/(durations|endpoints|service-graph|services)\?/;
+
 /** @type {(load: () => Promise<any>, isRefresh: boolean) => Promise<any>} */
 let readStored = (load) => load();
 
@@ -85,6 +88,7 @@ export class ApiError extends Error {
  * @returns {Promise<any>}
  */
 export function getJson(path, signal, onHeaders) {
+  if (COUNTED_ROUTE.test(path)) path += "&wait=false";
   if (!STORED_ROUTE.test(path)) return requestJson("GET", path, signal, onHeaders);
   const stored = `${path}${path.includes("?") ? "&" : "?"}wait=false`;
   return readStored(() => requestJson("GET", stored, signal, onHeaders), maxAges.has(signal));

@@ -11,6 +11,9 @@ import { buildUrl } from "../base/timerange.js";
 import { PREFIXES } from "../errors/groups.js";
 import { getAnalysis, refinedSection } from "./refine.js";
 
+/** The operation that the API reports for background work. */
+export const OUTSIDE_REQUESTS = "(outside any request)";
+
 const MAX_RANKED = 6;
 
 /** The rest are collapsed, so that the timeline stays in view. */
@@ -120,6 +123,7 @@ function entry({
   count,
   precision = "exact",
 }) {
+  const noun = operation === OUTSIDE_REQUESTS ? "occurrence" : "request";
   const addedNs = Number(criticalPathNano);
   const href = buildUrl(`/trace/${traceId}`, { span: spanIds[0] });
   return h(
@@ -138,7 +142,7 @@ function entry({
       untrustedText(service),
       untrustedName(operation),
       addedNs > 0 && h("span", {}, `+${duration(addedNs)} on the critical path`),
-      count !== undefined && h("span", {}, PREFIXES[precision] + plural(count, "request")),
+      count !== undefined && h("span", {}, PREFIXES[precision] + plural(count, noun)),
       affected !== undefined &&
         h("span", {}, `${number(affected)} of ${number(analysed)} analysed`),
     ),

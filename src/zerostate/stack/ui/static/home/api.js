@@ -26,7 +26,7 @@ const RARE_INTERVAL_MS = 30_000;
 /** Steps of the timeline and the sparklines. */
 const POINTS = 90;
 
-/** @typedef {{steps: import("../services/steps.js").Steps, services: ServiceRow[], environments?: string[], current: ServiceRow[] | null}} ServiceMetrics */
+/** @typedef {{steps: import("../services/steps.js").Steps, services: ServiceRow[], environments?: string[], incomplete?: boolean, current: ServiceRow[] | null}} ServiceMetrics */
 
 /**
  * Fetch service metrics, omitting the time before the oldest stored span. A range that ends now

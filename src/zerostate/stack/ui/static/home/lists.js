@@ -32,10 +32,14 @@ export function drawTraceGroups(kinds, { range, colour, nowMs }) {
     const service = entryService(newest);
     const others = new Set(traces.map(entryService)).size - 1;
     const failed = traces.filter(hasFailed).length;
-    // Behind a proxy, all routes have the same root operation.
-    const route = newest.title?.service
-      ? ` && (name = ${quoted(newest.title.name)} || span.http.route = ${quoted(newest.title.name.replace(/^\S+ /, ""))})`
-      : "";
+    // Behind a proxy or a GraphQL route, many endpoints have the same root operation. A title with a
+    // bare path is neither the name nor the route of a span.
+    const endpoint = newest.title?.name ?? "";
+    const isCarried = endpoint && endpoint !== operation && !/^[A-Z]+ /.test(endpoint);
+    const route =
+      newest.title?.service || isCarried
+        ? ` && (name = ${quoted(endpoint)} || span.http.route = ${quoted(endpoint.replace(/^\S+ /, ""))})`
+        : "";
     const title = titleName(newest);
     const name =
       title === undefined

@@ -6,7 +6,7 @@
 import { plural, rate } from "../base/format.js";
 import { quoted, spanFilter } from "../base/queries.js";
 import { severityOf } from "../incidents/model.js";
-import { formatRatio } from "../services/format.js";
+import { formatRatio, rejectedRatio } from "../services/format.js";
 
 /** The length of "now". */
 export const CURRENT_MIN = 2;
@@ -20,13 +20,14 @@ const HIGH_ERROR_RATIO = 0.05;
  * @param {RedMetrics[]} parts
  */
 export function totalOf(parts) {
-  const sum = (/** @type {"calls" | "errors" | "callsPerSecond"} */ key) =>
-    parts.reduce((total, part) => total + part[key], 0);
+  const sum = (/** @type {"calls" | "errors" | "rejected" | "callsPerSecond"} */ key) =>
+    parts.reduce((total, part) => total + (part[key] ?? 0), 0);
   const calls = sum("calls");
   return {
     calls,
     callsPerSecond: sum("callsPerSecond"),
     errorRatio: calls && sum("errors") / calls,
+    rejected: sum("rejected"),
     p95: parts.reduce((max, { p95 }) => Math.max(max, p95), 0),
   };
 }
@@ -91,8 +92,10 @@ export function verdictOf(
 ) {
   const ongoing = incidents.filter(({ status }) => status === "ongoing");
   const total = totalOf((current ?? []).map((service) => service.spans ?? service));
+  const serving = (current ?? []).filter(({ background }) => !background);
+  const rejections = total.rejected ? `, ${formatRatio(rejectedRatio(total))} rejected` : "";
   const figures = total.calls
-    ? `Now: ${rate(total.callsPerSecond)} across ${plural(current?.length ?? 0, "service")}, ${formatRatio(total.errorRatio)} failed.`
+    ? `Now: ${rate(total.callsPerSecond)} across ${plural(serving.length, "service")}, ${formatRatio(total.errorRatio)} failed${rejections}.`
     : "";
   /** @type {(tone: Verdict["tone"], title: string, detail?: string) => Verdict} */
   const verdict = (tone, title, detail = figures) => ({ tone, title, detail, notice });
@@ -118,6 +121,8 @@ export function verdictOf(
         ? `No incidents in the selected range${onHold}`
         : "The selected range cannot be judged",
     );
+  if (!total.calls && serving.length < current.length)
+    return verdict("quiet", `Only background work in the last ${CURRENT_MIN} minutes`);
   if (!total.calls)
     return verdict(
       "quiet",

@@ -8,6 +8,7 @@ import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { plural, rate } from "../base/format.js";
 import { tracesWith } from "../base/queries.js";
+import { buildUrl, rangeParams } from "../base/timerange.js";
 import { clockTime } from "../incidents/model.js";
 import {
   ESTIMATE_HINT,
@@ -16,8 +17,11 @@ import {
   formatMicros,
   formatRate,
   formatRatio,
+  rejectedRatio,
 } from "../services/format.js";
-import { conditionsOf } from "../services/span_filters.js";
+import { metricsOf, scopeOf } from "../services/graph.js";
+import { conditionsOf, requestQuery } from "../services/request_queries.js";
+import { backgroundMark } from "../services/tables.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
 import { link } from "./lists.js";
@@ -75,7 +79,7 @@ export function drawServices({ steps, services, current }, stopped, context) {
       { class: "hint" },
       `Figures cover ${scope}. Trends start at ${clockTime(steps.startMs)}, like the timeline.`,
     ),
-    ...(services.some((service) => (service.spans ?? service).estimated)
+    ...(services.some((service) => metricsOf(service).estimated)
       ? [h("p", { class: "hint" }, ESTIMATE_HINT)]
       : []),
     ...(rest > 0 ? [h("p", { class: "hint" }, `${plural(rest, "more service")} not shown.`)] : []),
@@ -89,16 +93,21 @@ export function drawServices({ steps, services, current }, stopped, context) {
  * @param {RenderContext} context
  */
 function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }) {
-  const metrics = figures?.spans ?? figures;
+  const metrics = figures && metricsOf(figures);
   const name = service.service;
-  const conditions = conditionsOf(
-    { service: name, environment: range.environment, rootOperations: service.rootOperations },
-    !service.spans,
-  );
+  const scope = scopeOf(figures?.background ? figures : service, range.environment);
+  const conditions = conditionsOf(scope);
+  /** @param {"failed" | "rejected"} outcome */
+  const traces = (outcome) =>
+    buildUrl("/search", {
+      traceql: requestQuery(scope, outcome, metricsOf(service)),
+      ...rangeParams(range),
+    });
   const { points = [] } = service;
   const byTime = new Map(points.map((point) => [point.start / 1e6, point]));
   const [rates, errors, p95s] = /** @type {const} */ (["callsPerSecond", "errorRatio", "p95"]).map(
-    (key, at) => timesS.map((atS) => byTime.get(atS)?.[key] ?? (at ? null : 0)),
+    (key, at) =>
+      timesS.map((atS) => byTime.get(atS)?.[key] ?? (at || service.background ? null : 0)),
   );
   const top = (/** @type {(number | null)[]} */ values) =>
     Math.max(0, ...values.map((value) => value ?? 0));
@@ -107,7 +116,11 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
     "small",
     {},
     isStopped && h("span", { class: "mark warn" }, "silent"),
-    !metrics && ` none since ${clockTime(lastMs)}`,
+    scope.isBackground && backgroundMark(),
+    !metrics && points.length > 0 && ` none since ${clockTime(lastMs)}`,
+    metrics?.rejected
+      ? link(traces("rejected"), `${formatRatio(rejectedRatio(metrics))} rejected`)
+      : null,
   );
   return h(
     "tr",
@@ -130,7 +143,7 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
     ),
     metricCell(
       metrics ? formatRatio(metrics.errorRatio) : "–",
-      metrics?.errors ? tracesWith(range, ...conditions, "status = error") : null,
+      metrics?.errors ? traces("failed") : null,
       errors,
       `peak ${formatRatio(top(errors))}`,
       [metrics ? failureClass(metrics) : "", top(errors) >= RED_RATIO ? "bad" : "quiet"],

@@ -12,7 +12,13 @@ import { rangeParams } from "../base/timerange.js";
 import { incidentNotice } from "../incidents/list.js";
 import { bandsOf, deploymentMarks } from "../incidents/model.js";
 import { deploymentCommits } from "../services/deployments.js";
-import { RED_RATIO, formatMicros, formatRatio } from "../services/format.js";
+import {
+  INCOMPLETE_HINT,
+  RED_RATIO,
+  formatMicros,
+  formatRatio,
+  rejectedRatio,
+} from "../services/format.js";
 import { fillGaps } from "../services/steps.js";
 import { withParams } from "../services/urls.js";
 import { figuresOf, totalOf } from "./model.js";
@@ -45,7 +51,7 @@ export function drawVerdict(page, { tone, title, detail, notice }, isPast) {
  * @param {ServiceMetrics} metrics
  * @param {Promise<Incidents | null>} found Never rejects.
  */
-export function drawTimeline(page, { steps, services, current }, found) {
+export function drawTimeline(page, { steps, services, current, incomplete }, found) {
   const { rows, scope } = figuresOf({ services, current });
   const total = totalOf(rows.map((service) => service.spans ?? service));
   const { timesS } = fillGaps(
@@ -68,6 +74,14 @@ export function drawTimeline(page, { steps, services, current }, found) {
       withParams(page.url, { lookback: "", ...rangeParams({ startMs, endMs, lookback: "" }) }),
     );
   };
+  const rejections = {
+    title: "Rejected",
+    overall: rejectedRatio(total),
+    values: totals.map((step) => (step.calls ? rejectedRatio(step) : null)),
+    format: formatRatio,
+    colour: "--warn",
+    minTop: 10 * RED_RATIO,
+  };
   const lanes = [
     {
       title: "Requests",
@@ -75,6 +89,7 @@ export function drawTimeline(page, { steps, services, current }, found) {
       values: totals.map(({ callsPerSecond }) => callsPerSecond),
       format: rate,
       unit: rateUnit,
+      colour: "--accent",
     },
     {
       title: "Failed",
@@ -84,12 +99,14 @@ export function drawTimeline(page, { steps, services, current }, found) {
       colour: "--bad",
       minTop: 10 * RED_RATIO,
     },
+    ...(totals.some(({ rejected }) => rejected) ? [rejections] : []),
     {
       title: "Highest p95",
       overall: total.p95,
       values: totals.map(({ calls, p95 }) => (calls ? p95 : null)),
       format: formatMicros,
       unit: microsUnit,
+      colour: "--accent",
     },
   ];
   const periods = found.then((result) =>
@@ -118,8 +135,9 @@ export function drawTimeline(page, { steps, services, current }, found) {
     h(
       "p",
       { class: "hint" },
-      `All services. Figures cover ${scope}. Shaded periods are incidents (red if requests failed or stopped), and dashed lines are deployments. Drag to select a range.`,
+      `All services. Figures cover ${scope}. Shaded periods are incidents (red for failures and outages), and dashed lines are deployments. Drag to select a range.`,
     ),
+    ...(incomplete ? [h("p", { class: "hint" }, INCOMPLETE_HINT)] : []),
     deploymentCommits(found),
   ];
 }

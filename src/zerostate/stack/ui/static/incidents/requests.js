@@ -7,17 +7,29 @@ import { getJson } from "../base/api.js";
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { number } from "../base/format.js";
 import { asyncSection, card } from "../base/page.js";
-import { ofService, quoted } from "../base/queries.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 import { differences } from "../services/differences.js";
+import {
+  conditionsOf as scopeConditions,
+  failedCondition,
+  loadConditions,
+  rejectedCondition,
+  requestQuery,
+  unionOf,
+  withoutInnerFailures,
+} from "../services/request_queries.js";
 import { spansWith } from "../services/span_filters.js";
 import { rangeAround } from "./model.js";
 
-/** @typedef {{all: string, affected: string, failed: string, isStored: boolean}} Conditions Empty if no span can match. */
-
-const REJECTED =
-  "(status = error || span.http.response.status_code >= 400 || span.http.status_code >= 400)";
+/**
+ * @typedef {object} Conditions
+ * @property {string} all The condition for the spans of an operation.
+ * @property {string} selection The condition for the affected ones; empty if their own fields do not show it.
+ * @property {string} affected A query; empty if no span can match.
+ * @property {string} failed Likewise.
+ * @property {boolean} isStored
+ */
 
 /** Above this share of affected requests, the rest is a poor baseline, so those of `BASELINE_MS` earlier count as healthy too. */
 const MAX_AFFECTED_RATIO = 0.75;
@@ -46,16 +58,16 @@ export async function conditionsOf(incident, { service, operation, affected, fai
         signal,
       )
     ).series?.[0]?.value ?? 0;
-  // In an operation, a question mark replaces an ID.
-  const pattern = operation.replace(/[\\.+*()[\]{}|^$]/g, "\\$&").replaceAll("?", ".*");
-  const all = `${ofService(service, incident.environment)} && name ${operation.includes("?") ? `=~ ${quoted(pattern)}` : `= ${quoted(operation)}`} && kind != client`;
-  const others = spansWith(all, failed > 0 && "status != error");
-  const [total, remaining] = await Promise.all(
-    [spansWith(all), others].map((spans) => measure(`${spans} | count_over_time()`)),
-  );
-  // A server span that rejects a request has no error status.
-  const failure =
-    !failed || !total ? "" : total - remaining < failed / 2 ? REJECTED : "status = error";
+  const count = (/** @type {string} */ spans) => measure(`(${spans}) | count_over_time()`);
+  await loadConditions(signal);
+  const scope = { service, operation, environment: incident.environment };
+  // A client span may have the name of the request that it forwards, or be a job itself.
+  const all = [...scopeConditions(scope), '(kind != client || span:parentID = "")'].join(" && ");
+  const total = await count(spansWith(all));
+  const failure = failed && total ? await failuresOf(scope, all, failed, count) : null;
+  let others = spansWith(all, failure && `!(${failure.condition})`);
+  if (failure?.hasUnmarkedErrors) others = `(${withoutInnerFailures(others)})`;
+  const remaining = failure && affected > failed ? await count(others) : total;
   // The span of a message that waited in a queue is like any other.
   const slow = incident.series.signal === "queue_wait" ? 0 : Math.min(affected - failed, remaining);
   const thresholdS =
@@ -63,15 +75,37 @@ export async function conditionsOf(incident, { service, operation, affected, fai
     (await measure(
       `${others} | quantile_over_time(duration, ${(1 - (slow - 0.5) / remaining).toFixed(9)})`,
     ));
-  const parts = [failure, thresholdS && `duration >= ${Math.round(thresholdS * 1e9)}ns`].filter(
-    Boolean,
-  );
-  return {
-    all,
-    affected: parts.length > 1 ? `(${parts.join(" || ")})` : parts.join(""),
-    failed: failure,
-    isStored: total > 0,
-  };
+  const slowness = thresholdS ? `duration >= ${Math.round(thresholdS * 1e9)}ns` : "";
+  const parts = [failure?.condition, slowness].filter(Boolean);
+  const shared = { all, failed: failure?.query ?? "", isStored: total > 0 };
+  if (failure?.hasUnmarkedErrors) {
+    const queries = slowness ? [failure.query, spansWith(all, slowness)] : [failure.query];
+    return { ...shared, selection: "", affected: unionOf(queries) };
+  }
+  const selection = parts.length > 1 ? `(${parts.join(" || ")})` : parts.join("");
+  return { ...shared, selection, affected: selection && spansWith(all, selection) };
+}
+
+/**
+ * Find the simplest query that accounts for the failed requests of an operation.
+ *
+ * @param {import("../services/span_filters.js").Scope} scope
+ * @param {string} all
+ * @param {number} failed
+ * @param {(spans: string) => Promise<number>} count
+ */
+async function failuresOf(scope, all, failed, count) {
+  const rejected = await count(spansWith(all, rejectedCondition()));
+  let condition = failedCondition({ rejected });
+  const marked = await count(spansWith(all, condition));
+  if (marked < failed) {
+    const query = requestQuery(scope, "failed", { rejected, hasUnmarkedErrors: true }, [all]);
+    if ((await count(query)) > marked) return { condition, query, hasUnmarkedErrors: true };
+  }
+  // An incident about a surge of rejections counts them as its failures.
+  if (rejected && marked < failed / 2)
+    condition = `(${failedCondition({})} || ${rejectedCondition()})`;
+  return { condition, query: spansWith(all, condition), hasUnmarkedErrors: false };
 }
 
 /**
@@ -85,7 +119,7 @@ export function operationTable(incident, conditions) {
     /** @type {(key: "affected" | "failed", text: string) => HTMLElement} */
     const cell = (key, text) => {
       const params = conditions[at]?.[key] && {
-        traceql: spansWith(conditions[at].all, conditions[at][key]),
+        traceql: conditions[at][key],
         show: "spans",
         limit: 2 * affected,
         ...rangeParams(during(incident)),
@@ -138,7 +172,7 @@ export function comparisonCard(page, incident, conditions) {
     );
   const candidates = conditions
     .map((own, at) => ({ own, ...operations[at] }))
-    .filter(({ own }) => own.affected);
+    .filter(({ own }) => own.selection);
   const chosen =
     candidates.find(
       ({ service, operation }) => service === series.service && operation === series.operation,
@@ -151,7 +185,7 @@ export function comparisonCard(page, incident, conditions) {
   );
   const params = {
     q: spansWith(chosen.own.all),
-    selection: spansWith(chosen.own.affected),
+    selection: spansWith(chosen.own.selection),
     start,
     end,
     selectionStart,
@@ -172,7 +206,7 @@ export function comparisonCard(page, incident, conditions) {
       {
         titles: ["Affected", "Healthy"],
         sets: ["affected requests", "healthy ones"],
-        conditions: [chosen.own.affected],
+        conditions: [chosen.own.selection],
         times,
         params,
       },

@@ -170,7 +170,7 @@ function marks(summary) {
   const badges = [];
   const look = hasFailed(summary)
     ? { class: "mark error" }
-    : { class: "mark quiet", title: "Spans failed, but the request succeeded" };
+    : { class: "mark quiet", title: "Spans failed, but the request did not" };
   if (summary.errorSpanCount > 0)
     badges.push(h("span", look, plural(summary.errorSpanCount, "error")));
   if (summary.orphanSpanCount > 0) {

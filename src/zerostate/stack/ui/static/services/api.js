@@ -5,6 +5,7 @@
 /** @import { Scope } from "./span_filters.js" */
 /** @import { Steps } from "./steps.js" */
 import { getJson } from "../base/api.js";
+import { loadConditions } from "./request_queries.js";
 import { fitSteps } from "./steps.js";
 
 /** @typedef {Edge["connection"]} Connection */
@@ -33,11 +34,15 @@ function request(name, { startMs, endMs, stepMin, environment }, params, signal)
 
 /**
  * Like `request`, but fit the steps to the stored data. The result has them as `steps`.
+ * The conditions for the links of its figures are loaded too.
  *
  * @type {typeof request}
  */
 export async function requestFitted(name, steps, params, signal) {
-  const response = await request(name, steps, params, signal);
+  const [response] = await Promise.all([
+    request(name, steps, params, signal),
+    loadConditions(signal),
+  ]);
   const fitted = fitSteps(steps, response.dataStart / 1000);
   // Steps are aligned with the end, so those of the same length are already in the response.
   return {
@@ -57,13 +62,14 @@ export function getGraph(steps, signal, service) {
 }
 
 /**
+ * @param {"endpoints" | "operations"} route
  * @param {string} service
  * @param {Steps} steps
  * @param {AbortSignal} signal
  * @returns {Promise<Operations & {steps: Steps}>}
  */
-export function getOperationTrends(service, steps, signal) {
-  return requestFitted("operations", steps, { service }, signal);
+export function getOperationTrends(route, service, steps, signal) {
+  return requestFitted(route, steps, { service }, signal);
 }
 
 /**

@@ -4,6 +4,7 @@
 /** @import { Incidents, Point } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { History } from "./api.js" */
+/** @import { Scope } from "./span_filters.js" */
 /** @import { Steps } from "./steps.js" */
 import { microsUnit, rateUnit } from "../base/axis.js";
 import { timeChart } from "../base/chart.js";
@@ -11,7 +12,8 @@ import { h } from "../base/dom.js";
 import { rate } from "../base/format.js";
 import { bandsOf, deploymentMarks } from "../incidents/model.js";
 import { deploymentCommits } from "./deployments.js";
-import { RED_RATIO, formatMicros, formatRatio } from "./format.js";
+import { RED_RATIO, formatMicros, formatRatio, rejectedRatio } from "./format.js";
+import { conditionsOf, requestQuery } from "./request_queries.js";
 import { duration, spansWith, tracesUrl } from "./span_filters.js";
 import { fillGaps } from "./steps.js";
 
@@ -19,18 +21,19 @@ import { fillGaps } from "./steps.js";
  * @param {Page} page
  * @param {Steps} steps
  * @param {History} history
- * @param {string[]} conditions Conditions that select the spans.
+ * @param {Scope} scope
  * @param {Promise<Incidents | null>} events
  */
-export function historyCharts(page, steps, history, conditions, events) {
+export function historyCharts(page, steps, history, scope, events) {
+  const conditions = conditionsOf(scope);
   const { timesS, at } = fillGaps(steps, history.points);
   /** @type {(value: (point: Point) => number, none?: number | null) => (number | null)[]} */
   const values = (value, none = null) => at.map((point) => (point ? value(point) : none));
-  /** @type {(condition: (point: Point | null) => string) => (fromMs: number, toMs: number) => void} */
-  const open = (condition) => (fromMs, toMs) => {
+  /** @type {(query: (point: Point | null) => string) => (fromMs: number, toMs: number) => void} */
+  const open = (query) => (fromMs, toMs) => {
     const index = timesS.findLastIndex((atS) => atS * 1000 <= fromMs);
     page.navigate(
-      tracesUrl(spansWith(...conditions, condition(at[index] ?? null)), {
+      tracesUrl(query(at[index] ?? null), {
         startMs: fromMs,
         endMs: toMs,
       }),
@@ -46,15 +49,22 @@ export function historyCharts(page, steps, history, conditions, events) {
       series: [{ label: "all", values: values((point) => point.callsPerSecond, 0) }],
       format: rate,
       unit: rateUnit,
-      onSelect: open(() => ""),
+      onSelect: open(() => spansWith(...conditions)),
     }),
     timeChart({
       title: "Error rate",
       ...shared,
-      series: [{ label: "errors", values: values((point) => point.errorRatio), colour: "--bad" }],
+      series: [
+        { label: "errors", values: values((point) => point.errorRatio), colour: "--bad" },
+        ...(history.rejected
+          ? [{ label: "rejected", values: values(rejectedRatio), colour: "--warn" }]
+          : []),
+      ],
       format: formatRatio,
       minTop: 10 * RED_RATIO,
-      onSelect: open(() => "status = error"),
+      onSelect: open((point) =>
+        requestQuery(scope, point?.rejected && !history.errors ? "rejected" : "failed", history),
+      ),
     }),
     timeChart({
       title: "Latency",
@@ -66,7 +76,9 @@ export function historyCharts(page, steps, history, conditions, events) {
       ],
       format: formatMicros,
       unit: microsUnit,
-      onSelect: open((point) => (point ? `duration >= ${duration(point.p95 * 0.99)}` : "")),
+      onSelect: open((point) =>
+        spansWith(...conditions, point && `duration >= ${duration(point.p95 * 0.99)}`),
+      ),
     }),
   ];
   return h(

@@ -6,6 +6,7 @@
 /** @import { Region } from "./heat.js" */
 import { formatMicros, formatRatio } from "./format.js";
 import { readRegion } from "./heat.js";
+import { failedCondition } from "./request_queries.js";
 import { duration, equals, spansWith } from "./span_filters.js";
 
 /** @typedef {{startMs: number, endMs: number}} Interval */
@@ -35,17 +36,18 @@ const ERROR_RATIO_THRESHOLD = 0.01;
  * @param {History} history
  * @returns {Choice}
  */
-export function choiceOf(params, { errorRatio }) {
+export function choiceOf(params, { errorRatio, hasUnmarkedErrors }) {
+  // A comparison selects spans by their own fields, so it would take unmarked errors for successes.
   const requested = params.get("compare");
   if (
     requested === "slow" ||
-    requested === "errors" ||
+    (requested === "errors" && !hasUnmarkedErrors) ||
     requested === "day" ||
     requested === "versions"
   )
     return requested;
   if (readRegion(params)) return "region";
-  return errorRatio >= ERROR_RATIO_THRESHOLD ? "errors" : "slow";
+  return errorRatio >= ERROR_RATIO_THRESHOLD && !hasUnmarkedErrors ? "errors" : "slow";
 }
 
 /**
@@ -121,9 +123,9 @@ export function comparisonSpec(choice, { scope, range, maxWindowMs, history, reg
     return {
       titles: ["Errors", "Baseline"],
       sets: ["error spans", "the baseline"],
-      conditions: ["status = error"],
+      conditions: [failedCondition(history)],
       times,
-      params: { ...among, selection: "{ status = error }" },
+      params: { ...among, selection: spansWith(failedCondition(history)) },
     };
   }
   if (choice === "day") {

@@ -6,6 +6,15 @@ import { dateMinute, duration, rate } from "../base/format.js";
 export const ESTIMATE_HINT =
   "Rates marked ~, with their error ratios and percentiles, are estimated from sampled spans.";
 
+export const INCOMPLETE_HINT =
+  "Some traces have not been read yet, so jobs, rejections and failures with HTTP 200 may be miscounted.";
+
+export const BACKGROUND_HINT =
+  "This service has no requests or jobs. These figures count its spans, and no total of requests includes them.";
+
+/** @param {{calls: number, rejected?: number}} metrics */
+export const rejectedRatio = ({ calls, rejected = 0 }) => (calls ? rejected / calls : 0);
+
 /** The share of failed requests from which a figure is red. Busy services always have a few. */
 export const RED_RATIO = 0.01;
 

@@ -12,6 +12,7 @@
  * @property {string} name
  * @property {NodeType} type
  * @property {RedMetrics | null} metrics null for uninstrumented nodes.
+ * @property {boolean} [isBackground] Whether the metrics are those of background work.
  *
  * @typedef {object} GraphEdge
  * @property {string} from
@@ -41,13 +42,22 @@ export function databaseParts(name) {
 }
 
 /**
- * Return a service's request metrics, or its span metrics if it received no requests.
+ * Return a service's request metrics, or else those of its jobs or its background work.
  *
  * @param {ServiceRow} service
  * @returns {RedMetrics}
  */
 export function metricsOf(service) {
-  return service.spans ?? service;
+  return service.background ?? service.spans ?? service;
+}
+
+/**
+ * @param {ServiceRow} service
+ * @param {string} [environment]
+ * @returns {import("./span_filters.js").Scope} The spans that `metricsOf` measures.
+ */
+export function scopeOf({ service, rootOperations, background }, environment) {
+  return { service, environment, rootOperations, isBackground: Boolean(background) };
 }
 
 /** @type {Record<Connection, [NodeType, NodeType]>} Source and target node types by connection type. */
@@ -102,7 +112,13 @@ export function graphOf({ services, calls }) {
   const nodes = new Map();
   for (const service of services) {
     const id = nodeId("service", service.service);
-    nodes.set(id, { id, name: service.service, type: "service", metrics: metricsOf(service) });
+    nodes.set(id, {
+      id,
+      name: service.service,
+      type: "service",
+      metrics: metricsOf(service),
+      isBackground: Boolean(service.background),
+    });
   }
   /** @type {(type: NodeType, name: string) => string} */
   const ensureNode = (type, name) => {

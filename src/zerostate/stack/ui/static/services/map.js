@@ -1,15 +1,17 @@
 // @ts-check
 // Service map with request rate, errors and latency per node and edge.
 
-/** @import { Edge } from "../../responses.js" */
+/** @import { Outcome } from "./request_queries.js" */
+/** @import { Edge, RedMetrics } from "../../responses.js" */
 /** @import { ServiceGraph } from "./graph.js" */
 /** @import { Drawing, PlacedEdge, PlacedNode } from "./layout.js" */
 import { h, svg } from "../base/dom.js";
 import { escapeName, truncate } from "../base/format.js";
-import { RED_RATIO, formatMicros, formatRate, formatRatio } from "./format.js";
+import { RED_RATIO, formatMicros, formatRate, formatRatio, rejectedRatio } from "./format.js";
 import { databaseParts, durationsOf, nameMatches } from "./graph.js";
 import { curve, drawingOf, nameChars } from "./layout.js";
-import { callQuery, tracesUrl } from "./span_filters.js";
+import { callQuery } from "./request_queries.js";
+import { tracesUrl } from "./span_filters.js";
 import { centreOn, enablePanZoom, fitView } from "./zoom.js";
 
 /** A map is shown whole down to this scale. Larger maps are panned, at `PANNED_SCALE`. */
@@ -132,6 +134,16 @@ export function lineStyle({ connection }) {
     : "plain";
 }
 
+/** @param {RedMetrics} metrics */
+const errorText = (metrics) => `${formatRatio(metrics.errorRatio)} errors`;
+
+/** @param {RedMetrics} metrics */
+const rejectionText = (metrics) => `${formatRatio(rejectedRatio(metrics))} rejected`;
+
+/** @param {RedMetrics} metrics */
+const outcomeText = (metrics) =>
+  metrics.rejected ? `${errorText(metrics)}, ${rejectionText(metrics)}` : errorText(metrics);
+
 /** @param {string} id */
 function arrow(id) {
   const shape = svg("path", { d: "M0 0L8 4L0 8z" });
@@ -159,7 +171,7 @@ function arrow(id) {
  * @param {string} href
  */
 function nodeOf(
-  { name, type, metrics, x, y, width, height },
+  { name, type, metrics, isBackground, x, y, width, height },
   { isDense, extraChars },
   isFocus,
   href,
@@ -174,9 +186,9 @@ function nodeOf(
   const shown = truncate(escapeName(title) || "unnamed", maxChars);
   const isFailing = Boolean(metrics && metrics.errorRatio >= RED_RATIO);
   const figures = metrics
-    ? `${formatRate(metrics)} · p95 ${formatMicros(metrics.p95)}`
+    ? `${formatRate(metrics)} · ${isBackground ? "background" : `p95 ${formatMicros(metrics.p95)}`}`
     : TYPES[type];
-  const description = `${truncate(escapeName(name) || "unnamed", 300)}, ${metrics ? `${figures}, ${formatRatio(metrics.errorRatio)} errors` : figures}`;
+  const description = `${truncate(escapeName(name) || "unnamed", 300)}, ${metrics ? `${figures}, ${outcomeText(metrics)}` : figures}`;
   const [left, middle] = [x - width / 2, isDense ? y + 4 : y - 4];
   return svg(
     "a",
@@ -218,9 +230,14 @@ function nodeOf(
  */
 function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, range) {
   const isFailing = call.errorRatio >= RED_RATIO;
+  /** @type {Outcome} */
+  let outcome = "all";
+  if (isFailing) outcome = "failed";
+  else if (rejectedRatio(call) >= RED_RATIO) outcome = "rejected";
+  const notes = { all: "", failed: errorText(call), rejected: rejectionText(call) };
   const width = 1 + 2.5 * Math.sqrt(call.callsPerSecond / maxRate);
   const figures = `${formatRate(call)} · ${formatMicros(durationsOf(call).p95)}`;
-  const description = `${truncate(escapeName(call.client), 60)} to ${truncate(escapeName(call.server), 60)}: ${formatRate(call)}, ${formatRatio(call.errorRatio)} errors, p95 ${formatMicros(durationsOf(call).p95)}`;
+  const description = `${truncate(escapeName(call.client), 60)} to ${truncate(escapeName(call.server), 60)}: ${formatRate(call)}, ${outcomeText(call)}, p95 ${formatMicros(durationsOf(call).p95)}`;
   const className = `map-edge ${lineStyle(call)} ${isFailing ? "failing" : ""}`;
   const line = svg("path", {
     d: curve(points, isHorizontal),
@@ -232,7 +249,7 @@ function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, rang
     "a",
     {
       class: className,
-      href: tracesUrl(callQuery(call, isFailing, range.environment), range),
+      href: tracesUrl(callQuery(call, outcome, range.environment), range),
       "data-nav": true,
       tabindex: -1,
       "aria-hidden": "true",
@@ -240,7 +257,7 @@ function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, rang
     svg("title", {}, description),
     svg("path", { class: "map-hit", d: curve(points, isHorizontal) }),
     line,
-    !isDense && label(x, y, figures, isFailing ? `${formatRatio(call.errorRatio)} errors` : ""),
+    !isDense && label(x, y, figures, notes[outcome], isFailing),
   );
 }
 
@@ -250,19 +267,21 @@ function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, rang
  * @param {number} x Centre of the label.
  * @param {number} y
  * @param {string} figures
- * @param {string} errors An optional second line.
+ * @param {string} note An optional second line.
+ * @param {boolean} isFailing
  */
-function label(x, y, figures, errors) {
+function label(x, y, figures, note, isFailing) {
   // The second line is bold.
-  const width = Math.max(figures.length * 6, errors.length * 7) + 6;
-  const height = errors ? 28 : 14;
+  const width = Math.max(figures.length * 6, note.length * 7) + 6;
+  const height = note ? 28 : 14;
   const top = y - height / 2;
   return svg(
     "g",
     {},
     svg("rect", { x: x - width / 2, y: top, width, height }),
     svg("text", { x, y: top + 11 }, figures),
-    Boolean(errors) && svg("g", { class: "map-errors" }, svg("text", { x, y: top + 25 }, errors)),
+    Boolean(note) &&
+      svg("g", { class: isFailing ? "map-errors" : "" }, svg("text", { x, y: top + 25 }, note)),
   );
 }
 

@@ -11,7 +11,8 @@ import { asyncSection } from "../base/page.js";
 import { scanWindow } from "./comparisons.js";
 import { formatMicros, formatRatio, formatTimestamp } from "./format.js";
 import { serviceUrl } from "./urls.js";
-import { conditionsOf, spansWith } from "./span_filters.js";
+import { conditionsOf } from "./request_queries.js";
+import { spansWith } from "./span_filters.js";
 import { sortedTable } from "./table.js";
 import { maxScanWindow } from "./root_cause.js";
 

@@ -15,7 +15,7 @@ import { differences } from "./differences.js";
 import { formatTimestamp } from "./format.js";
 import { readRegion } from "./heat.js";
 import { withParams } from "./urls.js";
-import { conditionsOf } from "./span_filters.js";
+import { conditionsOf } from "./request_queries.js";
 import {
   chosenVersions,
   versionFigures,
@@ -86,18 +86,17 @@ function causeHint({ name, evidence, example }) {
  * @param {Scope} options.scope
  * @param {TimeRange} options.range
  * @param {History} options.history
- * @param {boolean} options.receives See `conditionsOf`.
  * @param {(url: string) => void} options.choose Switches to another comparison.
  * @returns {HTMLElement}
  */
-export function comparison(page, { scope, range, history, receives, choose }) {
+export function comparison(page, { scope, range, history, choose }) {
   const url = new URL(location.href);
   const region = readRegion(url.searchParams);
   const choice = choiceOf(url.searchParams, history);
-  const conditions = conditionsOf(scope, receives);
+  const conditions = conditionsOf(scope);
   const tabs = [
     ...(region ? [/** @type {[Choice, string]} */ (["region", "Selection vs. baseline"])] : []),
-    ...CHOICES,
+    ...CHOICES.filter(([key]) => key !== "errors" || !history.hasUnmarkedErrors),
   ].map(([key, title]) => {
     const href = withParams(url, { compare: key === "region" ? "" : key, version: "", with: "" });
     const onclick = (/** @type {Event} */ event) => {

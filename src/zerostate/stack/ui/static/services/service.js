@@ -5,6 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { History } from "./api.js" */
+/** @import { Outcome } from "./request_queries.js" */
 /** @import { Scope } from "./span_filters.js" */
 import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
@@ -19,12 +20,22 @@ import { historyCharts } from "./charts.js";
 import { getHistory, getOperationTrends } from "./api.js";
 import { environmentPicker } from "./environment.js";
 import { samplingNotice } from "./sampling.js";
-import { ESTIMATE_HINT, failureClass, formatMicros, formatRate, formatRatio } from "./format.js";
+import {
+  BACKGROUND_HINT,
+  ESTIMATE_HINT,
+  INCOMPLETE_HINT,
+  failureClass,
+  formatMicros,
+  formatRate,
+  formatRatio,
+  rejectedRatio,
+} from "./format.js";
 import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
-import { conditionsOf, spansWith, tracesUrl } from "./span_filters.js";
+import { foldIds, requestQuery } from "./request_queries.js";
+import { tracesUrl } from "./span_filters.js";
 import { relatedOperations } from "./related.js";
 import { queriesCard } from "../statements/statements.js";
 import { stepsOf } from "./steps.js";
@@ -37,6 +48,9 @@ const TREND_POINTS = 40;
 
 /** The rest are collapsed, so that the sections below stay within reach. */
 const MAX_OPERATIONS = 10;
+
+/** @param {string} text */
+const hint = (text) => h("p", { class: "service-hint" }, text);
 
 /** @param {Page} page */
 export function show(page) {
@@ -78,17 +92,18 @@ export function show(page) {
     filters.prepend(...environmentPicker(page, metrics.environments ?? []));
     const { charts, analysis } = drawDetails(page, scope, range, metrics, events);
     details.replaceChildren(...analysis);
-    return charts;
+    if (isOperation) details.after(relatedOperations(page, scope, range));
+    return metrics.incomplete ? [hint(INCOMPLETE_HINT), ...charts] : charts;
   };
   page.view.replaceChildren(
     head(page, scope, range, filters),
     asyncSection(page, measured, draw, "service-part"),
   );
   if (isOperation) {
-    page.view.append(details, relatedOperations(page, scope, range));
+    page.view.append(details);
     return;
   }
-  const [endpoints, others] = operations(page, scope, range, measured);
+  const [endpoints, others] = operations(page, scope, range);
   const queries = h(
     "div",
     { class: "service-part" },
@@ -140,6 +155,18 @@ function head(page, { service, operation }, range, filters) {
  * @param {Promise<Incidents | null>} events
  */
 function drawDetails(page, scope, range, metrics, events) {
+  if (metrics.background)
+    return {
+      charts: [
+        h("h2", {}, "Background work"),
+        summaryStats({ ...scope, isBackground: true }, range, {
+          ...metrics,
+          ...metrics.background,
+        }),
+        hint(BACKGROUND_HINT),
+      ],
+      analysis: [runtimeMetrics(page, scope.service, range, metrics.steps)],
+    };
   if (!metrics.calls)
     return {
       charts: [
@@ -147,13 +174,11 @@ function drawDetails(page, scope, range, metrics, events) {
       ],
       analysis: [],
     };
-  // Without an operation, the server counts incoming requests, or root spans if there are none.
+  // Without an operation, the server counts incoming requests, or jobs if there are none.
   scope = { ...scope, rootOperations: metrics.rootOperations };
-  const receives = scope.operation !== undefined || metrics.receivesCalls;
-  const conditions = conditionsOf(scope, receives);
   const why = h("div");
   const drawWhy = () =>
-    why.replaceChildren(comparison(page, { scope, range, history: metrics, receives, choose }));
+    why.replaceChildren(comparison(page, { scope, range, history: metrics, choose }));
   /** @param {string} url */
   const choose = (url) => {
     history.pushState(null, "", withPrefix(url));
@@ -169,10 +194,10 @@ function drawDetails(page, scope, range, metrics, events) {
   });
   drawWhy();
   const charts = [
-    summaryStats(scope, range, metrics, conditions),
-    ...(metrics.estimated ? [h("p", { class: "service-hint" }, ESTIMATE_HINT)] : []),
+    summaryStats(scope, range, metrics),
+    ...(metrics.estimated ? [hint(ESTIMATE_HINT)] : []),
     samplingNotice(page.signal),
-    historyCharts(page, metrics.steps, metrics, conditions, events),
+    historyCharts(page, metrics.steps, metrics, scope, events),
   ];
   const analysis = [
     runtimeMetrics(page, scope.service, range, metrics.steps),
@@ -185,9 +210,8 @@ function drawDetails(page, scope, range, metrics, events) {
  * @param {Scope} scope
  * @param {TimeRange} range
  * @param {History} metrics
- * @param {string[]} conditions
  */
-function summaryStats(scope, range, metrics, conditions) {
+function summaryStats(scope, range, metrics) {
   /** @type {(name: string, value: string, href?: string, className?: string) => HTMLElement} */
   const stat = (name, value, href, className = "") =>
     h(
@@ -200,18 +224,21 @@ function summaryStats(scope, range, metrics, conditions) {
         href ? h("a", { class: "service-figure", href, "data-nav": true }, value) : value,
       ),
     );
-  const traces = (/** @type {string[]} */ ...more) =>
-    tracesUrl(spansWith(...conditions, ...more), range);
+  const traces = (/** @type {Outcome} */ outcome) =>
+    tracesUrl(requestQuery(scope, outcome, metrics), range);
   return h(
     "dl",
     { class: "service-figures" },
-    stat("Rate", formatRate(metrics), traces()),
+    stat("Rate", formatRate(metrics), traces("all")),
     stat(
       "Errors",
       formatRatio(metrics.errorRatio),
-      metrics.errors ? traces("status = error") : undefined,
+      metrics.errors ? traces("failed") : undefined,
       failureClass(metrics),
     ),
+    metrics.rejected
+      ? stat("Rejected", formatRatio(rejectedRatio(metrics)), traces("rejected"))
+      : null,
     stat("p50", formatMicros(metrics.p50)),
     stat("p95", formatMicros(metrics.p95)),
     stat("p99", formatMicros(metrics.p99)),
@@ -284,18 +311,16 @@ function diagnosis(page, { service }, range, found) {
 }
 
 /**
- * Render the operations at which work enters a service, and the others, as two sections.
+ * Render the endpoints of a service, and its other spans, as two sections.
  *
  * @param {Page} page
  * @param {Scope} scope
  * @param {TimeRange} range
- * @param {Promise<History>} measured
  */
-function operations(page, { service, environment }, range, measured) {
-  const loaded = Promise.all([
-    getOperationTrends(service, stepsOf(range, TREND_POINTS), page.signal),
-    measured,
-  ]);
+function operations(page, { service, environment }, range) {
+  const trendSteps = stepsOf(range, TREND_POINTS);
+  const endpoints = getOperationTrends("endpoints", service, trendSteps, page.signal);
+  const spans = getOperationTrends("operations", service, trendSteps, page.signal);
   /** @type {(label: string, param: string, rows: OperationRow[], steps: import("./steps.js").Steps) => HTMLElement} */
   const table = (label, param, rows, steps) =>
     card(
@@ -322,12 +347,10 @@ function operations(page, { service, environment }, range, measured) {
           },
           { key: "kind", title: "Kind", by: ({ kind }) => kind, cell: ({ kind }) => kind },
           ...metricColumns(
-            (/** @type {OperationRow} */ row) => row,
-            ({ operation, kind }, ...more) =>
-              tracesUrl(
-                spansWith(...conditionsOf({ service, operation, kind, environment }), ...more),
-                range,
-              ),
+            rows,
+            (row) => row,
+            (row, outcome) =>
+              tracesUrl(requestQuery({ ...row, service, environment }, outcome, row), range),
           ),
           {
             key: "total",
@@ -340,21 +363,27 @@ function operations(page, { service, environment }, range, measured) {
         ],
       }),
     );
-  /** @type {(label: string, param: string, wantsEndpoints: boolean) => HTMLElement} */
-  const section = (label, param, wantsEndpoints) =>
+  const keyOf = (/** @type {OperationRow} */ row) => `${row.kind} ${foldIds(row.operation)}`;
+  return [
     asyncSection(
       page,
-      loaded,
-      ([{ operations: all, steps }, { receivesCalls, rootOperations }]) => {
-        // These are the operations that the charts measure.
-        const isEndpoint = (/** @type {OperationRow} */ { kind, operation }) =>
-          receivesCalls
-            ? kind === "server" || kind === "consumer"
-            : (rootOperations?.includes(operation) ?? true);
-        const rows = all.filter((row) => isEndpoint(row) === wantsEndpoints);
-        return rows.length ? [table(label, param, rows, steps)] : [];
+      endpoints,
+      ({ operations: rows, steps }) =>
+        rows.length ? [table("Endpoints", "sort", rows, steps)] : [],
+      "service-part",
+    ),
+    asyncSection(
+      page,
+      Promise.all([endpoints, spans]),
+      ([requests, { operations: all, steps }]) => {
+        const listed = new Set(requests.operations.map(keyOf));
+        const rows = all.filter((row) => !listed.has(keyOf(row)));
+        if (!rows.length) return [];
+        const others = table("Other operations", "operations", rows, steps);
+        others.append(hint("These figures count spans and their error status, not requests."));
+        return [others];
       },
       "service-part",
-    );
-  return [section("Endpoints", "sort", true), section("Other operations", "operations", false)];
+    ),
+  ];
 }

@@ -14,7 +14,7 @@ import { doctorCommand } from "../home/commands.js";
 import { getGraph } from "./api.js";
 import { environmentPicker } from "./environment.js";
 import { samplingNotice } from "./sampling.js";
-import { ESTIMATE_HINT } from "./format.js";
+import { ESTIMATE_HINT, INCOMPLETE_HINT } from "./format.js";
 import { graphOf, metricsOf, nameMatches, neighbourhood, nodeId } from "./graph.js";
 import { lineStyle, serviceMap } from "./map.js";
 import { readView, serviceUrl, withParams } from "./urls.js";
@@ -125,6 +125,7 @@ function drawServices(page, range, response) {
       legend(graph),
       [...response.services.map(metricsOf), ...response.calls].some(({ estimated }) => estimated) &&
         h("p", { class: "service-hint" }, ESTIMATE_HINT),
+      response.incomplete && h("p", { class: "service-hint" }, INCOMPLETE_HINT),
       samplingNotice(page.signal),
     ),
     focus?.type === "database" && queriesCard(page, range, { database: focus.name }),

@@ -3,15 +3,24 @@
 
 /** @import { Edge, Point, RedMetrics, ServiceRow } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
+/** @import { Outcome } from "./request_queries.js" */
 /** @import { Steps } from "./steps.js" */
 /** @import { Column } from "./table.js" */
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import { failureClass, formatMicros, formatRate, formatRatio } from "./format.js";
-import { ENDS, durationsOf, metricsOf } from "./graph.js";
+import {
+  BACKGROUND_HINT,
+  failureClass,
+  formatMicros,
+  formatRate,
+  formatRatio,
+  rejectedRatio,
+} from "./format.js";
+import { ENDS, durationsOf, metricsOf, scopeOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
-import { callQuery, conditionsOf, spansWith, tracesUrl } from "./span_filters.js";
+import { callQuery, requestQuery } from "./request_queries.js";
+import { tracesUrl } from "./span_filters.js";
 import { fillGaps } from "./steps.js";
 import { sortedTable } from "./table.js";
 
@@ -25,16 +34,35 @@ const CONNECTIONS = {
   consume: "consume",
 };
 
+export const backgroundMark = () =>
+  h("span", { class: "mark quiet", title: BACKGROUND_HINT }, "background");
+
 /**
- * Return the rate, error and percentile columns, with links to traces.
+ * Return the rate, error and percentile columns, with links to traces. Rejections get a column if a
+ * row has any.
  *
  * @template T
+ * @param {T[]} rows
  * @param {(row: T) => RedMetrics} metrics
- * @param {(row: T, ...conditions: string[]) => string} traces Builds the search URL with additional
- *   conditions.
+ * @param {(row: T, outcome: Outcome) => string} traces Builds the search URL.
  * @returns {Column<T>[]}
  */
-export function metricColumns(metrics, traces) {
+export function metricColumns(rows, metrics, traces) {
+  /** @type {Column<T>} */
+  const rejections = {
+    key: "rejected",
+    title: "Rejected",
+    isNumber: true,
+    by: (row) => rejectedRatio(metrics(row)),
+    cell: (row) =>
+      metrics(row).rejected
+        ? h(
+            "a",
+            { class: "service-figure", href: traces(row, "rejected"), "data-nav": true },
+            formatRatio(rejectedRatio(metrics(row))),
+          )
+        : "0%",
+  };
   /** @type {(key: "p50" | "p95" | "p99") => Column<T>} */
   const percentile = (key) => ({
     key,
@@ -52,7 +80,7 @@ export function metricColumns(metrics, traces) {
       cell: (row) =>
         h(
           "a",
-          { class: "service-figure", href: traces(row), "data-nav": true },
+          { class: "service-figure", href: traces(row, "all"), "data-nav": true },
           formatRate(metrics(row)),
         ),
     },
@@ -67,13 +95,14 @@ export function metricColumns(metrics, traces) {
               "a",
               {
                 class: `service-figure ${failureClass(metrics(row))}`,
-                href: traces(row, "status = error"),
+                href: traces(row, "failed"),
                 "data-nav": true,
               },
               formatRatio(metrics(row).errorRatio),
             )
           : "0%",
     },
+    ...(rows.some((row) => metrics(row).rejected) ? [rejections] : []),
     percentile("p50"),
     percentile("p95"),
     percentile("p99"),
@@ -89,7 +118,7 @@ export function metricColumns(metrics, traces) {
  */
 export function trendColumns(steps) {
   /** @type {(row: T) => (Point | null)[]} */
-  const points = (row) => fillGaps(steps, row.points ?? []).at;
+  const points = (row) => (row.points?.length ? fillGaps(steps, row.points).at : []);
   return [
     {
       key: "rate-trend",
@@ -146,21 +175,20 @@ export function servicesTable(services, range, steps) {
         key: "name",
         title: "Service",
         by: ({ service }) => service,
-        cell: ({ service }) =>
+        cell: ({ service, background }) =>
           h(
-            "a",
-            { href: serviceUrl({ service }, range), "data-nav": true },
-            untrustedText(service),
+            "span",
+            {},
+            h(
+              "a",
+              { href: serviceUrl({ service }, range), "data-nav": true },
+              untrustedText(service),
+            ),
+            ...(background ? [" ", backgroundMark()] : []),
           ),
       },
-      ...metricColumns(metricsOf, ({ service, spans, rootOperations }, ...more) =>
-        tracesUrl(
-          spansWith(
-            ...conditionsOf({ service, rootOperations, environment: range.environment }, !spans),
-            ...more,
-          ),
-          range,
-        ),
+      ...metricColumns(services, metricsOf, (row, outcome) =>
+        tracesUrl(requestQuery(scopeOf(row, range.environment), outcome, metricsOf(row)), range),
       ),
       .../** @type {Column<ServiceRow>[]} */ (trendColumns(steps)),
     ],
@@ -207,8 +235,9 @@ export function callsTable(calls, range) {
         cell: ({ connection }) => CONNECTIONS[connection],
       },
       ...metricColumns(
-        (/** @type {Edge} */ call) => ({ ...call, ...durationsOf(call) }),
-        (call, ...more) => tracesUrl(callQuery(call, more.length > 0, range.environment), range),
+        calls,
+        (call) => ({ ...call, ...durationsOf(call) }),
+        (call, outcome) => tracesUrl(callQuery(call, outcome, range.environment), range),
       ),
     ],
   });

@@ -123,8 +123,8 @@ function ranking({ queryCount, totalNano, estimated, complete }, rows) {
       figure(
         "repeats",
         "Per request",
-        (row) => row.callsPerRequest,
-        (calls) => calls.toFixed(1),
+        (row) => (row.endpoints.some(({ operation }) => operation) ? row.callsPerRequest : 0),
+        (calls) => (calls ? calls.toFixed(1) : "–"),
       ),
       figure("mean", "Mean", (row) => row.totalNano / row.calls, duration),
       figure("errors", "Errors", (row) => row.errors / row.calls, formatRatio),
@@ -182,7 +182,10 @@ function statement({
           "p",
           {},
           ...name(each),
-          `: ${duration(each.totalNano)}, ${each.callsPerRequest.toFixed(1)} per request`,
+          `: ${duration(each.totalNano)}, `,
+          each.operation
+            ? `${each.callsPerRequest.toFixed(1)} per request`
+            : plural(each.calls, "call"),
         ),
       ),
       ...locations.map(({ location, calls }) =>
