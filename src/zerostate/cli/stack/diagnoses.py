@@ -11,6 +11,7 @@ from zerostate.cli.stack.error_groups import PRECISION
 from zerostate.cli.text import format_count
 from zerostate.cli.trace.findings import finding_text
 from zerostate.stack.findings.schemas import RankedFinding, RankedFindings
+from zerostate.trace_analysis.requests.model import OUTSIDE_REQUESTS
 
 
 def range_params(
@@ -39,7 +40,8 @@ def _affected(finding: RankedFinding) -> str:
     if "count" not in finding:
         return share
     mark = PRECISION.get(finding.get("precision", ""), "")
-    return f"{mark}{format_count(finding['count'], 'request')} ({share})"
+    noun = "occurrence" if finding["operation"] == OUTSIDE_REQUESTS else "request"
+    return f"{mark}{format_count(finding['count'], noun)} ({share})"
 
 
 def ranking_lines(response: RankedFindings) -> Iterator[str]:

@@ -109,7 +109,7 @@ class TraceTools:
     async def list_services(
         self, since: str = "1h", environment: str = "", service: str = ""
     ) -> str:
-        """List the services that send traces, with their operations (span names).
+        """List the services that send traces, with their endpoints and other spans.
 
         Each operation has its calls per second, error rate, and median and 95th
         percentile latency. since: lookback period, such as 15m or 7d.
@@ -117,10 +117,10 @@ class TraceTools:
         """
         since_s = seconds_of("since", since)
         async with self._stack() as query:
-            operations = await services.operations(
+            listing = await services.fetch_listing(
                 query, service, since_s=since_s, environment=environment
             )
-        return join_truncated(services.lines_of(operations), "filter by service")
+        return join_truncated(services.listing_lines(listing), "filter by service")
 
     async def find_traces(
         self,

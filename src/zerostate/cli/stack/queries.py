@@ -51,10 +51,13 @@ def query_lines(response: RankedQueries) -> Iterator[str]:
 
 def _details(query: RankedQuery, total_ns: int) -> Iterator[str]:
     time_ns, trend = query["totalNano"], query["trend"]
+    repeats = ""
+    if any(each["operation"] for each in query["endpoints"]):
+        repeats = f" {number(query['callsPerRequest'])} per request,"
     yield (
         f"{format_duration(time_ns)} ({time_ns / max(total_ns, 1):.0%})"
         f" in {_name(query['database'] or 'a database')}: {format_count(query['calls'], 'call')},"
-        f" {number(query['callsPerRequest'])} per request, {query['errors']:,} failed"
+        f"{repeats} {query['errors']:,} failed"
     )
     if half := len(trend) // 2:
         early, late = (
@@ -64,9 +67,12 @@ def _details(query: RankedQuery, total_ns: int) -> Iterator[str]:
     for line in query["locations"][:_MAX_CALLERS]:
         yield f"at {_name(line['location'])} ({format_count(line['calls'], 'call')})"
     for each in query["endpoints"][:_MAX_CALLERS]:
+        calls = format_count(each["calls"], "call")
+        if each["operation"]:
+            calls = f"{number(each['callsPerRequest'])} per request"
         yield (
             f"from {_name(each['service'])} {_name(each['operation'] or 'outside requests')}"
-            f" ({format_duration(each['totalNano'])}, {number(each['callsPerRequest'])} per request)"
+            f" ({format_duration(each['totalNano'])}, {calls})"
         )
     if (rest := query["endpointCount"] - _MAX_CALLERS) > 0:
         yield f"and {format_count(rest, 'more endpoint')}"

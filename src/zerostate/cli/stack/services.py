@@ -5,7 +5,7 @@ import dataclasses
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import chain, groupby
+from itertools import chain, compress, groupby
 from typing import Any, Final
 
 from zerostate.cli.failures import EXIT_OK
@@ -17,6 +17,7 @@ from zerostate.cli.text import columns, display_name, number
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Operations, RedMetrics, ServiceGraph
 from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.requests.roles import operation_name
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
@@ -25,7 +26,8 @@ MAX_SHOWN: Final = 20
 _MAX_RECORDED_CHARS: Final = 400
 """Enough for a route, but not for the columns of a statement."""
 
-_HEADERS: Final = ("SERVICE", "OPERATION", "KIND", "CALLS/S", "ERRORS", "P50", "P95")
+_METRICS: Final = ("CALLS/S", "ERRORS", "REJECTED", "P50", "P95")
+_OPTIONAL_COLUMNS: Final = ("REJECTED", "RECORDED NAME")
 _MAX_NAME_COLUMNS: Final = 50
 _MAX_CONCURRENT: Final = 4
 """Maximum number of concurrent requests for operation names."""
@@ -47,6 +49,16 @@ class Operation:
     p50_us: float = 0.0
     p95_us: float = 0.0
     estimated: bool = False
+    rejected: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """The metrics of all spans, and those of requests unless the stack is too old."""
+
+    operations: list[Operation]
+    endpoints: list[Operation] | None = None
+    incomplete: bool = False
 
 
 async def show_services(
@@ -55,21 +67,58 @@ async def show_services(
     """Print the operations of `service`, or of all services, and return the exit code."""
     since_s = seconds_of("--since", since)
     async with open_query(url) as query:
-        rows = await operations(
+        listing = await fetch_listing(
             query, service, since_s=since_s, environment=environment
         )
         sampling = [] if as_json else await _sampling_notes(query)
     if as_json:
-        print_json(
-            {"operations": [dataclasses.asdict(operation) for operation in rows]}
-        )
-    elif rows:
-        print_text(lines_of(rows))
+        print_json(dataclasses.asdict(listing))
+    elif rows := [*listing.operations, *(listing.endpoints or ())]:
+        print_text(listing_lines(listing))
         print_notes(_notes(rows, since) + sampling)
     else:
         empty = "no service has sent spans yet"
         print_notes([f"no spans found for {service}" if service else empty])
     return EXIT_OK
+
+
+async def fetch_listing(
+    query: QueryClient, service: str = "", *, since_s: int, environment: str = ""
+) -> Listing:
+    spans = await operations(query, service, since_s=since_s, environment=environment)
+    metrics = await _metrics(query, "endpoints", _params(service, since_s, environment))
+    if metrics is None:
+        return Listing(spans)
+    endpoints = sorted(_operations_of(metrics), key=_busiest_first)
+    return Listing(spans, endpoints, metrics.get("incomplete", False))
+
+
+def listing_lines(listing: Listing) -> Iterator[str]:
+    """Yield the tables of endpoints, of background work and of the remaining spans."""
+    if listing.endpoints is None:
+        yield from lines_of(listing.operations)
+        return
+    if listing.incomplete:
+        yield "Some traces have not been read yet, so requests may be miscounted."
+    listed = {(each.service, each.name, each.kind) for each in listing.endpoints}
+    serving = {each.service for each in listing.endpoints}
+    background = []
+    others = []
+    for each in listing.operations:
+        if each.calls and each.service not in serving:
+            background.append(each)
+        elif (each.service, operation_name(each.name), each.kind) not in listed:
+            others.append(each)
+    tables = {
+        "Endpoints:": listing.endpoints,
+        "Background work (spans of services without requests):": background,
+        "Other operations (spans, not requests):": others,
+    }
+    for index, heading in enumerate(filter(tables.get, tables)):
+        if index:
+            yield ""
+        yield heading
+        yield from lines_of(tables[heading])
 
 
 async def operations(
@@ -100,7 +149,10 @@ async def operations(
             map(str, _list(await query.request("/api/v3/services"), "services"))
         )
     listings = await asyncio.gather(*map(list_operations, names))
-    measured = await _operation_metrics(query, _params(service, since_s, environment))
+    metrics = await _metrics(
+        query, "operations", _params(service, since_s, environment)
+    )
+    measured = _operations_of(metrics) if metrics else []
     # Listings know neither environments nor namespaces, which qualify colliding names.
     qualified = {
         op.service.partition("/")[2] for op in measured if op.service not in names
@@ -109,15 +161,18 @@ async def operations(
         op for op in chain(*listings) if not environment and op.service not in qualified
     )
     merged = {(op.service, op.name, op.kind): op for op in chain(idle, measured)}
-    return sorted(
-        merged.values(),
-        key=lambda operation: (operation.service, -operation.calls, operation.name),
-    )
+    return sorted(merged.values(), key=_busiest_first)
+
+
+def _busiest_first(operation: Operation) -> tuple[str, int, str]:
+    return operation.service, -operation.calls, operation.name
 
 
 def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
     """Yield a table of operations, grouped by service."""
-    rows: list[tuple[str, ...]] = [(*_HEADERS, "RECORDED NAME")]
+    rows: list[tuple[str, ...]] = [
+        ("SERVICE", "OPERATION", "KIND", *_METRICS, "RECORDED NAME")
+    ]
     by_service = {
         service: list(group)
         for service, group in groupby(operations, lambda operation: operation.service)
@@ -135,20 +190,29 @@ def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
             rows.append((label, *_cells(operation), recorded))
             label = ""
         if len(members) > limit:
-            rows.append(("", f"… {len(members) - limit} more", *[""] * 6))
-    has_recorded = any(row[-1] for row in rows[1:])
-    return columns(row if has_recorded else row[:-1] for row in rows)
+            rows.append(("", f"… {len(members) - limit} more", *[""] * 7))
+    return _table(rows)
 
 
-def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, str, str, str]:
-    """Format the rate, error ratio, median and 95th percentile as table cells."""
+def _table(rows: Sequence[tuple[str, ...]]) -> Iterator[str]:
+    """Align a header and its rows, without the optional columns that are empty."""
+    is_shown = [
+        header not in _OPTIONAL_COLUMNS or any(cells)
+        for header, *cells in zip(*rows, strict=True)
+    ]
+    return columns(tuple(compress(row, is_shown)) for row in rows)
+
+
+def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, ...]:
+    """Format the cells of the columns `_METRICS`."""
     median, p95 = (
         format_duration(round(us * NS_PER_US)) for us in (row.p50_us, row.p95_us)
     )
     errors = f"{row.error_ratio:.1%}" if row.error_ratio else ""
+    rejected = f"{row.rejected / row.calls:8.1%}" if row.rejected else ""
     mark = "~" if row.estimated else ""
     rate = f"{mark}{number(row.calls_per_second)}".rjust(7)
-    return rate, errors.rjust(6), median.rjust(7), p95.rjust(7)
+    return rate, errors.rjust(6), rejected, median.rjust(7), p95.rjust(7)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,6 +230,7 @@ class ServiceCalls:
     """Median latency as measured by the client."""
     p95_us: float
     estimated: bool = False
+    rejected: int = 0
 
 
 async def show_calls(
@@ -218,28 +283,31 @@ async def service_calls(
 
 def service_graph_table(edges: Sequence[ServiceCalls]) -> Iterator[str]:
     """Yield a table with one row per service graph edge."""
-    rows = [("CLIENT", "SERVER", "TYPE", "CALLS/S", "ERRORS", "P50", "P95")]
+    rows: list[tuple[str, ...]] = [("CLIENT", "SERVER", "TYPE", *_METRICS)]
     for edge in edges:
         client = display_name(edge.client, _MAX_NAME_COLUMNS)
         server = display_name(edge.server, _MAX_NAME_COLUMNS)
         rows.append((client, server, edge.connection, *_metric_cells(edge)))
-    return columns(rows)
+    return _table(rows)
 
 
 def _cells(operation: Operation) -> tuple[str, ...]:
-    metrics = _metric_cells(operation) if operation.calls else ("",) * 4
+    metrics = _metric_cells(operation) if operation.calls else ("",) * len(_METRICS)
     name = display_name(readable_name(operation.name), _MAX_NAME_COLUMNS)
     return name, operation.kind, *metrics
 
 
-async def _operation_metrics(
-    query: QueryClient, params: dict[str, str]
-) -> list[Operation]:
+async def _metrics(
+    query: QueryClient, route: str, params: dict[str, str]
+) -> Operations | None:
     try:
-        response = await query.request("/api/zs/operations", params)
+        response = await query.request(f"/api/zs/{route}", params)
     except TraceNotFoundError:
-        return []
-    metrics = parse_response(Operations, response, "a list of operations", "stack")
+        return None
+    return parse_response(Operations, response, f"a list of {route}", "stack")
+
+
+def _operations_of(metrics: Operations) -> list[Operation]:
     return [
         Operation(
             service=row["service"],
@@ -283,6 +351,7 @@ def _metric_fields(row: RedMetrics) -> dict[str, Any]:
         "p50_us": row["p50"],
         "p95_us": row["p95"],
         "estimated": row.get("estimated", False),
+        "rejected": row.get("rejected", 0),
     }
 
 

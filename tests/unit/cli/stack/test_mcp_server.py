@@ -84,15 +84,17 @@ def test_environment_selects_services(tool):
         for number, name in enumerate(["prod", "test"], 1)
     ]
 
-    _, *rows = _call_tool(tool, batch(*groups), environment="test")
+    lines = _call_tool(tool, batch(*groups), environment="test")
+    _, *rows = (line for line in lines if not line.endswith(":"))
 
     assert [row.split()[0] for row in rows] == ["shop-test"]
 
 
 def test_list_services_includes_operations():
-    _, *rows = _call_tool("list_services")
+    _, _, *endpoints, _, _, _, other = _call_tool("list_services")
 
-    bank, shop, (*charge, rate) = (row.split()[:3] for row in rows)
+    bank, shop = (row.split()[:3] for row in endpoints)
+    *charge, rate = other.split()[1:4]
     assert (bank, shop) == (["bank", "charge", "server"], ["shop", "GET", "/cart"])
     assert charge == ["charge", "client"]
     assert float(rate) == pytest.approx(1 / 60, rel=0.5)

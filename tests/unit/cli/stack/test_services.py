@@ -4,9 +4,19 @@ import time
 from dataclasses import replace
 
 import kit.stack.spans as kit
+from kit.stack import request_outcomes
 from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span
-from zerostate.cli.stack.services import MAX_SHOWN, Operation, lines_of, operations
+from zerostate.cli.stack.queries import fetch_queries, query_lines
+from zerostate.cli.stack.services import (
+    MAX_SHOWN,
+    Operation,
+    fetch_listing,
+    lines_of,
+    listing_lines,
+    operations,
+)
+from zerostate.errors import TraceNotFoundError
 from zerostate.stack.otlp import Resource, SpanKind
 
 _AGO_MS = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 120_000
@@ -110,3 +120,45 @@ def test_truncated_table_keeps_jobs_before_more_frequent_calls():
     ]
 
     assert list(lines_of([*polls, *jobs]))[1].split()[:2] == ["a", "job"]
+
+
+def test_listing_leads_with_endpoints_and_separates_rejections_and_background():
+    stored = batch(*request_outcomes.traces(_AGO_MS))
+
+    listing = asked(lambda query: fetch_listing(query, since_s=3_600), stored)
+
+    endpoints, background, others = "\n".join(listing_lines(listing)).split("\n\n")
+    items = next(each for each in listing.endpoints if each.name == "GET /items/?")
+    assert (items.calls, items.rejected, items.error_ratio) == (4, 2, 0.25)
+    assert "mutation Pay" in endpoints
+    assert "REJECTED" in endpoints
+    assert "outcome-poller" in background
+    assert "POST /graphql" in others
+    assert "GET /items" not in others
+
+
+def test_listing_of_stack_without_endpoints_has_only_operations():
+    class OlderStack:
+        def __init__(self, query):
+            self._query = query
+
+        async def request(self, path, params=None):
+            if path == "/api/zs/endpoints":
+                raise TraceNotFoundError(path)
+            return await self._query.request(path, params)
+
+    listing = asked(
+        lambda query: fetch_listing(OlderStack(query), since_s=3_600), _STORED
+    )
+
+    assert len(listing.operations) == 3
+    assert list(listing_lines(listing)) == list(lines_of(listing.operations))
+
+
+def test_queries_of_background_work_have_no_calls_per_request():
+    stored = batch(*request_outcomes.traces(_AGO_MS))
+
+    text = "\n".join(query_lines(asked(lambda query: fetch_queries(query, {}), stored)))
+
+    assert "outside requests (1 ms, 1 call)" in text
+    assert "per request" not in text
