@@ -197,6 +197,13 @@ def test_accepted_incident_ends_is_audited_and_stays_accepted(tmp_path, capsys):
         }
         assert stack.get("/api/zs/incidents", **view)["incidents"][0] == ongoing
 
+        assert main(["incidents", ended["id"], "--url", url]) == 0
+        shown = capsys.readouterr().out
+        assert ended["id"] in shown
+        assert ongoing["id"] not in shown
+        assert main(["incidents", "0" * 16, "--url", url]) != 0
+        assert "no incident has the id" in capsys.readouterr().err
+
         for key, message in (
             (ended["id"], "already ended"),
             ("0" * 16, "no such incident"),

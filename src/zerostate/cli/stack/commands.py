@@ -69,7 +69,11 @@ def services(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Show request rate, errors and latency by service."""
+    """Show request rate, errors and latency by service.
+
+    Lists the endpoints first, with rejected requests apart from errors, and then the
+    spans of background work and of other operations.
+    """
     if calls:
         from zerostate.cli.stack.services import show_calls as show
     else:
@@ -207,7 +211,8 @@ def incidents(
     """List slowdowns, failures and backlogs, with their causes.
 
     Each service, dependency and queue is compared with its own recent past. A change
-    with a harmless explanation, such as a schedule, is listed as a hold. Options that
+    with a harmless explanation, such as a schedule, is listed as a hold. If NAME is the
+    ID of an incident, only that one is shown, whatever its age. Options that
     take an ID can be repeated. --accept cannot be undone.
     """
     from zerostate.cli.stack.diagnoses import range_params

@@ -13,7 +13,7 @@ from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack.holds import hold_lines, withheld_line
 from zerostate.cli.text import format_time
-from zerostate.errors import InvalidQueryError
+from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.comparison.reason_text import describe_query, describe_reason
 from zerostate.stack.comparison.schemas import Reason
 from zerostate.stack.incidents.schemas import Incident, Incidents
@@ -25,6 +25,7 @@ _ENDINGS: Final = {
     "became_baseline": ", when it became the baseline",
     "no_data": ", when its spans stopped",
 }
+_ID: Final = re.compile(r"[0-9a-f]{16}")
 _TRIAGE: Final = "/api/zs/triage"
 _OUTCOMES: Final = {
     "acknowledge": "acknowledged",
@@ -41,7 +42,14 @@ async def show_incidents(
     as_json: bool,
     with_ended_holds: bool = False,
 ) -> int:
+    """Print the incidents of a range, or the one whose id is given in place of a service."""
     async with open_query(url) as query:
+        if incident := await find_incident(query, params.get("service", "")):
+            if as_json:
+                print_json({"incidents": [incident]})
+            else:
+                print_text(_lines(incident))
+            return EXIT_OK
         response = await fetch_incidents(query, params)
     lines = incident_lines(
         response, with_ended_holds=with_ended_holds, holds_option="--holds"
@@ -56,7 +64,7 @@ async def triage_incidents(
     """Apply pairs of an action and an incident id in order, and stop at the first failure."""
     duration_s = seconds_of("--for", duration)
     for _, key in steps:
-        if not re.fullmatch(r"[0-9a-f]{16}", key):
+        if not _ID.fullmatch(key):
             raise InvalidQueryError(
                 f"invalid incident id {key[:40]!r}; expected the 16 hex digits that "
                 "`zerostate incidents` prints"
@@ -81,6 +89,26 @@ async def triage_incidents(
     return EXIT_OK
 
 
+async def find_incident(query: QueryClient, name: str) -> Incident | None:
+    """Return the incident with the id `name`, or None if `name` stands for a service.
+
+    Raises:
+        QueryError: It has the form of an id, but matches no incident and no service.
+    """
+    if not _ID.fullmatch(name):
+        return None
+    try:
+        response = await query.request(f"/api/zs/incidents/{name}")
+    except TraceNotFoundError as exc:
+        match await query.request("/api/v3/services"):
+            case {"services": list(services)} if name in services:
+                return None
+        raise QueryError(
+            f"no incident has the id {name}; list them with `zerostate incidents --since 7d`"
+        ) from exc
+    return check_response(Incident, response, "an incident")
+
+
 async def fetch_incidents(query: QueryClient, params: Mapping[str, str]) -> Incidents:
     response = await query.request("/api/zs/incidents", params)
     return check_response(Incidents, response, "incidents")
@@ -96,9 +124,7 @@ def incident_lines(
     if response["notice"] or not is_current:
         yield one_line(response["notice"] or "Incidents may be missing.")
     for incident in response["incidents"]:
-        yield one_line(incident.get("title", incident["summary"]))
-        yield from (f"  {one_line(line)}" for line in _details(incident))
-        yield from (f"  {line}" for line in reason_lines(incident.get("reasons", [])))
+        yield from _lines(incident)
     if is_current and not response["incidents"]:
         yield "no incidents"
     # Releases up to 0.4.0 report no holds, which does not mean that there are none.
@@ -127,6 +153,12 @@ def reason_lines(reasons: Sequence[Reason]) -> Iterator[str]:
         yield one_line(f"reason: {describe_reason(reason)}")
         # A truncated query could not be run.
         yield escape(f"  {describe_query(reason['query'], format_time)}")
+
+
+def _lines(incident: Incident) -> Iterator[str]:
+    yield one_line(incident.get("title", incident["summary"]))
+    yield from (f"  {one_line(line)}" for line in _details(incident))
+    yield from (f"  {line}" for line in reason_lines(incident.get("reasons", [])))
 
 
 def _details(incident: Incident) -> Iterator[str]:
