@@ -174,10 +174,21 @@ def _quote(text: str) -> str:
 
 
 def format_duration(duration_ns: int) -> str:
-    """Format a duration in µs, ms or s with up to three significant digits."""
-    if duration_ns < NS_PER_MS:
-        return f"{duration_ns / NS_PER_US:.0f} µs"
-    # Three digits of a duration that rounds to 1,000 ms would need an exponent.
-    if round(duration_ns / NS_PER_MS) * NS_PER_MS < NS_PER_S:
-        return f"{duration_ns / NS_PER_MS:.3g} ms"
-    return f"{duration_ns / NS_PER_S:.3g} s"
+    """Format a duration with three significant digits, or from a minute on in two units.
+
+    Examples are ``1.24 ms`` and ``30 min 10 s``. The web UI has the same format.
+    """
+    if duration_ns < 0:
+        return f"-{format_duration(-duration_ns)}"
+    # Rounding comes first, because it may reach the next unit.
+    step_ns = 10 ** max(0, len(str(int(duration_ns))) - 3)
+    rounded_ns = (duration_ns + step_ns // 2) // step_ns * step_ns
+    if rounded_ns < GO_UNITS["m"]:
+        fitting = (unit for unit in ("s", "ms", "µs") if rounded_ns >= GO_UNITS[unit])
+        unit = next(fitting, "ns")
+        return f"{rounded_ns / GO_UNITS[unit]:g} {unit}"
+    minutes, seconds = divmod(int(duration_ns + NS_PER_S // 2) // NS_PER_S, 60)
+    hours, minutes = divmod(minutes, 60)
+    if hours:
+        return f"{hours} h {minutes} min" if minutes else f"{hours} h"
+    return f"{minutes} min {seconds} s" if seconds else f"{minutes} min"

@@ -19,8 +19,9 @@ from zerostate.units import (
 @pytest.mark.parametrize(
     ("duration_ns", "text"),
     [
-        (0, "0 µs"),
-        (1_499, "1 µs"),
+        (0, "0 ns"),
+        (-1_500_000, "-1.5 ms"),
+        (1_499, "1.5 µs"),
         (999_000, "999 µs"),
         (1_500_000, "1.5 ms"),
         (999_400_000, "999 ms"),

@@ -60,7 +60,7 @@ def test_time_breakdown_includes_uninstrumented_peer_and_self_time(browser, shop
         ("FROM order_items", "40 similar queries"),
         ("x-customer = globex", "/authorize"),
         ("NullPointerException in payments", "url.query = sku=giftcard"),
-        ("SELECT pg_sleep", "Waited 150 s for postgresql"),
+        ("SELECT pg_sleep", "Waited 2 min 30 s for postgresql"),
         ("payments was unreachable", "Connection refused"),
         ("orders 1.5.0", "after its deployment: GET /products/{pid}"),
     ],

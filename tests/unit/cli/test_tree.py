@@ -1,6 +1,8 @@
 """Rendering of a trace as a text tree."""
 
-from zerostate.cli.tree import MAX_ROWS, path_shares, render_tree
+import re
+
+from zerostate.cli.tree import MAX_ROWS, path_shares, render_tree, title_lines
 from zerostate.verification.traces import SpanLink, Trace, TraceSpan
 
 MS = 1_000_000
@@ -66,9 +68,9 @@ def test_orphans_are_grouped_under_missing_parent_row():
 
     assert text.splitlines()[1:] == [
         "missing parent dead: not exported yet, or its process crashed",
-        "├─ execution.wasm.compile      0 µs  executor",
-        "│  └─ inner                    0 µs  executor",
-        "└─ execution.wasm.execute      0 µs  executor",
+        "├─ execution.wasm.compile      0 ns  executor",
+        "│  └─ inner                    0 ns  executor",
+        "└─ execution.wasm.execute      0 ns  executor",
     ]
 
 
@@ -158,7 +160,7 @@ def test_tree_shows_critical_path_shares():
 
     lines = [line for line, _ in render_tree(trace, path_shares(trace))]
 
-    assert [line.split("µs")[1].split() for line in lines] == [
+    assert [re.split(" [nµ]s", line)[1].split() for line in lines] == [
         ["10%", "requester"],
         ["30%", "requester"],
         ["60%", "requester"],
@@ -175,3 +177,15 @@ def test_tree_shows_statements_and_token_totals():
 
     assert "requester  SELECT a FROM b\n" in text
     assert text.endswith("Tokens: 1,200 input, 0 output in 1 model call")
+
+
+def test_title_names_operation_that_failed_with_http_200():
+    operation = {"graphql.operation.type": "mutation"}
+    spans = (
+        span("01", None, "POST", kind="SERVER", attributes={"http.status_code": 200}),
+        span("02", "01", "mutation Pay", status="ERROR", attributes=operation),
+    )
+
+    assert title_lines(Trace("ab" * 16, spans)) == [
+        "Request: mutation Pay (200, failed)"
+    ]

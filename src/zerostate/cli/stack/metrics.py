@@ -57,9 +57,6 @@ Values = Sequence[float | None]
 
 _EIGHTHS: Final = " ▁▂▃▄▅▆▇█"
 
-_PLAIN_S: Final = 1_000
-"""Threshold in seconds from which durations are formatted with an SI prefix."""
-
 
 @dataclass(frozen=True, slots=True)
 class Series:
@@ -231,10 +228,9 @@ def value_formatter(traceql: str) -> Callable[[float], str]:
 
 
 def duration(seconds: float) -> str:
-    """Format a duration with three significant digits and a unit."""
-    if 0 < seconds < _PLAIN_S:
+    if math.isfinite(seconds):
         return format_duration(round(seconds * NS_PER_S))
-    return f"{number(seconds)} s"
+    return number(seconds)
 
 
 def _highest(series: Series) -> float:

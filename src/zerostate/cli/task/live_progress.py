@@ -4,7 +4,7 @@ from typing import Final, NamedTuple, final
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.progress import Progress
-from zerostate.units import NS_PER_S
+from zerostate.units import NS_PER_S, format_duration
 
 MAX_STDERR_LINES: Final = 5
 
@@ -60,5 +60,6 @@ class LiveProgress:
 
 
 def format_elapsed(elapsed_ns: int) -> str:
-    minutes, seconds = divmod(max(0, elapsed_ns) // NS_PER_S, 60)
-    return f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
+    """Format a timer, which advances in whole seconds."""
+    seconds = elapsed_ns // NS_PER_S
+    return format_duration(seconds * NS_PER_S) if seconds > 0 else "0 s"

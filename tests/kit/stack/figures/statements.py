@@ -12,7 +12,9 @@ from typing import NamedTuple
 from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
 
 _NUMBER = r"\d+(?:,\d{3})*(?:\.\d+)?"
+_MINUTES = r"\d+ min(?: \d+ s\b)?"
 _UNITS = {
+    "ns": 1e-9,
     "µs": 1e-6,
     "ms": 1e-3,
     "s": 1,
@@ -152,15 +154,21 @@ def _pattern(field):
     if isinstance(field.value, str):
         return re.escape(field.value)
     prefix = "at least " if field.spec == "least" else r"(?<![\d.])"
+    if field.spec == "time":
+        return f"{prefix}(?:{_MINUTES}|{_NUMBER}{_UNIT})"
     return prefix + _NUMBER + (_UNIT if field.spec in _FORMATS_WITH_UNIT else "")
 
 
 def _is_true(shown, field):
     """Return whether a figure differs from its true value by no more than its rounding."""
+    has_minutes = field.spec == "time" and re.fullmatch(_MINUTES, shown)
+    if has_minutes:
+        minutes, *seconds = map(int, shown.split()[::2])
+        shown = f"{60 * minutes + sum(seconds)} s"
     digits, _, unit = shown.removeprefix("at least ").partition(" ")
     number, scale = float(digits.replace(",", "")), _UNITS[unit] if unit else 1
     last_digit = 10 ** -len(digits.partition(".")[2])
-    if field.spec in _SIGNIFICANT_DIGITS:
+    if field.spec in _SIGNIFICANT_DIGITS and not has_minutes:
         # Trailing zeros are omitted, so "2 s" stands for 2.00 s.
         first_digit = 10 ** math.floor(math.log10(number)) if number else 0
         last_digit = first_digit / 10 ** (_SIGNIFICANT_DIGITS[field.spec] - 1)

@@ -110,9 +110,7 @@ def test_duration_values_have_units(traceql, high, low):
     lines = draw(series, step_s=60, columns=60, write=value_formatter(traceql))
 
     assert list(lines)[1].startswith(f"a  {high.rjust(7)}  {low.rjust(7)}  █")
-    assert value_formatter(traceql)(7_200) == (
-        "7.2k s" if high.endswith("s") else "7.2k"
-    )
+    assert value_formatter(traceql)(7_200) == ("2 h" if high.endswith("s") else "7.2k")
 
 
 def test_unshared_labels_include_their_keys():

@@ -4,10 +4,11 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import test from "node:test";
 
-import { parseTraceId } from "./static/base/format.js";
+import { duration, parseTraceId } from "./static/base/format.js";
 import { readableName } from "./static/base/readable_names.js";
 import { stackParts } from "./static/base/stack_frames.js";
 import { listed, readListing } from "./static/errors/listing.js";
+import { OUTSIDE_REQUESTS } from "./static/findings/findings.js";
 import { severity } from "./static/logs/params.js";
 import {
   ENUM_VALUES,
@@ -140,4 +141,12 @@ test("the router has the views that the server serves", () => {
     patterns.map((pattern) => pattern.replace("[^/]*", "ID").replaceAll("\\/", "/")),
     RULES.views,
   );
+});
+
+test("durations have the format of the CLI", () => {
+  for (const { ns, text } of RULES.formattedDurations) assert.equal(duration(ns), text);
+});
+
+test("background work has the operation that the API reports", () => {
+  assert.equal(OUTSIDE_REQUESTS, RULES.outsideRequests);
 });

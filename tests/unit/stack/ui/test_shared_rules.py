@@ -24,7 +24,9 @@ from zerostate.stack.ui.routes import _VIEWS
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.requests.model import OUTSIDE_REQUESTS
 from zerostate.trace_analysis.self_time import self_times_ns
+from zerostate.units import format_duration
 
 RULES = json.loads(Path(__file__).with_name("shared_rules.json").read_bytes())
 
@@ -124,3 +126,12 @@ def test_readable_names(case):
 
 def test_view_paths():
     assert [re.sub(r"{\w+}", "ID", path) for path in _VIEWS] == RULES["views"]
+
+
+@pytest.mark.parametrize("row", RULES["formattedDurations"])
+def test_format_of_durations(row):
+    assert format_duration(row["ns"]) == row["text"]
+
+
+def test_operation_of_background_work():
+    assert RULES["outsideRequests"] == OUTSIDE_REQUESTS

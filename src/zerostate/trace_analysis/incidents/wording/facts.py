@@ -15,9 +15,6 @@ from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S, format_duration
 
-_MIN_WHOLE_S: Final = 100
-"""From here on, three significant digits have no decimals, or need an exponent."""
-
 _MAX_QUOTED_CHARS: Final = 80
 _MAX_ERROR_CHARS: Final = 240
 
@@ -75,8 +72,6 @@ def define(kind: str, template: str) -> Callable[..., Fact]:
 
 
 def seconds(time_s: float) -> str:
-    if time_s >= _MIN_WHOLE_S:
-        return f"{time_s:,.0f} s"
     return format_duration(round(time_s * NS_PER_S))
 
 

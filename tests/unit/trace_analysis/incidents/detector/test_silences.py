@@ -213,7 +213,10 @@ def test_periodic_job_that_misses_two_runs_has_stopped(period_s):
     [incident] = spans.incidents(12 * period_s)
 
     assert brief(incident) == ("web", "ongoing", 7 * period_s, None, 0, 0)
-    assert f": cleanup has stopped running every {period_s} s" in incident["summary"]
+    assert (
+        f": cleanup has stopped running every {period_s // 60} min"
+        in incident["summary"]
+    )
 
 
 def test_job_that_runs_again_has_recovered():

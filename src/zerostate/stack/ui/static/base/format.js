@@ -3,12 +3,9 @@
 
 /** @type {[string, number][]} Unit and its length in nanoseconds, longest first. */
 const UNITS = [
-  ["h", 3.6e12],
-  ["min", 6e10],
   ["s", 1e9],
   ["ms", 1e6],
   ["µs", 1e3],
-  ["ns", 1],
 ];
 
 /**
@@ -19,12 +16,18 @@ const UNITS = [
  */
 export function duration(ns) {
   if (ns <= 0) return "0 ns";
-  const at = UNITS.findIndex(([, size]) => ns >= size);
-  const [unit, size] = UNITS[at < 0 ? UNITS.length - 1 : at];
-  if (unit !== "h" && unit !== "min") return `${Number((ns / size).toPrecision(3))} ${unit}`;
-  const [nextUnit, nextSize] = UNITS[at + 1];
-  const rest = Math.floor((ns % size) / nextSize);
-  return `${Math.floor(ns / size)} ${unit}${rest ? ` ${rest} ${nextUnit}` : ""}`;
+  // Rounding comes first, because it may reach the next unit.
+  const rounded = Number(ns.toPrecision(3));
+  if (rounded < 60e9) {
+    const [unit, size] = UNITS.find(([, length]) => rounded >= length) ?? ["ns", 1];
+    return `${rounded / size} ${unit}`;
+  }
+  const totalS = Math.round(ns / 1e9);
+  const hours = Math.floor(totalS / 3600);
+  const minutes = Math.floor(totalS / 60) % 60;
+  const seconds = totalS % 60;
+  if (hours) return minutes ? `${hours} h ${minutes} min` : `${hours} h`;
+  return seconds ? `${minutes} min ${seconds} s` : `${minutes} min`;
 }
 
 /**
