@@ -1156,6 +1156,7 @@ export interface RequestConditions {
   rejected: string;
   innerFailures: string;
   idInName: string;
+  maxNameChars: number;
 }
 
 export interface ResourceLimit {

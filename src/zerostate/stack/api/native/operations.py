@@ -40,7 +40,7 @@ from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Rea
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.trace_analysis.requests.roles import ID_IN_NAME
+from zerostate.trace_analysis.requests.roles import ID_IN_NAME, MAX_NAME_CHARS
 from zerostate.units import NS_PER_US
 
 MAX_POINTS: Final = 1_500
@@ -119,6 +119,7 @@ def _request_conditions() -> RequestConditions:
         "rejected": request_conditions.rejected(),
         "innerFailures": request_conditions.inner_failures(),
         "idInName": ID_IN_NAME,
+        "maxNameChars": MAX_NAME_CHARS,
     }
 
 

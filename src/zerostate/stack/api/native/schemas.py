@@ -110,6 +110,7 @@ class RequestConditions(TypedDict):
     rejected: str
     innerFailures: str
     idInName: str
+    maxNameChars: int
 
 
 class SelfTime(TypedDict):

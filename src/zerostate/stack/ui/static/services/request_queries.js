@@ -33,14 +33,19 @@ export async function loadConditions(signal) {
 }
 
 /** @param {string} spanName */
-export const foldIds = (spanName) => spanName.replace(new RegExp(model.idInName, "g"), "$1?");
+export function operationName(spanName) {
+  const kept = [...spanName].slice(0, model.maxNameChars).join("");
+  return kept.replace(new RegExp(model.idInName, "g"), "$1?");
+}
 
 /** @param {string} operation A question mark may replace an ID. */
 function ofOperation(operation) {
   const parts = operation.split(/[/ ]\?/);
-  if (parts.length === 1) return `name = ${quoted(operation)}`;
+  const isTruncated = [...operation].length === model.maxNameChars;
+  if (parts.length === 1 && !isTruncated) return `name = ${quoted(operation)}`;
   const literals = parts.map((part) => part.replace(/[\\.+*?()[\]{}|^$]/g, "\\$&"));
-  return `name =~ ${quoted(literals.join(`(?:${model.idInName}|[/ ]\\?)`))}`;
+  const pattern = literals.join(`(?:${model.idInName}|[/ ]\\?)`);
+  return `name =~ ${quoted(isTruncated ? `${pattern}.*` : pattern)}`;
 }
 
 /**

@@ -34,7 +34,7 @@ import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
-import { foldIds, requestQuery } from "./request_queries.js";
+import { operationName, requestQuery } from "./request_queries.js";
 import { tracesUrl } from "./span_filters.js";
 import { relatedOperations } from "./related.js";
 import { queriesCard } from "../statements/statements.js";
@@ -363,7 +363,7 @@ function operations(page, { service, environment }, range) {
         ],
       }),
     );
-  const keyOf = (/** @type {OperationRow} */ row) => `${row.kind} ${foldIds(row.operation)}`;
+  const keyOf = (/** @type {OperationRow} */ row) => `${row.kind} ${operationName(row.operation)}`;
   return [
     asyncSection(
       page,
