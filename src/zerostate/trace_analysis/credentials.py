@@ -26,9 +26,9 @@ _USER_INFO: Final = re.compile(r"(?<=://)[^\s/]+(?=[@…])")
 """The user and password of a URL. If an ellipsis ends the authority, the @ may be cut off."""
 
 _STRING: Final = r"""(?x:
-    b?" (?: \\. | [^"\n] )*+ "?
-  | b?' (?: \\. | [^'\n] )*+ '?
-  | \\" (?: \\\\\\. | (?!\\") . )*+ (?:\\")?  # JSON inside another string
+    b?" (?: \\. | [^"\n] )* "?
+  | b?' (?: \\. | [^'\n] )* '?
+  | \\" (?: \\\\\\. | (?!\\") . )* (?:\\")?  # JSON inside another string
 )"""
 """A string literal, whose end may be cut off."""
 
