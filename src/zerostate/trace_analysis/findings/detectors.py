@@ -360,7 +360,7 @@ def _missing_spans(tree: SpanTree) -> Iterator[Finding]:
         yield Finding(
             FindingKind.INCOMPLETE_TRACE,
             service,
-            spans[roots[0]].name,
+            tree.requests.of(roots[0]).operation,
             f"Missing spans of {service}",
             f"{count:,} parent span{'s' if count > 1 else ''} never arrived. The process may have"
             " crashed or dropped spans.",

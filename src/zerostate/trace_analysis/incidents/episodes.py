@@ -34,7 +34,11 @@ from zerostate.trace_analysis.incidents.measure.spans import (
 )
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.mechanisms import Explanation, explain
+from zerostate.trace_analysis.incidents.mechanisms import (
+    Explanation,
+    describe_silence,
+    explain,
+)
 from zerostate.trace_analysis.incidents.network.faults import is_of_network
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.saturation import Meters
@@ -44,13 +48,14 @@ from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
     LONG_WAIT_S,
+    MIN_AFFECTED,
     ONSET_S,
     QUIET_S,
     STEP_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect, Track
 from zerostate.trace_analysis.incidents.waiting import rows_of
-from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement, fact
+from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement
 
 MAX_CAUSES: Final = 5
 _MAX_DEPTH: Final = 32
@@ -59,7 +64,7 @@ _STRAY_GAPS: Final = 20
 """A request is a stray if this many of those that follow it would fit into the gap."""
 
 _BACKGROUND_FAILURE_RATIO: Final = 0.2
-"""Fewer failures among slow requests are not ascribed to the incident without a test."""
+"""Fewer failures among slow requests are ascribed to the incident only if they are new."""
 
 
 class Cause(NamedTuple):
@@ -213,7 +218,8 @@ def _episode(
     requests = float(tops["weight"].sum(dtype=float))
     failed = float(tops["weight"][tops["request_failed"]].sum(dtype=float))
     has_failures = any(each.effect in FAILURES for each in own)
-    if not has_failures and failed < requests * _BACKGROUND_FAILURE_RATIO:
+    are_new = failed >= MIN_AFFECTED and not main.baseline["request_failed"].any()
+    if not (has_failures or are_new) and failed < requests * _BACKGROUND_FAILURE_RATIO:
         failed = 0
     change = (
         main.change
@@ -329,7 +335,7 @@ def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[
             is_stopped = member is group and explanation.mechanism is Mechanism.STOPPED
             at = 0 if is_stopped else 1
             names[at:at] = consumers(timeline, main)
-        evidence = fact("no_requests")
+        evidence = describe_silence(main)
         if main.effect is not Effect.SILENT:
             evidence = describe(timeline.labels, main)
         for name in names:

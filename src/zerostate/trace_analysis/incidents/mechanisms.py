@@ -205,6 +205,12 @@ def _only_stopped(names: Array, offsets_s: Array) -> str:
     return str(stopped[0]) if len(stopped) == 1 and not is_replaced else ""
 
 
+def describe_silence(main: Symptom, *, has_strays: bool = False) -> Fact:
+    """State what has stopped: the requests of a service, or the polls of a worker."""
+    is_worker = main.baseline["is_background"].all()
+    return fact("no_work" if is_worker else "no_requests", has_strays=has_strays)
+
+
 def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     changes = [each.change for each in group.symptoms if each.change]
     if all(each.track.series.operation for each in changes):
@@ -221,7 +227,7 @@ def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
             not re.search(PROBE_NAMES, timeline.series[code].operation)
             for code in strays["series"].tolist()
         ]
-        symptom = fact("no_requests", has_strays=any(is_stray))
+        symptom = describe_silence(main, has_strays=any(is_stray))
     others = sorted(
         e.server for e in group.with_explained()[1:] if e.loss.effect is Effect.SILENT
     )

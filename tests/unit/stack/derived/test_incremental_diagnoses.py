@@ -63,7 +63,10 @@ def _callers(numbers):
 
 def _callees(numbers):
     spans = (
-        span(n, 2, "pay", parent=1, start_ms=n * 10_000, error=True) for n in numbers
+        span(
+            n, 2, "pay", parent=1, start_ms=n * 10_000, error=True, kind=SpanKind.SERVER
+        )
+        for n in numbers
     )
     return batch(of_service("bank", *spans))
 

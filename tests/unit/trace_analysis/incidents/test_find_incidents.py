@@ -229,6 +229,30 @@ def test_few_failures_explain_a_wait_only_if_they_began_before_it(
     assert (causes(incident)[0], incident["failedRequests"]) == (cause, failed)
 
 
+@pytest.mark.parametrize(("first_failure_s", "failed"), [(310, 3), (10, 0)])
+def test_few_failures_during_a_slowdown_count_unless_they_are_usual(
+    first_failure_s, failed
+):
+    spans = Recording()
+    failures_s = range(first_failure_s, 450, 50)
+    for at_s in range(600):
+        time_s = 2 if 300 <= at_s < 450 else 0.01
+        error = "" if at_s in failures_s else None
+        request = spans.add("web GET /cart", at_s, time_s + 0.002, error=error)
+        spans.add(
+            "web SELECT",
+            at_s,
+            time_s,
+            parent=request,
+            kind=SpanKind.CLIENT,
+            facts={"db.system": "mysql"},
+        )
+
+    [incident] = spans.incidents(600)
+
+    assert (incident["effect"], incident["failedRequests"]) == ("slow", failed)
+
+
 def test_idle_consumer_of_a_rare_queue_is_not_stopped():
     [incident] = _incidents(during(1200, 1500, wait=5_000), length_s=1700, rate=0.04)
 

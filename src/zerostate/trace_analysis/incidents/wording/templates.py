@@ -58,6 +58,7 @@ _SYMPTOMS: Final = {
     "peer_failure": "{message}{first_state:?; at first it was {first_state}}"
     "{cut_off:?; this cut off {cut_off:names}}{is_stalled:?; tasks waited while none ran}",
     "affected_services": "it affected {names:names}",
+    "no_work": "it did {has_strays:?almost }no background work",
     "no_requests": "it served {has_strays:?almost }no requests",
     "no_runs": "{operation} has stopped running every {period_s:time}",
     "nothing_consumed": "it consumed nothing from the queue {name}",

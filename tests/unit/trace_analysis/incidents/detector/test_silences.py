@@ -29,6 +29,22 @@ def test_entry_point_is_silent_while_another_service_continues():
     )
 
 
+def test_worker_that_stops_polling_is_not_said_to_serve_requests():
+    spans = Recording()
+    for at_s in range(0, 600, 2):
+        spans.add(
+            "worker SELECT jobs",
+            at_s,
+            0.002,
+            kind=SpanKind.CLIENT,
+            facts={"db.system": "mysql"},
+        )
+
+    [incident] = _with_shop(spans).incidents(900)
+
+    assert incident["summary"].endswith(": it did no background work.")
+
+
 def test_entry_point_is_silent_while_its_health_checks_continue():
     spans = _web().serve("web GET /healthz", range(0, 900, 5))
 
