@@ -8,7 +8,7 @@ from starlette.applications import Starlette
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.clock import SystemClock
-from zerostate.stack.api.native.service_graph import ServiceGraphApi
+from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import DurableStore, MemoryStore, StoreBounds
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -27,7 +27,7 @@ def _call(number, minute):
 
 
 async def _graphs(reader):
-    app = Starlette(routes=ServiceGraphApi(reader, SystemClock()).routes())
+    app = Starlette(routes=query_routes(reader, SystemClock()))
     url = f"http://stack/api/zs/service-graph?end={T0_NS + 20 * MINUTE_NS}"
     async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as client:
         return [
