@@ -16,16 +16,23 @@ _STATUSES = [
     *product([keys.JSON_RPC_CODE], (-32700, -32603, -32601)),
     *product(["rpc.response.status_code"], (*keys.GRPC_STATUSES, "NotFound", "-32602")),
 ]
+_NOT_FOUND = [(keys.JSON_RPC_CODE, -32002), ("rpc.response.status_code", "-32002")]
+_ATTRIBUTES = [
+    *((status,) for status in (*_STATUSES, *_NOT_FOUND)),
+    *product(_NOT_FOUND, [("mcp.method.name", "resources/read")]),
+]
 
 
 def test_condition_selects_the_rejections_of_the_model(query_store):
     spans = []
     expected = set()
-    for number, (status, error) in enumerate(product(_STATUSES, (False, True)), 1):
+    for number, (attributes, error) in enumerate(
+        product(_ATTRIBUTES, (False, True)), 1
+    ):
         spans.append(
-            span(number, 1, kind=SpanKind.SERVER, attributes=(status,), error=error)
+            span(number, 1, kind=SpanKind.SERVER, attributes=attributes, error=error)
         )
-        if rejection(dict([status]), has_error_status=error):
+        if rejection(dict(attributes), has_error_status=error):
             expected.add(spans[-1].trace_id)
     selected = SpanSet(parse(f"{{ {rejected()} }}").root, (T0_NS, T0_NS + 10**9))
 

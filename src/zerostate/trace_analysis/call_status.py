@@ -66,9 +66,10 @@ class Status(NamedTuple):
 
 def status_of(attributes: Mapping[str, object]) -> Status:
     """Return the status of a failed client span."""
-    if (
-        rpc_status := first_of(attributes, keys.RPC_STATUS)
-    ) in keys.JSON_RPC_REJECTIONS:
+    rpc_status = first_of(attributes, keys.RPC_STATUS)
+    if rpc_status in keys.JSON_RPC_REJECTIONS or (
+        rpc_status == keys.MCP_NOT_FOUND and first_text(attributes, *keys.MCP_METHOD)
+    ):
         return Status(f"JSON-RPC error {rpc_status}", Fault.CALLER)
     # gRPC reports its errors in responses whose HTTP status is 200.
     if (code := grpc_status(attributes)) is not None:

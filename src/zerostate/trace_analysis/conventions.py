@@ -130,6 +130,9 @@ NOT_FOUND_STATUSES: Final = ("HTTP 404", "gRPC status 5")
 JSON_RPC_REJECTIONS: Final = frozenset(("-32700", "-32600", "-32601", "-32602"))
 """The codes for invalid JSON, an invalid request, an unknown method and invalid parameters."""
 
+MCP_NOT_FOUND: Final = "-32002"
+"""The code for an unknown resource. Other users of JSON-RPC give it other meanings."""
+
 PROBE_NAMES: Final = (
     r"(?i)[/. ]_?(?:health(?:z|y|[-_]?check)?|read(?:y|yz|iness)|live(?:z|ness)?|alive"
     r"|ping|metrics)(?:/|$)"

@@ -20,6 +20,7 @@ def rejected() -> str:
     statuses = [
         *map(_http_rejection, keys.HTTP_STATUS),
         *map(_rpc_rejection, keys.RPC_STATUS),
+        _unknown_resource(),
     ]
     return f"({_any_of(['kind = server', _operation()])} && {_any_of(statuses)})"
 
@@ -35,7 +36,9 @@ def inner_failures() -> str:
         if key != keys.GRPC_CODE
     )
     deciding = _any_of([*resolvers, _operation()])
-    own = f"{{ status = error && {deciding} && !{declined} }}"
+    own = (
+        f"{{ status = error && {deciding} && !({declined} || {_unknown_resource()}) }}"
+    )
     body = f"{{ status = error && name =~ {_pattern(role_keys.RESOLVER_BODY_NAMES)} }}"
     return f"({own} || ({body} < {{ {_any_of(resolvers)} }}))"
 
@@ -52,6 +55,16 @@ def _operation() -> str:
         f"({' && '.join(by_scope)})",
     ]
     return f"(kind != client && {_any_of(marks)})"
+
+
+def _unknown_resource() -> str:
+    is_mcp = _any_of(f"span.{key} != nil" for key in keys.MCP_METHOD)
+    codes = (
+        f"span.{key} = {keys.MCP_NOT_FOUND if key == keys.JSON_RPC_CODE else quoted(keys.MCP_NOT_FOUND)}"
+        for key in keys.RPC_STATUS
+        if key != keys.GRPC_CODE
+    )
+    return f"({is_mcp} && {_any_of(codes)})"
 
 
 def _http_rejection(key: str) -> str:

@@ -149,8 +149,37 @@ class Requests:
             if self._spans[index].is_server
         }
 
+    @cached_property
+    def _operation_calls(self) -> set[tuple[int, str]]:
+        """The calls that are the parent of a served operation, and the service of that."""
+        return {
+            (parent, self._spans[index].service)
+            for index, parent in self.parents.items()
+            if self._roles[index] is Role.OPERATION
+            and self._spans[index].is_server
+            and parent is not None
+            and _is_call(self._spans[parent])
+        }
+
+    def _is_transport(self, entry: int) -> bool:
+        """Return whether a server span only delivered an operation that is recorded beside it.
+
+        MCP propagates the context in its messages, so an operation is the child of the
+        caller's span, although it arrives in an HTTP request.
+        """
+        span = self._spans[entry]
+        call = self.parents[entry]
+        if call is None or not span.is_server or self._roles[entry] is Role.OPERATION:
+            return False
+        return any(
+            (each, span.service) in self._operation_calls
+            for each in (call, self.parents[call])
+        ) and _is_call(self._spans[call])
+
     def _work(self, entry: int) -> Work:
         span = self._spans[entry]
+        if self._is_transport(entry):
+            return Work.BACKGROUND
         if span.is_server or _is_consumer(span):
             return Work.SERVED
         is_orphan = self.parents[entry] is None and not span.timed.is_root

@@ -78,6 +78,8 @@ def test_work_of_a_span_without_a_parent(span, expected):
         ({"rpc.system": "jsonrpc", "rpc.jsonrpc.error_code": 5}, "FAILED"),
         ({"rpc.system": "jsonrpc", "rpc.jsonrpc.error_code": -32601}, "REJECTED"),
         (_MCP | {"rpc.response.status_code": "-32602"}, "REJECTED"),
+        (_MCP | {"rpc.response.status_code": "-32002"}, "REJECTED"),
+        ({"rpc.system": "jsonrpc", "rpc.jsonrpc.error_code": -32002}, "FAILED"),
         (_MCP | {"rpc.response.status_code": "-32603"}, "FAILED"),
         (_MCP | {"error.type": "tool_error"}, "FAILED"),
     ],
@@ -88,6 +90,23 @@ def test_outcome_of_a_span_with_an_error_status(attributes, outcome):
     assert _requests(span) == [f"SERVED add {outcome}"]
     if "http.status_code" not in attributes:
         assert _requests(_POST, _span("middleware"), span) == [f"SERVED add {outcome}"]
+
+
+@pytest.mark.parametrize(
+    ("service", "expected"),
+    [("api", _BACKGROUND), ("login", "SERVED POST /api SUCCEEDED")],
+)
+def test_http_request_that_delivers_an_operation_beside_it_is_not_counted(
+    service, expected
+):
+    found = _requests(
+        _span("send", "client", _MCP, service="agent"),
+        _span("POST", "client", service="agent"),
+        _POST | {"service": service},
+        _span("add", "server", _MCP, parent=0),
+    )
+
+    assert set(found) == {"JOB send SUCCEEDED", "SERVED add SUCCEEDED", expected}
 
 
 @pytest.mark.parametrize(

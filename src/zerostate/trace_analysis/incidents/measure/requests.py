@@ -29,6 +29,8 @@ class RequestColumns:
     def __init__(self, spans: Spans) -> None:
         self._spans = spans
         self._index = np.arange(len(spans.rows))
+        services = encode((each.service for each in spans.origins), {})
+        self._service = services[spans.rows["origin"]]
         self._kind = spans.column("kind")
         self._role = spans.column("role")
         self._is_server = self._kind == Kind.SERVER
@@ -119,9 +121,7 @@ class RequestColumns:
         return parents
 
     def _enters(self) -> Array:
-        services = encode((each.service for each in self._spans.origins), {})
-        service = services[self._spans.rows["origin"]]
-        is_foreign = service != service[self.parents]
+        is_foreign = self._service != self._service[self.parents]
         is_call = self._kind == Kind.CLIENT
         has_children = self._count(self.parents[self.has_parent]) > 0
         is_carried = self._is_server[self.parents] | (
@@ -158,15 +158,29 @@ class RequestColumns:
         naming[self.entries[at[is_only]]] = at[is_only]
         return naming
 
+    def _transports(self) -> Array:
+        is_called = self._is_server & (self._kind[self.parents] == Kind.CLIENT)
+        operations = np.flatnonzero(is_called & self._is_operation)
+        if not len(operations):
+            return operations
+        # Adding an offset to the index of a call identifies it together with a service.
+        offsets = self._service.astype(np.int64) * len(self._index)
+        served = self.parents[operations] + offsets[operations]
+        at = np.flatnonzero(is_called & ~self._is_operation)
+        calls = np.stack([self.parents[at], self.parents[self.parents[at]]])
+        return np.asarray(at[np.isin(calls + offsets[at], served).any(axis=0)])
+
     def _work(self) -> Array:
         is_background = (
             self.is_orphan
             | (self._role == Role.PROCESS)
             | self._spans.column("may_poll", bool)
         )
-        return np.select(
+        work = np.select(
             [self._is_served, is_background], [Work.SERVED, Work.BACKGROUND], Work.JOB
         )
+        work[self._transports()] = Work.BACKGROUND
+        return work
 
     def _decide(self) -> None:
         """Apply the evidence of each outcome, the strongest last."""
