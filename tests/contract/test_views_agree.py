@@ -18,7 +18,6 @@ from zerostate.stack.app.stored_analyses import _sources
 from zerostate.stack.derived import follower
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.findings import ranking, sampling
-from zerostate.stack.findings import stored as stored_findings
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.statements import stored as stored_statements
 from zerostate.stack.store.capabilities import period_sample
@@ -126,7 +125,6 @@ _LIMITS = {
     "sampled findings": [(ranking, "SAMPLED_TRACES", 60)],
     "large store": [
         (follower, "MAX_DIRECT_SPANS", 50),
-        (stored_findings, "MAX_DIRECT_SPANS", 50),
         (sampling, "SPANS_PER_TRACE", 2),
         (stored_statements, "_MIN_SUMMED_ROWS", 0),
     ],
