@@ -251,11 +251,12 @@ class RequestFigures:
                 sum(w for key, w in everything if key.work is work) / counted_weight
             )
         is_sampled = any(key.is_sampled for key, _ in everything)
+        # A sample may have missed the unusual outcomes of any step.
+        is_estimate = _is_estimate(everything)
         for minute, rows in steps.items():
             # Where the counters are exact, the spans that they omit are what their kind suggests.
-            is_exact = (
-                not is_sampled and minute + self._step_minutes <= self._open_minute
-            )
+            end = min(minute + self._step_minutes, self._query.last_minute + 1)
+            is_exact = not is_sampled and end <= self._open_minute
             durations = Durations.union(row.durations for row in rows)
             counted = counters.get(minute, [])
             weights = _weights(
@@ -269,7 +270,7 @@ class RequestFigures:
                 continue
             if weight < durations.weight - _MIN_WEIGHT:
                 durations = _scaled(durations, weight / durations.weight)
-            elif _is_estimate(counted):
+            elif is_estimate:
                 durations = replace(durations, is_estimate=True)
             yield RequestMetrics(
                 minute=minute,
@@ -328,16 +329,20 @@ def _weights(
     own: SpanClass, total: float, counted: _Counted, work: Work, uncounted_share: float
 ) -> dict[Outcome, float]:
     """Divide the weight of some spans by outcome, without those that are no such work."""
-    counted_weight = sum(weight for _, weight in counted)
-    factor = 1.0
-    # All requests with an error status are counted, so any difference is due to a sample.
-    is_sample = own.has_error_status and any(key.is_sampled for key, _ in counted)
-    if is_sample or counted_weight > total:
-        factor = total / counted_weight
+    exact = sum(weight for key, weight in counted if not key.is_sampled)
+    sampled = sum(weight for key, weight in counted if key.is_sampled)
+    exact_factor = total / exact if exact > total else 1.0
+    remainder = max(total - exact, 0)
+    sampled_factor = 1.0
+    # All requests with an error status are counted, so any difference is due to the sample.
+    if sampled and (own.has_error_status or sampled > remainder):
+        sampled_factor = remainder / sampled
     weights = dict.fromkeys(Outcome, 0.0)
-    weights[own.usual_outcome] = (total - counted_weight * factor) * uncounted_share
+    uncounted = max(remainder - sampled * sampled_factor, 0)
+    weights[own.usual_outcome] = uncounted * uncounted_share
     for key, weight in counted:
         if key.work is work:
+            factor = sampled_factor if key.is_sampled else exact_factor
             weights[key.outcome] += weight * factor
     return weights
 
