@@ -27,7 +27,8 @@ ID_IN_NAME: Final = rf"([/ ]){ID}\b"
 FIELD_NAME: Final = r"[^./]+"
 """One element of the path of a GraphQL field. Valid in Python and RE2."""
 
-_ID_IN_NAME: Final = re.compile(ID_IN_NAME)
+_ID_IN_NAME: Final = re.compile(ID_IN_NAME, re.ASCII)
+"""The word boundaries of RE2 know only ASCII letters."""
 
 
 class Role(IntEnum):

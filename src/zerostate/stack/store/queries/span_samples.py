@@ -51,7 +51,11 @@ from zerostate.trace_analysis.requests.conventions import (
     GRAPHQL_PATH,
     ROLE_KEYS,
 )
-from zerostate.trace_analysis.requests.roles import FIELD_NAME, ID_IN_NAME
+from zerostate.trace_analysis.requests.roles import (
+    FIELD_NAME,
+    ID_IN_NAME,
+    MAX_NAME_CHARS,
+)
 from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
 from zerostate.units import NS_PER_S
 
@@ -324,7 +328,9 @@ def _distinct(
         if name in keys.STATEMENT:
             distinct = without_values(distinct)
         if name in _MASKS:
-            distinct = pc.utf8_slice_codeunits(distinct, 0, MAX_TEXT_CHARS)
+            # Like `operation_name`, truncate a name before its ids are folded.
+            limit = MAX_NAME_CHARS if name == "operation" else MAX_TEXT_CHARS
+            distinct = pc.utf8_slice_codeunits(distinct, 0, limit)
             distinct = pc.replace_substring_regex(distinct, *_MASKS[name])
         masked = distinct.dictionary_encode()
         codes[name] = recoded(encoded, masked.indices.to_numpy())

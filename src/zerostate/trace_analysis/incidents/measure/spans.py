@@ -111,6 +111,12 @@ class Origin(NamedTuple):
     @classmethod
     def of(cls, name: str, resource: Mapping[str, object]) -> Self:
         fields = {key: first_of(resource, each) for key, each in ORIGIN_KEYS.items()}
+        # As in span metrics, only strings identify a service.
+        strings = {
+            key: value for key, value in resource.items() if isinstance(value, str)
+        }
+        for field in ("namespace", "environment"):
+            fields[field] = first_of(strings, ORIGIN_KEYS[field])
         namespace = fields["peer"] or fields["namespace"]
         return cls(stored_name(name, namespace), name, **fields)
 

@@ -1,0 +1,143 @@
+"""The counters of requests follow the spans of a store."""
+
+import asyncio
+from dataclasses import replace
+from math import inf
+
+import pytest
+
+from kit.stack.incidents import erase, expire, stored, watched
+from kit.stack.recording import Recording, http
+from kit.stack.spans import T0_NS
+from zerostate.stack.derived import counters, follower
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.requests.figures import outcomes_of
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
+
+_MINUTE = T0_NS // MINUTE_NS
+_QUERY = MetricsQuery(first_minute=_MINUTE, last_minute=_MINUTE + 4)
+
+
+async def _settle(stack):
+    stack.clock.now_s += 3_600
+    await stack.analyses.scheduler.advance()
+    assert await stack.analyses.requests.catch_up(inf)
+
+
+async def _totals(stack):
+    """Return the numbers of all requests and of the rejected ones."""
+    figures = await stack.analyses.requests.figures(_QUERY, waits=True)
+    rows = figures.endpoints(await stack.store.reader.operation_metrics(_QUERY))
+    assert figures.is_complete
+    return sum(row.durations.weight for row in rows), outcomes_of(rows).rejected
+
+
+def test_late_rejection_counts_once_before_and_after_it_is_stored():
+    spans = Recording().serve("api GET /", range(5))
+    spans.serve("api GET /", (10, 30), facts=http(404))
+
+    async def run():
+        async with watched(spans.batch(end_s=20)) as stack:
+            await _settle(stack)
+            assert await _totals(stack) == (6, 1)
+            await stack.store.write(spans.batch(first_s=20))
+            assert await _totals(stack) == (7, 2)
+            await _settle(stack)
+            stack.restart()
+            assert await _totals(stack) == (7, 2)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("remove", [erase, expire])
+def test_removed_rejections_leave_no_count_or_name(remove, is_stored):
+    spans = Recording().serve("api GET /", range(5))
+    names = "api GET /", "api GET /secret"
+    traces = [spans.add(name, 10, facts=http(404)).trace_id for name in names]
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            if is_stored:
+                await _settle(stack)
+            assert await _totals(stack) == (7, 2)
+            await remove(stack, traces)
+            assert await _totals(stack) == (5, 0)
+            await _settle(stack)
+            assert remove is expire or b"secret" not in stored(stack)
+
+    asyncio.run(run())
+
+
+def test_figures_are_incomplete_until_a_large_import_is_read(monkeypatch):
+    monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", 0)
+    monkeypatch.setattr(counters, "SLICE_S", -1)
+    spans = Recording().serve("api GET /", [0], facts=http(404))
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            figures = await stack.analyses.requests.figures(_QUERY, waits=True)
+            assert not figures.is_complete
+            await _settle(stack)
+            assert await _totals(stack) == (1, 1)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("name", "fields"),
+    [
+        pytest.param("import 1号", {}, id="id before a non-ASCII letter"),
+        pytest.param("import /123456/" + "x" * 400, {}, id="long name with an id"),
+        pytest.param("import " + "/123456" * 900, {}, id="long name of ids"),
+        pytest.param("", {}, id="empty name"),
+        pytest.param("import", {"kind": 0}, id="unspecified kind"),
+        pytest.param("import", {"kind": SpanKind.PRODUCER}, id="producer"),
+        pytest.param("import", {"resource": {"service.namespace": 7}}, id="number"),
+        pytest.param(
+            "import",
+            {"resource": {"deployment.environment": "e" * 400}},
+            id="long environment",
+        ),
+        pytest.param(
+            "import",
+            {
+                "resource": {
+                    "deployment.environment.name": "",
+                    "deployment.environment": "test",
+                }
+            },
+            id="empty environment",
+        ),
+    ],
+)
+def test_counters_match_the_span_metrics_of_an_unusual_job(name, fields):
+    spans = Recording()
+    spans.add(f"cron {name}", 1, **{"kind": SpanKind.INTERNAL} | fields)
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            assert await _totals(stack) == (1, 0)
+
+    asyncio.run(run())
+
+
+def test_rejected_calls_are_no_failures_and_count_in_their_environment():
+    spans = Recording()
+    for environment, status in (("test", 404), ("live", 404), ("live", 200)):
+        fields = {
+            "facts": http(status),
+            "resource": {"deployment.environment": environment},
+        }
+        error = "not found" if status == 404 else None
+        call = spans.add("web GET", 1, kind=SpanKind.CLIENT, error=error, **fields)
+        spans.add("api GET /", 1, parent=call, **fields)
+    query = replace(_QUERY, environment="live")
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            figures = await stack.analyses.requests.figures(query, waits=True)
+            [edge] = await stack.store.reader.call_metrics(query)
+            assert figures.of_call(edge) == (0, 1, False)
+
+    asyncio.run(run())
