@@ -27,6 +27,9 @@ from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
 
 _STALE: Final = -1
 
+_REVISION: Final = 1
+"""Raise it if the operations or outcomes of the same requests change."""
+
 _REACH_MINUTES: Final = 2 + MAX_REQUEST_S // 60
 """The spans of a request start within this many minutes after its own."""
 
@@ -62,6 +65,8 @@ class Summariser:
         self._feed = FeedState({}, {}, 0, 0)
         self._pending: set[int] = set()
         self._pending_logs: set[int] = set()
+        self._revised: set[int] = set()
+        """The pending minutes whose spans are unchanged. Their incidents stay as reported."""
         self._due_spans = 0
 
     @property
@@ -85,6 +90,8 @@ class Summariser:
             not self._feed.sequence,
         )
         self._feed, self.counts = feed, feed.counts
+        if is_first:
+            self._revise()
         changes = feed.changes_since(0 if is_first else cursor)
         grown = {
             number: feed.earliest_arrival_s(number, cursor)
@@ -113,6 +120,26 @@ class Summariser:
         if is_first:
             self._pending.update(n for n, e in minutes.items() if e.spans == _STALE)
             self._pending_logs.update(n for n, e in minutes.items() if e.logs == _STALE)
+
+    def _revise(self) -> None:
+        """Have the minutes of another `_REVISION` summarised again.
+
+        As a baseline, they would make the failures that they omit seem new.
+        """
+        if self._database.records("cursors", int).get("revision") == _REVISION:
+            return
+        minutes = self.archive.minutes
+        intact = {
+            number
+            for number, each in minutes.items()
+            if not each.is_pruned and 0 < each.spans <= self.counts.get(number, 0)
+        }
+        with self._database.transaction():
+            self.invalidate(intact)
+            # Detection waits for the minutes whose cells are stale.
+            self.archive.update({n: minutes[n]._replace(cells=_STALE) for n in intact})
+            self._database.update_records("cursors", {}, {"revision": _REVISION})
+        self._revised = intact
 
     def _prune_coarse(self, changes: Mapping[int, Entry]) -> None:
         """Prune expired coarse minutes immediately, so that none is restored without spans."""
@@ -183,6 +210,7 @@ class Summariser:
         minutes, numbers = self.archive.minutes, set(numbers)
         for number in numbers:
             self.reader.outdate(number, since_s[number] if since_s else 0)
+        self._revised -= numbers
         # A coarse step cannot be corrected in part.
         coarse = self._coarse_siblings(numbers)
         refined = {n: minutes[n]._replace(is_coarse=False) for n in coarse}
@@ -242,8 +270,10 @@ class Summariser:
             self.presence.replace(batch, charges)
             with CPU_LIMITER:
                 changed = self.archive.replace_spans(summaries, now_s)
-            self._outdate(changed)
+            if not self._revised.issuperset(batch):
+                self._outdate(each for each in changed if each not in self._revised)
         self._pending.difference_update(batch)
+        self._revised.difference_update(batch)
 
     def _outdate(self, minutes: Iterable[int]) -> None:
         self.position.invalidate((each * 60, each * 60 + 60) for each in minutes)
