@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     SpanRecord,
     Spans,
 )
-from zerostate.trace_analysis.requests.model import AnalysedSpan, Requests
+from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, Requests
 
 pytestmark = pytest.mark.property
 
@@ -88,3 +88,25 @@ def test_columns_have_the_requests_of_the_model(rng):
                     entry,
                     analysed,
                 )
+
+
+@pytest.mark.parametrize(
+    ("calls", "outcome"), [(1, Outcome.FAILED), (2, Outcome.SUCCEEDED)]
+)
+def test_columns_take_no_request_with_a_second_call_for_a_proxy(calls, outcome):
+    """Random traces rarely have this shape."""
+    spans = [
+        (b"", "web", Shape.of("POST", Kind.SERVER, {}, None), False),
+        (b"0", "web", Shape.of("POST", Kind.CLIENT, {}, None), False),
+        (b"1", "api", Shape.of("POST /api", Kind.SERVER, {}, None), False),
+        (b"2", "api", Shape.of("query", Kind.INTERNAL, _GRAPHQL, ""), True),
+    ]
+    spans += [spans[1]] * (calls - 1)
+    records = [
+        SpanRecord(
+            b"trace", b"%d" % at, parent, at, 10, shape, Origin.of(service, {}), failed
+        )
+        for at, (parent, service, shape, failed) in enumerate(spans)
+    ]
+
+    assert RequestColumns(Spans.of(records)).outcome[0] == outcome

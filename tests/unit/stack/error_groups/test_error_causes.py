@@ -1,6 +1,7 @@
 """The groups of database errors, their frames and users, and the change of their ids."""
 
 import asyncio
+import json
 import sqlite3
 from contextlib import closing, contextmanager
 
@@ -15,6 +16,7 @@ from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups import signature as error_signature
 from zerostate.stack.error_groups.group_ids import released_ids
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.selection.trace_sample import Window
 
 __all__ = ["with_stack"]
 
@@ -243,3 +245,35 @@ def test_group_that_merges_later_changes_only_an_inherited_state(
         assert [each["status"] for each in await stack.groups()] == [merged]
 
     with_stack(scenario)
+
+
+@pytest.mark.parametrize("is_silenced", [False, True])
+def test_silence_on_a_former_id_applies_to_its_successor(tmp_path, is_silenced):
+    async def fail(stack, number):
+        start_ms = stack.clock.now_s * 1000
+        await stack.store.write(batch(request(number, PASSWORD, start_ms=start_ms)))
+        await stack.tick(60)
+        await stack.tick(60)
+
+    async def run():
+        async with notifier(tmp_path) as stack:
+            with former_rules(tmp_path):
+                stack.restart()
+                await stack.tick()
+                await fail(stack, 1)
+                [alert] = stack.alerts()
+                former = alert["labels"]["id"]
+                window = await Window.load(
+                    stack.store.reader, (T0_NS, stack.clock.wall_ns())
+                )
+                await stack.errors.decide(window, former, "resolved", lambda _: None)
+            stack.restart()
+            if is_silenced:
+                params = {"labels": json.dumps({"id": former}), "duration": "1h"}
+                await stack.http.post("/api/zs/triage/silences/add", params=params)
+            await fail(stack, 2)
+            later = [each["labels"]["id"] for each in stack.alerts()[1:]]
+            assert former not in later
+            assert len(later) == (0 if is_silenced else 1)
+
+    asyncio.run(run())
