@@ -79,8 +79,13 @@ def _reference(batches, query):
 
 def _contents(spans):
     rows = [
-        (*numbers, spans.shapes[shape], spans.origins[origin], failed)
-        for *numbers, shape, origin, failed in spans.rows.tolist()
+        (
+            *numbers,
+            spans.shapes[shape],
+            spans.origins[origin],
+            (failed, has_error_status),
+        )
+        for *numbers, shape, origin, failed, has_error_status in spans.rows.tolist()
     ]
     return sorted(rows), sorted(spans.links.tolist())
 
