@@ -117,7 +117,8 @@ def listing_lines(listing: Listing) -> Iterator[str]:
     for index, heading in enumerate(filter(tables.get, tables)):
         if index:
             yield ""
-        yield heading
+        if listing.endpoints or background:
+            yield heading
         yield from lines_of(tables[heading])
 
 
