@@ -23,6 +23,7 @@ from zerostate.stack.statements import stored as stored_statements
 from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.triage.store import TriageStore
 
+_MAX_REFRESHES = 20
 _END_S = 600
 _PAYMENTS_S = range(0, _END_S, 5)
 _FAULT_S = range(400, 500, 5)
@@ -141,9 +142,14 @@ async def _views(client, **params):
     params |= {"start": T0_NS, "end": T0_NS + _END_S * 10**9}
 
     async def get(name, **more):
-        response = await client.get(f"/api/zs/{name}", params=params | more)
-        assert response.status_code == 200, response.text
-        return response.json()
+        # A view waits only so long for its analysis, and then says that it is incomplete.
+        for _ in range(_MAX_REFRESHES):
+            response = await client.get(f"/api/zs/{name}", params=params | more)
+            assert response.status_code == 200, response.text
+            body = response.json()
+            if body.get("complete", True) and not body.get("incomplete"):
+                return body
+        raise AssertionError(f"{name} stays incomplete")
 
     return SimpleNamespace(
         overview=await get("services", step="2m"),
