@@ -5,6 +5,8 @@ import logging
 import queue
 import threading
 from contextlib import contextmanager
+from functools import partial
+from operator import call
 
 import pytest
 import trio
@@ -49,8 +51,19 @@ class Process:
 
     def sample(self, seconds=1, wait=GilWait.NONE):
         self.clock.advance(seconds)
-        thread = threading.Thread(target=self.sampler.sample, kwargs={"wait": wait})
+        ready, done = queue.SimpleQueue(), queue.SimpleQueue()
+
+        def sample_when_ready():
+            ready.get()
+            try:
+                self.sampler.sample(wait=wait)
+            finally:
+                done.put(None)
+
+        thread = threading.Thread(target=sample_when_ready)
         thread.start()
+        # One instruction makes both calls, so every sample sees the same stack.
+        list(map(call, (partial(ready.put, None), done.get)))
         thread.join()
 
     def profile(self, name):
