@@ -26,6 +26,8 @@ _SPANS = [
     ("tools/call add", Kind.SERVER, {"mcp.method.name": "tools/call"}),
     ("add", Kind.SERVER, {"rpc.system": "jsonrpc", "rpc.jsonrpc.error_code": -32601}),
     ("query Cart", Kind.INTERNAL, _GRAPHQL),
+    ("subscription", Kind.INTERNAL, {"graphql.operation.type": "subscription"}),
+    ("POST /messages", Kind.SERVER, {"http.status_code": 202}),
     ("query Cart", Kind.CLIENT, _GRAPHQL),
     ("cart", Kind.INTERNAL, {"graphql.field.path": "cart"}),
     ("total", Kind.INTERNAL, {"graphql.field.path": "cart.total"}),

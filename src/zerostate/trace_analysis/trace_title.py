@@ -14,6 +14,7 @@ from zerostate.trace_analysis.requests.model import (
     Outcome,
     Request,
     Requests,
+    is_abandoned,
 )
 from zerostate.trace_analysis.requests.roles import Role, role_of
 
@@ -127,7 +128,10 @@ def needs_whole_trace(excerpt: Sequence[AnalysedSpan]) -> bool:
     is_detached = any(
         span.is_server and span.timed.parent_id not in known for span in operations
     )
-    may_be_forwarded = len(servers) > 1 and any(span.is_failed for span in excerpt)
+    may_be_forwarded = len(servers) > 1 and (
+        any(span.is_failed for span in excerpt)
+        or any(is_abandoned(server, each) for server in servers for each in operations)
+    )
     lacks_resolver = any(span.name in RESOLVER_BODY_NAMES for span in inner)
     is_truncated = len(inner) >= MAX_ENTRY_SPANS
     return (

@@ -12,6 +12,7 @@ from functools import cache, cached_property
 from typing import Final, NamedTuple, TypeAlias, final
 
 from zerostate.stack.otlp import StatusCode
+from zerostate.stack.requests.overruns import without_overruns
 from zerostate.stack.store.aggregates.call_metrics import (
     RECEIVERS,
     CallMetrics,
@@ -257,8 +258,12 @@ class RequestFigures:
             # Where the counters are exact, the spans that they omit are what their kind suggests.
             end = min(minute + self._step_minutes, self._query.last_minute + 1)
             is_exact = not is_sampled and end <= self._open_minute
-            durations = Durations.union(row.durations for row in rows)
             counted = counters.get(minute, [])
+            durations, slowest = without_overruns(
+                Durations.union(row.durations for row in rows),
+                max(row.slowest for row in rows),
+                counted,
+            )
             weights = _weights(
                 own,
                 durations.weight,
@@ -281,7 +286,7 @@ class RequestFigures:
                 kind=own.kind,
                 status=rows[0].status,
                 durations=durations,
-                slowest=max(row.slowest for row in rows),
+                slowest=slowest,
                 work=work,
                 failed=weights[Outcome.FAILED],
                 rejected=weights[Outcome.REJECTED],
@@ -292,6 +297,7 @@ def _is_unusual(key: Key) -> bool:
     return (
         key.work is not key.spans.usual_work
         or key.outcome is not key.spans.usual_outcome
+        or key.span_ns > 0
     )
 
 

@@ -20,7 +20,7 @@ from zerostate.trace_analysis.incidents.measure.request_counts import (
     RequestCounts,
 )
 
-_REVISION: Final = 1
+_REVISION: Final = 2
 """Raise it if the model of a request or the fields of a key change."""
 
 

@@ -10,6 +10,10 @@ from zerostate.trace_analysis.conventions import MCP_METHOD, RPC_SYSTEM
 
 GRAPHQL_TYPE: Final = ("graphql.operation.type",)
 GRAPHQL_PATH: Final = ("graphql.field.path", "graphql.path")
+SUBSCRIPTION: Final = "subscription"
+
+UNSENT_STATUSES: Final = frozenset(("", "200"))
+"""The HTTP statuses that a server records if the connection closes before it responds."""
 
 GRAPHQL_SCOPES: Final = frozenset(("strawberry", "ariadne"))
 COMPONENT: Final = ("component",)

@@ -20,6 +20,12 @@ from zerostate.units import NS_PER_S
 MAX_ADOPTING_S: Final = 300
 """A longer span is a stream or a session, which says little about the spans that it encloses."""
 
+MIN_WAIT_S: Final = 0.5
+"""A server span that ends sooner after the start of an operation did not wait for it."""
+
+MAX_OVERRUN_S: Final = 0.1
+"""An operation that sends its own response may end this long after its server span."""
+
 OUTSIDE_REQUESTS: Final = "(outside any request)"
 """The operation of background work."""
 
@@ -208,12 +214,20 @@ class Requests:
         if self._responds(entry) and (
             failed := list(filter(self._fails_request, members))
         ):
-            return Outcome.FAILED, min(
-                failed, key=lambda at: self._spans[at].timed.start_ns
-            )
+            return Outcome.FAILED, self._earliest(failed)
         if self._is_rejected(naming):
             return Outcome.REJECTED, naming
+        abandoned = [
+            index
+            for index in self._operations[entry]
+            if is_abandoned(self._spans[entry], self._spans[index])
+        ]
+        if abandoned:
+            return Outcome.FAILED, self._earliest(abandoned)
         return Outcome.SUCCEEDED, entry
+
+    def _earliest(self, indices: Sequence[int]) -> int:
+        return min(indices, key=lambda at: self._spans[at].timed.start_ns)
 
     def _responds(self, index: int) -> bool:
         return self._spans[index].is_server or self._roles[index] is Role.OPERATION
@@ -253,6 +267,21 @@ class Requests:
                 roles.operation_name(self._spans[callee].name),
             )
         )
+
+
+def is_abandoned(server: AnalysedSpan, operation: AnalysedSpan) -> bool:
+    """Return whether a server span waited for its operation, but ended without the result.
+
+    The span ends when the caller closes the connection, and often records no error.
+    """
+    end_ns = server.timed.end_ns
+    return (
+        server.is_server
+        and end_ns - operation.timed.start_ns >= MIN_WAIT_S * NS_PER_S
+        and operation.timed.end_ns - end_ns > MAX_OVERRUN_S * NS_PER_S
+        and roles.expects_result(server.attributes)
+        and roles.expects_result(operation.attributes)
+    )
 
 
 def _role(span: AnalysedSpan) -> Role:

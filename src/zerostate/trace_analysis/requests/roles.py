@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import Final
 
-from zerostate.trace_analysis.call_status import rejection_of
+from zerostate.trace_analysis.call_status import http_status, rejection_of
 from zerostate.trace_analysis.calls import Call, CallKind
 from zerostate.trace_analysis.conventions import (
     JSON_RPC,
@@ -85,6 +85,15 @@ def rejection(attributes: Mapping[str, object], *, has_error_status: bool) -> st
     """Return the status with which a server or an operation declined its request, if it did."""
     status = rejection_of(attributes)
     return "" if has_error_status and status in OVERLOAD_STATUSES else status
+
+
+def expects_result(attributes: Mapping[str, object]) -> bool:
+    """Return whether the response of a server or an operation is meant to contain the result.
+
+    A subscription continues after the response, as does work after "202 Accepted".
+    """
+    is_stream = first_text(attributes, *keys.GRAPHQL_TYPE).lower() == keys.SUBSCRIPTION
+    return not is_stream and http_status(attributes) in keys.UNSENT_STATUSES
 
 
 def operation_name(span_name: str) -> str:

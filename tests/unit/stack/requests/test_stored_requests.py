@@ -13,6 +13,7 @@ from zerostate.stack.derived import counters, follower
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.requests.figures import outcomes_of
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
+from zerostate.trace_analysis.incidents.measure.request_counts import View
 
 _MINUTE = T0_NS // MINUTE_NS
 _QUERY = MetricsQuery(first_minute=_MINUTE, last_minute=_MINUTE + 4)
@@ -141,3 +142,36 @@ def test_rejected_calls_are_no_failures_and_count_in_their_environment():
             assert figures.of_call(edge) == (0, 1, False)
 
     asyncio.run(run())
+
+
+def test_abandoned_requests_fail_and_last_as_long_as_their_callers_waited():
+    spans = Recording()
+    facts = {"graphql.operation.type": "query"}
+    for time_s in (1, 45, 70):
+        server = spans.add("api POST /graphql", 1, min(time_s, 30), facts=http(200))
+        spans.add(
+            "api query Cart",
+            1,
+            time_s,
+            parent=server,
+            kind=SpanKind.INTERNAL,
+            facts=facts,
+        )
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            await _settle(stack)
+            stack.restart()
+            figures = await stack.analyses.requests.figures(_QUERY, waits=True)
+            metrics = await stack.store.reader.operation_metrics(_QUERY)
+            return *figures.measure(metrics, View.SERVICE).rows, *figures.endpoints(
+                metrics
+            )
+
+    service, endpoint = asyncio.run(run())
+
+    assert service.failed == endpoint.failed == 2
+    assert endpoint.durations.buckets == service.durations.buckets
+    assert endpoint.durations.counts == (1, 2)
+    assert endpoint.durations.total_ns == pytest.approx(61e9, rel=0.02)
+    assert 29.5e9 < endpoint.slowest.duration_ns <= 30e9

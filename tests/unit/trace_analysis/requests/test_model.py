@@ -30,7 +30,7 @@ def _requests(*spans, scope=""):
             at,
             parent,
             span.get("start_ns", at),
-            100,
+            span.get("end_ns", 100),
             "",
             kind == "consumer",
             is_client=kind == "client",
@@ -192,3 +192,32 @@ def test_span_without_its_parent_belongs_to_the_request_around_it():
     assert _requests(_POST, orphan) == ["SERVED query Cart SUCCEEDED"]
     assert _requests(_POST, orphan | {"start_ns": 101})[1] == _BACKGROUND
     assert _requests(_POST, orphan | {"service": "other"})[1] == _BACKGROUND
+
+
+@pytest.mark.parametrize(
+    ("status", "server_ms", "attributes", "outcome"),
+    [
+        pytest.param(200, 30_000, _GRAPHQL, "FAILED", id="abandoned"),
+        pytest.param(200, 49_990, _GRAPHQL, "SUCCEEDED", id="ends after responding"),
+        pytest.param(200, 5, _GRAPHQL, "SUCCEEDED", id="never awaited"),
+        pytest.param(200, 30_000, {}, "SUCCEEDED", id="ordinary child"),
+        pytest.param(202, 30_000, _MCP, "SUCCEEDED", id="accepted"),
+        pytest.param(
+            200,
+            30_000,
+            {"graphql.operation.type": "subscription"},
+            "SUCCEEDED",
+            id="subscription",
+        ),
+    ],
+)
+def test_outcome_of_a_request_whose_child_outlasts_it(
+    status, server_ms, attributes, outcome
+):
+    server = _span(
+        "POST", "server", {"http.status_code": status}, end_ns=server_ms * 10**6
+    )
+
+    [request] = _requests(server, _span("work", "", attributes, end_ns=50 * 10**9))
+
+    assert request.endswith(outcome)

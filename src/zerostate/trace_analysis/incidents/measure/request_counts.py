@@ -16,8 +16,12 @@ from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.incidents.measure.spans import Array, Kind, Spans
 from zerostate.trace_analysis.requests.model import Outcome, Work
 from zerostate.trace_analysis.service_names import qualified_name
+from zerostate.units import NS_PER_S
 
 _RECEIVERS: Final = Kind.SERVER, Kind.CONSUMER
+
+_DURATION_BITS: Final = 7
+"""The leading bits of a duration, which determine its bucket in span metrics."""
 
 _ROW: Final = np.dtype([("at_s", "<i8"), ("weight", "<f8"), ("key", "<i4")])
 
@@ -53,13 +57,20 @@ class SpanClass(NamedTuple):
 
 
 class Key(NamedTuple):
-    """What some spans mean. Their work is `BACKGROUND` if they stand for no request in the view."""
+    """What some spans mean. Their work is `BACKGROUND` if they stand for no request in the view.
+
+    Attributes:
+        span_ns: The duration of an operation that outlasted its abandoned request, or else 0.
+        request_ns: The duration of that request. Both are rounded down to their bucket.
+    """
 
     view: View
     spans: SpanClass
     work: Work
     outcome: Outcome
     is_sampled: bool
+    span_ns: int = 0
+    request_ns: int = 0
 
 
 class Packed(NamedTuple):
@@ -89,10 +100,12 @@ class RequestCounts:
         at, *columns = np.concatenate(parts, axis=1)
         weights = spans.rows["weight"][at]
         columns += spans.rows["origin"][at], weights != 1
-        examples, groups = combine(*columns)
+        overruns_ns = _overruns_ns(spans, requests, at, views=columns[0])
+        examples, groups = combine(*columns, *map(_ranks, overruns_ns))
         texts = list(names)
         keys = []
-        for example in np.array(columns)[:, examples].T.tolist():
+        fields = np.array([each[examples] for each in (*columns, *overruns_ns)])
+        for *example, span_ns, request_ns in fields.T.tolist():
             view, name, kind, has_error_status, work, outcome, code, is_sampled = (
                 example
             )
@@ -106,7 +119,15 @@ class RequestCounts:
                 bool(has_error_status),
             )
             keys.append(
-                Key(View(view), own, Work(work), Outcome(outcome), bool(is_sampled))
+                Key(
+                    View(view),
+                    own,
+                    Work(work),
+                    Outcome(outcome),
+                    bool(is_sampled),
+                    span_ns,
+                    request_ns,
+                )
             )
         rows = np.empty(len(at), _ROW)
         rows["at_s"] = spans.rows["start_s"][at]
@@ -174,6 +195,25 @@ class RequestCounts:
         rows["key"] = (is_used.cumsum() - 1)[rows["key"]]
         keys = [self.keys[code] for code in np.flatnonzero(is_used).tolist()]
         return replace(self, rows=rows, keys=keys)
+
+
+def _overruns_ns(
+    spans: Spans, requests: RequestColumns, at: Array, views: Array
+) -> Array:
+    """Return `Key.span_ns` and `Key.request_ns` for the spans `at`."""
+    overruns_ns = np.zeros((2, len(at)), np.int64)
+    is_overrun = requests.is_abandoned[at] & (views == View.ENDPOINT)
+    operations = at[is_overrun]
+    times_s = spans.rows["time_s"][np.stack([operations, requests.entries[operations]])]
+    mantissas, exponents = np.frexp(np.round(times_s * NS_PER_S))
+    leading = np.floor(np.ldexp(mantissas, _DURATION_BITS))
+    overruns_ns[:, is_overrun] = np.ldexp(leading, exponents - _DURATION_BITS)
+    return overruns_ns
+
+
+def _ranks(values: Array) -> Array:
+    """Replace values by small numbers, so that their combinations cannot overflow."""
+    return np.unique(values, return_inverse=True)[1] if values.any() else values
 
 
 def _of_spans(

@@ -13,8 +13,16 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     roots,
     span_keys,
 )
-from zerostate.trace_analysis.requests.model import MAX_ADOPTING_S, Outcome, Work
+from zerostate.trace_analysis.requests.model import (
+    MAX_ADOPTING_S,
+    MAX_OVERRUN_S,
+    MIN_WAIT_S,
+    Outcome,
+    Work,
+)
 from zerostate.trace_analysis.requests.roles import Role, may_forward
+
+_ABANDONED: Final = "abandoned by the caller"
 
 
 @final
@@ -24,6 +32,7 @@ class RequestColumns:
     Attributes:
         entries: The index of the span at which its work entered the service.
         work: Like `outcome`, `naming` and `deciding`, a field of `Request` for entry spans.
+        is_abandoned: Whether it is an operation for which its request stopped waiting.
     """
 
     def __init__(self, spans: Spans) -> None:
@@ -46,6 +55,7 @@ class RequestColumns:
         self.entries: Final = self._nearest(self.is_entry)
         self.work: Final = self._work()
         self.naming: Final = self._naming()
+        self.is_abandoned: Final = self._abandoned()
         self.outcome: Final = np.full(len(self._index), Outcome.SUCCEEDED)
         self.deciding: Final = self._index.copy()
         self._decide()
@@ -62,7 +72,11 @@ class RequestColumns:
         codes = [
             rows["shape"][each] for each in (at, self.naming[at], self.deciding[at])
         ]
-        examples, groups = combine(*codes)
+        is_unmarked = self.is_abandoned & ~rows["failed"]
+        lacks_error = is_unmarked[self.deciding[at]] & (
+            self.outcome[at] == Outcome.FAILED
+        )
+        examples, groups = combine(*codes, lacks_error)
         shapes = list(spans.shapes)
         for example in examples.tolist():
             entry, naming, deciding = (shapes[each[example]] for each in codes)
@@ -70,7 +84,7 @@ class RequestColumns:
                 entry._replace(
                     name=naming.name,
                     text=naming.name,
-                    error=deciding.error,
+                    error=_ABANDONED if lacks_error[example] else deciding.error,
                     rejection=deciding.rejection,
                 )
             )
@@ -158,6 +172,24 @@ class RequestColumns:
         naming[self.entries[at[is_only]]] = at[is_only]
         return naming
 
+    def _abandoned(self) -> Array:
+        is_abandoned = np.zeros(len(self._index), bool)
+        at, _ = self._outermost_operations()
+        if not len(at):
+            return is_abandoned
+        start_s = self._spans.rows["start_s"]
+        end_s = start_s + self._spans.rows["time_s"]
+        expects_result = self._spans.column("expects_result", bool)
+        servers = self.entries[at]
+        is_abandoned[at] = (
+            self._is_server[servers]
+            & (end_s[servers] - start_s[at] >= MIN_WAIT_S)
+            & (end_s[at] - end_s[servers] > MAX_OVERRUN_S)
+            & expects_result[servers]
+            & expects_result[at]
+        )
+        return is_abandoned
+
     def _transports(self) -> Array:
         is_called = self._is_server & (self._kind[self.parents] == Kind.CLIENT)
         operations = np.flatnonzero(is_called & self._is_operation)
@@ -188,6 +220,7 @@ class RequestColumns:
         is_rejected = self._spans.column("rejection", bool)
         responds = self._is_server | self._is_operation
         is_open = self.is_entry & responds & ~failed & ~is_rejected
+        self._fail_requests(self.is_abandoned & is_open[self.entries])
         declined = is_open & is_rejected[self.naming]
         self.outcome[declined] = Outcome.REJECTED
         self.deciding[declined] = self.naming[declined]
@@ -195,12 +228,16 @@ class RequestColumns:
             self._role[self._nearest(self._role != Role.RESOLVER_BODY)] == Role.RESOLVER
         )
         is_decisive = failed & (responds | is_resolver) & ~self._is_nested()
-        at = np.flatnonzero(is_decisive & is_open[self.entries])
+        self._fail_requests(is_decisive & is_open[self.entries])
+        self.outcome[failed] = Outcome.FAILED
+        self.outcome[is_rejected] = Outcome.REJECTED
+
+    def _fail_requests(self, is_decisive: Array) -> None:
+        """Fail each request with the earliest of its decisive spans."""
+        at = np.flatnonzero(is_decisive)
         entries, firsts = np.unique(self.entries[at], return_index=True)
         self.outcome[entries] = Outcome.FAILED
         self.deciding[entries] = at[firsts]
-        self.outcome[failed] = Outcome.FAILED
-        self.outcome[is_rejected] = Outcome.REJECTED
 
     def _pass_on_failures(self) -> None:
         at = np.flatnonzero(

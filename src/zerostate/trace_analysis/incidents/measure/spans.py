@@ -177,6 +177,7 @@ class Shape(NamedTuple):
     role: Role = Role.NONE
     recorded_kind: int = 0
     may_poll: bool = False
+    expects_result: bool = False
 
     @classmethod
     def of(
@@ -193,7 +194,8 @@ class Shape(NamedTuple):
         if kind not in (Kind.CLIENT, Kind.CONSUMER):
             role = roles.role_of(name, attributes, scope, is_server=kind == Kind.SERVER)
         rejection = ""
-        if kind == Kind.SERVER or role is Role.OPERATION:
+        responds = kind == Kind.SERVER or role is Role.OPERATION
+        if responds:
             rejection = roles.rejection(attributes, has_error_status=error is not None)
         error = None if rejection else error
         status = status_of({} if error is None else attributes)
@@ -210,6 +212,7 @@ class Shape(NamedTuple):
             rejection=rejection,
             role=role,
             recorded_kind=kind,
+            expects_result=responds and roles.expects_result(attributes),
         )
         if scope.startswith(keys.NETWORK_SCOPE):
             facts = (first_of(attributes, (key,)) for key in keys.NETWORK_KEYS.values())
