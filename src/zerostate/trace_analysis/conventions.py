@@ -389,9 +389,7 @@ TIMINGS: Final = (
 )
 """Matches the attributes that measure a slowdown or a failure, and so cannot explain one."""
 
-RESULTS: Final = (
-    rf"{_WORD_START}(?i:response|result|outcome|exit[._]?code|fail|success|rows|reason)"
-)
+RESULTS: Final = rf"{_WORD_START}(?i:response|result|outcome|exit[._]?code|fail|success|rows|reason|hit$)"
 """Matches the attributes that a failure itself changes."""
 
 IDENTIFIERS: Final = (

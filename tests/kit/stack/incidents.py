@@ -80,10 +80,10 @@ class Watched:
 
 
 @asynccontextmanager
-async def watched(*batches, retention=None):
+async def watched(*batches, retention=None, **bounds):
     """Yield a `Watched` in a temporary directory that holds the batches."""
     with TemporaryDirectory() as directory:
-        store = open_sharing_duckdb(Path(directory), StoreBounds())
+        store = open_sharing_duckdb(Path(directory), StoreBounds(**bounds))
         stack = Watched(store, Path(directory), retention)
         try:
             for each in batches:

@@ -27,6 +27,7 @@ from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector import records as detector
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.grouping.affected import Impact
 from zerostate.trace_analysis.incidents.holds.situation import Signs
 from zerostate.trace_analysis.incidents.incident import Severity
 from zerostate.trace_analysis.incidents.lifecycle import rounds
@@ -111,6 +112,7 @@ class _Change(_Map):
     state: str = ""
     description: _Fact | None = None
     is_expired: bool = False
+    is_nested: bool = False
 
 
 class _Query(_Array):
@@ -210,6 +212,9 @@ class _Episode(_Map):
     failed_share: float = 0
     delay_s: float = 0
     excuse: str = ""
+    is_minor: bool = False
+    is_period: bool = False
+    served: float = 0
 
     def __post_init__(self) -> None:
         # Up to version 3, subjects were text, whose parts a title needs.
@@ -330,7 +335,7 @@ PARTS: Final[dict[type, type]] = {
     detector.Query: _Query,
     detector.Reason: _Reason,
     episodes.Cause: _Cause,
-    episodes.Impact: _Impact,
+    Impact: _Impact,
     episodes.Example: _Example,
     Chart: _Chart,
     episodes.Episode: _Episode,

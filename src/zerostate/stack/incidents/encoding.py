@@ -45,6 +45,7 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         "startTimeUnixNano": nanos(incident.start_s),
         "endTimeUnixNano": None if status is Status.ONGOING else nanos(incident.end_s),
         "status": status.value,
+        "minor": incident.is_minor,
         "effect": effect.value,
         "symptom": main.track.symptom or main.effect.value,
         "episodes": [

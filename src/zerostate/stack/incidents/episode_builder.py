@@ -108,6 +108,8 @@ class EpisodeBuilder:
                 )
                 read_reasons = partial(self._reader.reasons, case)
                 reasons = await self._evidence(key, query, case.symptoms, read_reasons)
+                if reasons and self._has_grown(key, case.symptoms):
+                    reasons = list(map(_as_partial, reasons))
             if query.healthy_s:
                 reasons = list(filter(is_timeless, reasons or ()))
                 episode = replace(episode, healthy_example=None)  # noqa: PLW2901  # the same episode
@@ -115,6 +117,11 @@ class EpisodeBuilder:
                 with_reasons(replace(episode, origins=tuple(origins)), reasons or ())
             )
         return merge_releases(episodes), self._is_complete
+
+    def _has_grown(self, key: Hashable, found: Sequence[Symptom]) -> bool:
+        """Return whether more requests are affected than when their evidence was read."""
+        old = self._remembered.get(key)
+        return old is not None and sum(len(each.rows) for each in found) > old[0][0]
 
     async def _evidence(
         self,
@@ -147,6 +154,17 @@ class EpisodeBuilder:
             if len(self._remembered) > _MAX_REMEMBERED:
                 del self._remembered[next(iter(self._remembered))]
         return result
+
+
+def _as_partial(reason: Reason) -> Reason:
+    """Mark the counts of a proof as those of only some of the requests."""
+    if isinstance(proof := reason.proof, str):
+        return reason
+    for kind in (proof.kind, "of_failed"):
+        proof = proof.revised(
+            kind, is_sampled=True, are_others_sampled=True, is_minimum=True
+        )
+    return reason._replace(proof=proof)
 
 
 def _timeline(parts: Sequence[Charges], query: EpisodeQuery, now_s: float) -> Timeline:

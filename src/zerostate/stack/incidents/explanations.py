@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from operator import le
 from time import monotonic
@@ -23,17 +23,21 @@ from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.holds.excuses import excused
-from zerostate.trace_analysis.incidents.incident import Incident, clusters, window_s
+from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.lifecycle.present import (
     latest_period,
     up_to_date,
+    without_later_faults,
 )
 from zerostate.trace_analysis.incidents.lifecycle.recurrence import assemble
 from zerostate.trace_analysis.incidents.lifecycle.remainders import (
+    harmless_incidents,
     unexplained,
     with_bypass,
 )
+from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
+from zerostate.trace_analysis.incidents.lifecycle.windows import clusters, window_s
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.outlines import chart_of, chart_step_s, outline
@@ -158,7 +162,11 @@ class StoredExplanations:
         return key
 
     async def incidents(
-        self, changes: Sequence[Change], witnessed_s: Mapping[str, float], now_s: float
+        self,
+        changes: Sequence[Change],
+        witnessed_s: Mapping[str, float],
+        records: Collection[Record],
+        now_s: float,
     ) -> Outcome:
         """Explain the changes that have no hold."""
         self._earlier_arrivals, self._arrivals = (
@@ -175,17 +183,19 @@ class StoredExplanations:
         for stage, own in sorted(by_stage.items()):
             parts = own
             if stage:
-                remainders = unexplained(own, incidents, self._archive)
+                harmless = harmless_incidents(_episodes_of(explained))
+                remainders = unexplained(own, [*incidents, *harmless], self._archive)
                 parts = await asyncio.to_thread(list, remainders)
             found |= {each.key: each for each in parts}
             # Only the changes of subsystems and of whole requests are explained together.
             groups = clusters(parts) if stage <= 1 else ([each] for each in parts)
             for cluster in sorted(groups, key=lambda each: -each[0].start_s):
                 first, last = await self._explain_cluster(cluster, explained, now_s)
+                last = without_later_faults(last, cluster, episodes)
                 episodes += up_to_date(first, last, found, witnessed_s)
                 latest += last
             if parts:
-                incidents = assemble(episodes, found, witnessed_s, latest)
+                incidents = assemble(episodes, found, witnessed_s, latest, records)
         incidents = [with_bypass(each, changes) for each in incidents]
         counts = self._summariser.counts
         self.backlog = sum(counts.get(each, 1) for each in self._deferred)

@@ -81,6 +81,7 @@ class Incident(TypedDict):
     startTimeUnixNano: str
     endTimeUnixNano: str | None
     status: str
+    minor: NotRequired[bool]
     acknowledgement: NotRequired[Acknowledgement]
     hold: NotRequired[Hold]
     effect: str

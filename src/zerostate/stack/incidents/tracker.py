@@ -116,7 +116,9 @@ class IncidentTracker:
         holds = self.holds.current
         held = {key: each for key, each in holds.items() if not each.is_listed}
         free = [each for each in changes if each.key not in held]
-        outcome = await self.explanations.incidents(free, self.holds.witnessed_s, now_s)
+        outcome = await self.explanations.incidents(
+            free, self.holds.witnessed_s, self.results.records.values(), now_s
+        )
         incidents = await asyncio.to_thread(
             self._with_holds, [each for each, _ in outcome.incidents]
         )

@@ -9,7 +9,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.blame import Blame, periods_of
 from zerostate.trace_analysis.incidents.episodes import Cause, Example, kind_of
-from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.impact import Loss, by_subsystem
 from zerostate.trace_analysis.incidents.log_templates import (
     Deviation,
     Log,
@@ -27,7 +27,11 @@ from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.search.cover import search
 from zerostate.trace_analysis.incidents.sentences import describe
 from zerostate.trace_analysis.incidents.symptoms import Symptom, label_of, measured
-from zerostate.trace_analysis.incidents.thresholds import MIN_SHARE
+from zerostate.trace_analysis.incidents.thresholds import (
+    LONG_WAIT_S,
+    MIN_HARM_S,
+    MIN_SHARE,
+)
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
@@ -92,11 +96,11 @@ def attribute(
         for rows in (both.rows[:size], both.rows[size:])
     )
     found = list(_symptoms(now, before))
-    losses = [Loss([symptom]) for symptom, _, _ in found]
-    blames = search(now, losses, Meters())
+    sums = by_subsystem([symptom for symptom, _, _ in found])
+    blamed = search(now, list(map(Loss, sums)), Meters(), before)
+    blames = {id(e): blame for loss, blame in blamed.items() for e in loss.symptoms}
     candidates = [
-        _of_symptom(now, before, blames[loss], *each)
-        for loss, each in zip(losses, found, strict=True)
+        _of_symptom(now, before, blames[id(each[0])], *each) for each in found
     ]
     if all(logs):
         templates = list(map(templates_by_request, (selection, baseline), logs))
@@ -104,17 +108,30 @@ def attribute(
     by_cause = defaultdict(list)
     for each in candidates:
         by_cause[each.cause.name].append(each)
+    harms = {name: sum(map(_harm, own)) for name, own in by_cause.items()}
     ranked = [
-        max(own, key=lambda each: (each.effect is not None, each.score))._replace(
+        max(own, key=lambda each: (each.effect is not None, _harm(each)))._replace(
             score=sum(each.score for each in own),
             evidence=max(each.evidence for each in own),
         )
         for own in by_cause.values()
     ]
     ranked.sort(
-        key=lambda each: (-each.score * min(each.evidence, _CERTAINTY), each.cause.name)
+        key=lambda e: (-harms[e.cause.name] * min(e.evidence, _CERTAINTY), e.cause.name)
     )
     return ranked[:MAX_CAUSES]
+
+
+def _harm(each: Attribution) -> float:
+    """Weigh the requests of a cause by what they suffered. A noticeable delay has the weight 1."""
+    if each.case is None:
+        return each.score
+    lost_s = (
+        LONG_WAIT_S if each.effect is Effect.FAILING else min(each.added_s, LONG_WAIT_S)
+    )
+    # Nobody waits for background work, however much of it there is.
+    score = min(each.score, 1) if each.case.main.is_background else each.score
+    return score * lost_s / MIN_HARM_S
 
 
 def _entry_times_s(timeline: Timeline) -> tuple[Array, Array]:

@@ -20,7 +20,7 @@ from zerostate.trace_analysis.incidents.detector.gaps import Gap
 from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
 from zerostate.trace_analysis.incidents.episodes import Episode
-from zerostate.trace_analysis.incidents.grouping.groups import Group
+from zerostate.trace_analysis.incidents.grouping.group import Group
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.incident import Incident, Severity
@@ -258,8 +258,7 @@ def _blame(blame: Blame) -> _Description:
 
 @_description.register
 def _group(group: Group) -> _Description:
-    # Reading `Group.loss` would cache it while the group still grows.
-    return _since(group.server, group.start_s, impact=Loss(group.symptoms))
+    return _since(group.server, group.start_s, impact=group.loss)
 
 
 @_description.register

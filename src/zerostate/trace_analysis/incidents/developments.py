@@ -3,7 +3,7 @@
 from typing import Final
 
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
-from zerostate.trace_analysis.incidents.blame import PLACES
+from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes import Episode
@@ -37,6 +37,12 @@ def differs(first: Episode, latest: Episode) -> bool:
     )
     if was_failing is not is_failing or (error and error != old_error):
         return True
+    if (
+        first.is_period
+        and first.mechanism is Mechanism.DEPLOYMENT
+        and latest.mechanism in PLACES
+    ):
+        return False  # The last minutes have no versions, so a canary looks like an instance.
     # A small sample may lack the evidence for a part that is still affected.
     has_spread = _share(latest) >= _SPREAD_RATIO * _share(first) > 0
     is_certain = bool(part) or (has_spread and latest.requests >= MIN_BASELINE)

@@ -1,6 +1,6 @@
 """Episodes: what changed, when, why, and which requests it affected, according to its spans."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -13,14 +13,16 @@ from zerostate.trace_analysis.incidents.charts import (
     symptom_chart,
 )
 from zerostate.trace_analysis.incidents.detector.records import Reason
-from zerostate.trace_analysis.incidents.grouping.groups import (
-    Group,
-    consumers,
-    groups_of,
+from zerostate.trace_analysis.incidents.grouping.affected import (
+    Impact,
+    affected_requests,
+    path_to_entry,
+    served_beside,
 )
+from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
+from zerostate.trace_analysis.incidents.grouping.groups import groups_of
 from zerostate.trace_analysis.incidents.impact import (
     Loss,
-    from_onset,
     per_request,
     rare_routes,
 )
@@ -29,7 +31,6 @@ from zerostate.trace_analysis.incidents.measure.scales import WAIT
 from zerostate.trace_analysis.incidents.measure.spans import (
     Array,
     Origin,
-    find,
     span_keys,
 )
 from zerostate.trace_analysis.incidents.measure.statistics import median
@@ -39,7 +40,6 @@ from zerostate.trace_analysis.incidents.mechanisms import (
     describe_silence,
     explain,
 )
-from zerostate.trace_analysis.incidents.network.faults import is_of_network
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.sentences import describe
@@ -58,10 +58,7 @@ from zerostate.trace_analysis.incidents.waiting import rows_of
 from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement
 
 MAX_CAUSES: Final = 5
-_MAX_DEPTH: Final = 32
 
-_STRAY_GAPS: Final = 20
-"""A request is a stray if this many of those that follow it would fit into the gap."""
 
 _BACKGROUND_FAILURE_RATIO: Final = 0.2
 """Fewer failures among slow requests are ascribed to the incident only if they are new."""
@@ -77,17 +74,6 @@ class Cause(NamedTuple):
     @property
     def evidence(self) -> str:
         return str(self.symptom)
-
-
-class Impact(NamedTuple):
-    """The requests of an operation that an incident affected, by sampling weight."""
-
-    service: str
-    operation: str
-    is_entry: bool
-    affected: int
-    failed: int
-    total: int
 
 
 class Example(NamedTuple):
@@ -122,6 +108,9 @@ class Episode:
         failed_share: The share of its service's requests that failed lately.
         delay_s: The time that it lately added to the average request of its service.
         excuse: The rule by which it is no incident, if any.
+        is_minor: Whether it harms no request noticeably.
+        is_period: False if release 0.5.0 or an earlier one made it, by merging changes.
+        served: All requests of its entry points from the first affected one to the last, or 0.
     """
 
     environment: str
@@ -156,6 +145,9 @@ class Episode:
     failed_share: float = 0
     delay_s: float = 0
     excuse: str = ""
+    is_minor: bool = False
+    is_period: bool = True
+    served: float = 0
 
     def may_lead_to_silence(self, start_s: float) -> bool:
         """Return whether it is early or severe enough to have stopped its service at a time."""
@@ -183,8 +175,6 @@ def explain_symptoms(
 
 def _case(timeline: Timeline, group: Group, meters: Meters) -> Case:
     blame, own = group.main, group.symptoms
-    if blame.symptom.effect is not Effect.SILENT:
-        own = [each for each in own if each.effect is not Effect.SILENT]
     return Case(
         timeline=timeline,
         blame=blame,
@@ -201,13 +191,14 @@ def _episode(
     main = explanation.main
     own = [each for member in group.with_explained() for each in member.symptoms]
     changes = [each.change for each in own if each.change]
-    # A silence starts with its last request, which may be long before the fault.
-    timed = [each for each in own if each.effect is not Effect.SILENT] or [main]
-    start_s = _onset_s(from_onset(Loss(timed)).symptoms)
+    timed = _dating(own, main)
+    # A backlog builds up from nothing, whereas other delays may follow the usual noise.
+    first = timed if main.series.signal is Signal.QUEUE else Loss(timed).core.symptoms
+    start_s = min(float(each.starts_s.min()) for each in first)
     end_s = max(each.end_s for each in timed)
     if any(each.series.signal is Signal.QUEUE for each in timed):
         end_s = min(end_s, timeline.end_s)
-    operations, tops = _impact(
+    operations, tops = affected_requests(
         timeline, [*own, *rare_routes(timeline, group.loss, main)], start_s, end_s
     )
     if main.series.signal is Signal.QUEUE:
@@ -226,12 +217,13 @@ def _episode(
         or next(iter(changes), None)
         or next(s.change for s in found if s.change)
     )
-    alarm_s = min(each.alarm_s for each in (change, *changes))
-    if main.effect is Effect.FAILING and is_of_network(timeline, main):
-        # Consecutive faults of a peer share a change, but each needs its own id.
-        alarm_s = max(alarm_s, start_s // STEP_S * STEP_S)
+    # Consecutive periods share a change, but each needs its own id.
+    alarm_s = max(
+        min(each.alarm_s for each in (change, *changes)), start_s // STEP_S * STEP_S
+    )
     return Episode(
         excuse=group.excuse,
+        is_minor=all(each.is_minor for each in own),
         failed_share=per_request(timeline, main, timed, is_failure=True),
         delay_s=per_request(timeline, main, timed, is_failure=False),
         environment=main.series.environment,
@@ -240,7 +232,7 @@ def _episode(
         end_s=max(start_s, end_s),
         alarm_s=alarm_s,
         known_s=known_s,
-        changes=sorted({s.change.key for s in own if s.change and _follows(s, found)}),
+        changes=_followed(own, found, start_s),
         track=change.track,
         effect=main.effect,
         subject=explanation.subject,
@@ -255,8 +247,11 @@ def _episode(
         failing_s=min((e.start_s for e in timed if e.effect in FAILURES), default=0),
         causes=_causes(timeline, group, explanation),
         operations=tuple(operations),
-        path=_path(timeline, main),
+        path=path_to_entry(timeline, main),
         requests=requests,
+        served=0
+        if main.series.signal is Signal.QUEUE
+        else served_beside(timeline, tops),
         failed_requests=failed,
         abnormal=_abnormal_weights(own),
         is_estimate=bool(tops["weight"].max(initial=1) > 1),
@@ -280,20 +275,40 @@ def _healthy_example(
     return Example.of(healthy[-20:]) if len(healthy) else None
 
 
-def _onset_s(symptoms: Sequence[Symptom]) -> float:
-    """Return the first abnormal request, unless it is a usual stall long before all others."""
-    starts_s = np.unique(np.concatenate([each.starts_s for each in symptoms]))
-    if len(starts_s) >= _STRAY_GAPS and all(e.effect is Effect.SLOW for e in symptoms):
-        usual_gap_s = np.ptp(starts_s[1:_STRAY_GAPS]) / (_STRAY_GAPS - 2)
-        if starts_s[1] - starts_s[0] > max(QUIET_S, _STRAY_GAPS * usual_gap_s):
-            return float(starts_s[1])
-    return float(starts_s[0])
+def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
+    """Return the symptoms that give an episode its start and its end."""
+    if main.effect is Effect.SILENT:
+        return [main]
+    # A silence starts with its last request, which may be long before the fault.
+    timed = [each for each in symptoms if each.effect is not Effect.SILENT]
+    if main.is_minor:
+        return timed
+    return [
+        e for e in timed if not e.is_minor and e.is_background <= main.is_background
+    ]
 
 
-def _follows(symptom: Symptom, found: Sequence[Symptom]) -> bool:
-    """Return whether a symptom lasts as long as the others of its change."""
-    lasts_s = (each.last_s for each in found if each.change is symptom.change)
-    return symptom.last_s >= max(lasts_s) - QUIET_S
+def _followed(
+    own: Sequence[Symptom], found: Sequence[Symptom], start_s: float
+) -> list[str]:
+    """Return the keys of the changes whose progress is that of an episode.
+
+    These end with it. One that began well before it may go on for a milder reason, and
+    counts only if there is no other.
+    """
+    lasts_s = defaultdict[str, float](float)
+    for each in found:
+        if each.change:
+            lasts_s[each.change.key] = max(lasts_s[each.change.key], each.last_s)
+    ending = [
+        e.change for e in own if e.change and e.end_s >= lasts_s[e.change.key] - QUIET_S
+    ]
+    new = [
+        each
+        for each in ending
+        if each.start_s >= start_s - AFTERMATH_S or each.track.effect not in DELAYS
+    ]
+    return sorted({each.key for each in new or ending})
 
 
 def _abnormal_weights(own: Sequence[Symptom]) -> tuple[float, float]:
@@ -344,73 +359,3 @@ def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[
                 kind = shared
             causes.setdefault(name, Cause(name, kind, evidence))
     return list(causes.values())[:MAX_CAUSES]
-
-
-def _end_s(rows: Array) -> Array:
-    return np.asarray(rows["request_start_s"] + rows["request_time_s"])
-
-
-def _impact(
-    timeline: Timeline, symptoms: list[Symptom], start_s: float, end_s: float
-) -> tuple[list[Impact], Array]:
-    """Return the affected operations, and the affected requests that nothing else waits for."""
-    keys = [
-        each.rows["request"]
-        for each in symptoms
-        if each.effect is not Effect.SILENT and each.series.signal is not Signal.QUEUE
-    ]
-    receipts = timeline.of_signal(Signal.RECEIPT)
-    messages, consumed = (timeline.rows[name][receipts] for name in ("span", "request"))
-    keys += [
-        consumed[np.isin(messages, each.rows["span"])]
-        for each in symptoms
-        if each.series.signal is Signal.QUEUE
-    ]
-    known = new = np.unique(np.concatenate([consumed[:0], *keys]))
-    for _ in range(_MAX_DEPTH):
-        callees = timeline.find_requests(new)
-        callers = timeline.find_requests(callees["caller"])
-        at = find(callers["request"], callees["caller"])
-        callees, callers = callees[at >= 0], callers.take(at[at >= 0])
-        # A producer is affected only if it waits for its consumer, or fails with it.
-        waits = ~np.isin(callees["request"], consumed)
-        waits |= _end_s(callers) >= _end_s(callees)
-        waits |= callees["failed"] & callers["request_failed"]
-        if not len(new := np.setdiff1d(callers["request"][waits], known)):
-            break
-        known = np.append(known, new)
-    rows = timeline.find_requests(known)
-    rows = rows[~rows["is_background"]]
-    if any(each.effect is Effect.REJECTING for each in symptoms):
-        rows["request_failed"] |= rows["request_rejected"]
-    is_top = ~np.isin(rows["caller"], rows["request"])
-    operations = []
-    for code in np.unique(rows["series"]).tolist():
-        is_own = rows["series"] == code
-        own = rows[is_own]
-        during = timeline.during(code, min(start_s, own["start_s"].min()), end_s)
-        affected, failed, total = (
-            round(float(each["weight"].sum()))
-            for each in (own, own[own["request_failed"]], during)
-        )
-        _, service, operation, *_ = timeline.series[code]
-        is_entry = bool(is_top[is_own].any())
-        operations.append(
-            Impact(service, operation, is_entry, affected, failed, max(total, affected))
-        )
-    operations.sort(key=lambda each: (-each.failed, -each.affected, each))
-    return operations, rows[is_top]
-
-
-def _path(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
-    series, keys = main.series, main.rows["request"]
-    path = (
-        []
-        if series.signal in (Signal.OWN, Signal.REQUEST)
-        else [(series.subsystem, "")]
-    )
-    while len(path) < _MAX_DEPTH and len(rows := timeline.find_requests(keys)):
-        [(code, _)] = Counter(np.sort(rows["series"]).tolist()).most_common(1)
-        path.append(timeline.series[code][1:3])
-        keys = rows["caller"][rows["series"] == code]
-    return path

@@ -28,6 +28,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
     EXPLAINED_REQUESTS,
+    LONG_WAIT_S,
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_PERIOD_EVIDENCE,
@@ -35,13 +36,14 @@ from zerostate.trace_analysis.incidents.thresholds import (
     MINOR_RATIO,
     ONSET_S,
     QUIET_S,
-    STEP_S,
+    STALL_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect
 
 MAX_SPARED: Final = 4
 """If a fault should have affected this many requests, chance spares all once in 50 times."""
 
+_SIMILAR_RATIO: Final = 2
 _RARER_RATIO: Final = 5
 """A loss of so many times fewer requests starts and ends at an uncertain time."""
 
@@ -56,7 +58,8 @@ class Loss:
     symptoms: Sequence[Symptom]
 
     @cached_property
-    def _distinct(self) -> tuple[Array, Array]:
+    def distinct(self) -> tuple[Array, Array]:
+        """The rows, and the time that each lost."""
         rows = np.concatenate([each.rows for each in self.symptoms])
         delays_s = np.concatenate([each.delays_s for each in self.symptoms])
         keys = rows["span"] + rows["series"].astype(np.uint64)
@@ -65,24 +68,27 @@ class Loss:
 
     @cached_property
     def rows(self) -> Array:
-        return by_start(self._distinct[0])
+        return by_start(self.distinct[0])
 
     @cached_property
     def lost_s(self) -> float:
-        rows, delays_s = self._distinct
+        rows, delays_s = self.distinct
         return float((delays_s * rows["weight"]).sum())
 
     @property
     def impact(self) -> float:
         """The sum of `Symptom.impact`, for symptoms of one effect."""
-        return self.lost_s + (0 if self.is_delay else float(self.rows["weight"].sum()))
+        failures = 0 if self.is_delay else float(self.rows["weight"].sum())
+        return self.lost_s + LONG_WAIT_S * failures
 
     @cached_property
     def delay_s(self) -> float:
-        """The delay above which half of the time is lost, unless only a stray or two reach it."""
-        rows, delays_s = self._distinct
-        delays_s = np.minimum(delays_s, np.sort(delays_s)[-MIN_AFFECTED:][0])
-        return quantile(delays_s, delays_s * rows["weight"])
+        rows, delays_s = self.distinct
+        return typical_delay_s(delays_s, rows["weight"])
+
+    @property
+    def is_minor(self) -> bool:
+        return all(each.is_minor for each in self.symptoms)
 
     @property
     def is_delay(self) -> bool:
@@ -120,11 +126,6 @@ class Loss:
     def end_s(self) -> float:
         return max(each.end_s for each in self.symptoms)
 
-    @property
-    def alarm_s(self) -> float:
-        alarms_s = (each.change.alarm_s for each in self.symptoms if each.change)
-        return min(alarms_s, default=self.start_s)
-
     def where(self, masks: Sequence[Array]) -> "Loss":
         """Keep the rows that a mask for each symptom selects."""
         return Loss(
@@ -135,10 +136,18 @@ class Loss:
             ]
         )
 
-    def is_minor(self, other: "Loss") -> bool:
+    def is_far_milder(self, other: "Loss") -> bool:
         """Return whether requests were only delayed, and by far less than in another loss."""
         is_shorter = self.delay_s * MINOR_RATIO <= other.delay_s
         return self.is_delay and is_shorter and self.lost_s < other.lost_s
+
+    def may_cause(self, other: "Loss") -> bool:
+        """Return whether it is severe enough. Delays cause failures by backlogs or timeouts."""
+        if self.is_minor:
+            return other.is_minor
+        if other.is_delay or not self.is_delay:
+            return True
+        return self.delay_s >= STALL_S or is_similar(self.delay_s, other.delay_s)
 
     def begins_after(self, timeline: Timeline, time_s: float) -> bool:
         """Return whether healthy requests show that the fault had not begun at a time.
@@ -155,6 +164,15 @@ class Loss:
         first_s, last_s = np.sort(self.rows["request_start_s"])[[0, -1]].tolist()
         services = {each.series.service for each in self.symptoms}
         requests = timeline.served(services, -np.inf, last_s)
+        if not self.rows["is_job"].any():
+            # Work at start-up says nothing about the requests that follow.
+            is_other = requests["is_job"] | requests["is_background"]
+            requests = requests[
+                ~is_other
+                | np.isin(
+                    requests["series"], [timeline.own(e.code) for e in self.symptoms]
+                )
+            ]
         earlier, during = np.split(
             requests, [np.searchsorted(requests["start_s"], first_s)]
         )
@@ -185,107 +203,41 @@ class Loss:
         return is_during and not second.begins_after(timeline, first.start_s)
 
 
-def losses_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> list[Loss]:
-    """Add up the symptoms of one service, subsystem and fault. Return the sums by start."""
-    pools = defaultdict(list)
-    for each in symptoms:
-        series = each.series._replace(operation="", subsystem="")
-        pools[series, each.effect].append(Loss([each]))
-    found = [loss for pool in pools.values() for loss in _faults(timeline, pool)]
-    return sorted(
-        (_without_stragglers(from_onset(e)) for e in found),
-        key=lambda each: each.start_s,
+def typical_delay_s(delays_s: Array, weights: Array) -> float:
+    """Return the delay above which half of the time is lost, ignoring a stray or two."""
+    delays_s = np.minimum(
+        delays_s, np.sort(delays_s)[-MIN_AFFECTED:].min(initial=np.inf)
     )
+    return quantile(delays_s, delays_s * weights)
 
 
-def _faults(timeline: Timeline, parts: Sequence[Loss]) -> Iterator[Loss]:
-    """Join the largest part with those that belong to it, and repeat on the remainder."""
-    remainder = sorted(parts, key=lambda each: -each.main.impact)
-    while remainder:
-        loss, *remainder = remainder
-        while joined := _belonging(timeline, loss, remainder):
-            loss = Loss([*loss.symptoms, *(remainder[at].main for at in joined)])
-            remainder = [each for at, each in enumerate(remainder) if at not in joined]
-        yield loss
+def by_subsystem(symptoms: Sequence[Symptom]) -> list[list[Symptom]]:
+    """Collect the routes of a service that have one effect on one subsystem, largest first."""
+    pools = defaultdict(list)
+    for each in sorted(symptoms, key=lambda each: -each.impact):
+        series = each.series._replace(operation="", subsystem="")
+        pools[series, each.effect, each.is_background].append(each)
+    return list(pools.values())
 
 
-def _belonging(timeline: Timeline, loss: Loss, parts: Sequence[Loss]) -> list[int]:
-    """Return the indexes of the parts that show the same fault as a loss."""
-    return [at for at, part in enumerate(parts) if _belongs(timeline, loss, part)]
+def losses_of(timeline: Timeline, period: Sequence[Symptom]) -> Iterator[Loss]:
+    """Add up the symptoms of a period by subsystem, unless routes suffer from separate faults."""
+    for symptoms in by_subsystem(period):
+        remainder = [Loss([each]) for each in symptoms]
+        while remainder:
+            loss = remainder.pop(0)
+            while joined := [e for e in remainder if _belongs(timeline, loss, e)]:
+                loss = Loss([*loss.symptoms, *(each.main for each in joined)])
+                remainder = [each for each in remainder if each not in joined]
+            yield loss
 
 
 @rule
 def _belongs(timeline: Timeline, loss: Loss, part: Loss) -> bool:
-    first, second = sorted((loss, part), key=lambda each: each.start_s)
     error = loss.error(timeline)
     if error and (other := part.error(timeline)):
-        closed_s = (e.change.closed_s for e in first.symptoms if e.change)
-        return other == error and second.start_s <= max([first.end_s, *closed_s])
-    # A change that was reported earlier, or that goes on, needs its own explanation.
-    is_inside = (
-        part.alarm_s >= loss.core.start_s - ONSET_S
-        and part.end_s <= loss.end_s + QUIET_S
-    )
-    if is_inside and part.is_minor(loss):
-        return True
-    return part.core.begins_with(timeline, loss.core)
-
-
-def stages_of(timeline: Timeline, loss: Loss, losses: Sequence[Loss]) -> list[Loss]:
-    """Split a slowdown where one fault may have followed another.
-
-    That is where the service's other losses end, or else at a pause that all routes together
-    prove. A rare route has too few requests for that, so its change spans both faults.
-    """
-    starts_s = loss.core.rows["start_s"][MIN_BASELINE - 1 : 1 - MIN_BASELINE]
-    if not loss.is_delay or len(starts_s) <= 1:
-        return [loss]
-
-    def split(at_s: float) -> list[Loss]:
-        masks = [each.rows["start_s"] <= at_s for each in loss.symptoms]
-        return [loss.where(masks), loss.where([~each for each in masks])]
-
-    ends_s = [
-        each.core.end_s
-        for each in losses
-        if each is not loss
-        and each.series.service == loss.series.service
-        and abs(each.start_s - loss.start_s) <= ONSET_S
-    ]
-    if (
-        len(ends_s) > 1
-        and starts_s[0]
-        < (end_s := median(np.array(ends_s)))
-        < starts_s[-1] - AFTERMATH_S
-    ):
-        return split(end_s)
-    paused_s = float(starts_s[np.diff(starts_s).argmax()])
-    if np.diff(starts_s).max() >= STEP_S and split(paused_s)[1].begins_after(
-        timeline, paused_s
-    ):
-        return split(paused_s)
-    return [loss]
-
-
-def from_onset(loss: Loss) -> Loss:
-    """Drop the minor delays that precede both the alarm and the bulk of the impact."""
-    onset_s = min(loss.core.start_s, loss.alarm_s)
-    return loss.where([each.rows["start_s"] >= onset_s for each in loss.symptoms])
-
-
-def _without_stragglers(loss: Loss) -> Loss:
-    """Drop a delay or two long after all others, for which a rare route's change was still open."""
-    starts_s = loss.rows["start_s"]
-    for last in range(
-        max(MIN_BASELINE, len(starts_s) - MIN_AFFECTED), len(starts_s) - 1
-    ):
-        usual_gap_s = (starts_s[last] - starts_s[0]) / last
-        gap_s = starts_s[last + 1] - starts_s[last]
-        if loss.is_delay and gap_s > max(AFTERMATH_S, MINOR_RATIO * usual_gap_s):
-            return loss.where(
-                [e.rows["start_s"] <= starts_s[last] for e in loss.symptoms]
-            )
-    return loss
+        return other == error
+    return part.is_far_milder(loss) or part.core.begins_with(timeline, loss.core)
 
 
 @rule
@@ -301,7 +253,41 @@ def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Sympt
         usual_s = median(baseline["time_s"])
         is_slow = rows["time_s"] >= max(TIME.limit(usual_s), usual_s + main.added_s / 2)
         if len(baseline) and len(rows) and is_slow.mean() >= CERTAIN_SHARE:
-            yield Symptom(code, series, main.effect, rows[is_slow], baseline)
+            yield Symptom(
+                code,
+                series,
+                main.effect,
+                rows[is_slow],
+                baseline,
+                is_minor=main.is_minor,
+            )
+
+
+def timeouts(
+    timeline: Timeline, delays: Loss, known: Sequence[Symptom]
+) -> Iterator[Symptom]:
+    """Yield the new failures after a wait like that of a slowdown, even if they are few."""
+    reported = np.concatenate([timeline.rows[:0], *(e.rows for e in known)])["request"]
+    for code, series in enumerate(timeline.series):
+        if (series.service, series.server) != (
+            delays.series.service,
+            delays.series.server,
+        ):
+            continue
+        rows = timeline.of(code)
+        failed = rows[
+            rows["failed"] & (rows["step_s"] >= max(STALL_S, delays.delay_s / 2))
+        ]
+        ends_s = np.maximum.accumulate(failed["start_s"] + failed["step_s"])
+        runs = np.cumsum(failed["start_s"] > np.append(0, ends_s)[:-1] + QUIET_S)
+        is_near = (failed["start_s"] <= delays.end_s) & (
+            ends_s >= delays.start_s - QUIET_S
+        )
+        is_during = np.isin(runs, runs[is_near])
+        new = failed[is_during & ~np.isin(failed["request"], reported)]
+        if len(new) > np.count_nonzero(~is_during & (ends_s < delays.start_s)):
+            baseline = rows[(rows["start_s"] < new["start_s"][0]) & ~rows["failed"]]
+            yield Symptom(code, series, Effect.FAILING, new, baseline)
 
 
 def per_request(
@@ -379,3 +365,7 @@ def new_demand(
     return (
         Demand(own, share, usual_share) if is_more_frequent and is_occupying else None
     )
+
+
+def is_similar(one: float, other: float) -> bool:
+    return max(one, other) <= _SIMILAR_RATIO * min(one, other)

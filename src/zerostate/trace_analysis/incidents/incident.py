@@ -3,10 +3,9 @@
 import hashlib
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from itertools import accumulate
 from typing import Final, NamedTuple, Self
 
 import numpy as np
@@ -19,16 +18,12 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Status,
 )
 from zerostate.trace_analysis.incidents.developments import differs, subject_of
-from zerostate.trace_analysis.incidents.episodes import (
-    MAX_CAUSES,
-    Cause,
-    Episode,
-    Impact,
-)
+from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Cause, Episode
+from zerostate.trace_analysis.incidents.grouping.affected import Impact
+from zerostate.trace_analysis.incidents.lifecycle.windows import reach_s
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
-    EXPLAINED_S,
     QUIET_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect
@@ -37,12 +32,9 @@ from zerostate.trace_analysis.incidents.wording.facts import Fact
 IDLE_GAPS: Final = 10
 """A rare operation has no data after this many of its usual intervals."""
 
-_MAX_FURTHER_SPANS: Final = 30_000
-"""A window grows on each side until it has enough requests, or that many more spans."""
 
 _CALLS: Final = (Signal.CALL, Signal.CONNECTION)
 
-_SIMILAR_RATIO: Final = 2
 _BUSIER_RATIO: Final = 4
 
 
@@ -53,49 +45,6 @@ OF_THE_REQUESTS: Final = ("attribute", "line")
 def short_hash(environment: str, subsystem: str) -> str:
     text = f"{environment}\0{subsystem}".encode(errors="replace")
     return hashlib.blake2b(text, digest_size=4).hexdigest()
-
-
-def clusters(changes: Iterable[Change]) -> Iterator[list[Change]]:
-    """Group the changes that are explained together, because they may share a cause."""
-    by_environment = defaultdict(list)
-    for change in sorted(changes, key=lambda each: (each.start_s, each.key)):
-        by_environment[change.track.series.environment].append(change)
-    for first, *others in by_environment.values():
-        cluster, end_s = [first], _reach_s(first)
-        for change in others:
-            age_s = change.start_s - cluster[0].start_s
-            is_same_onset = change.start_s - cluster[-1].start_s <= thresholds.ONSET_S
-            max_age_s = EXPLAINED_S * (1.5 if is_same_onset else 1)
-            if change.start_s > end_s + AFTERMATH_S or age_s > max_age_s:
-                yield cluster
-                cluster, end_s = [], 0
-            cluster.append(change)
-            end_s = max(end_s, _reach_s(change))
-        yield cluster
-
-
-def _reach_s(change: Change) -> float:
-    is_silent = change.track.effect is Effect.SILENT and change.is_open
-    return np.inf if is_silent else change.progress.end_s
-
-
-def window_s(cluster: Sequence[Change], counts: Mapping[int, int]) -> tuple[int, int]:
-    """Return the entire minutes whose spans explain a cluster, given the spans per minute."""
-    gaps_s = [e.usual_gap_s for e in cluster if e.track.effect is not Effect.SILENT]
-    wanted_s = min(
-        thresholds.EXPLAINED_REQUESTS * min(gaps_s, default=0), thresholds.DAY_S
-    )
-    further = int(wanted_s - EXPLAINED_S) // 60
-
-    def extended(minute: int, direction: int) -> int:
-        minutes = (minute + direction * (each + 1) for each in range(further))
-        totals = accumulate(counts.get(each, 0) for each in minutes)
-        return minute + direction * sum(each <= _MAX_FURTHER_SPANS for each in totals)
-
-    first = extended(int(cluster[0].start_s - EXPLAINED_S) // 60, -1)
-    last = extended(int(cluster[-1].start_s + EXPLAINED_S) // 60, 1)
-    end_s = min(max(map(_reach_s, cluster)) + 2 * AFTERMATH_S, last * 60)
-    return first * 60, int(end_s) // 60 * 60 + 60
 
 
 class Severity(NamedTuple):
@@ -162,12 +111,23 @@ class Incident:
     def _largest(self) -> Episode:
         return max(
             self._present,
-            key=lambda e: (e.failed_requests, e.requests * e.time_s, e.requests),
+            key=lambda e: (
+                not e.is_minor,
+                e.failed_requests,
+                e.is_period and e.effect not in DELAYS,
+                e.requests * e.time_s,
+                e.requests,
+            ),
         )
 
     def _latest_of(self, episode: Episode) -> Episode:
         """Return the last minutes of an episode, or else the episode."""
-        own = (self.latest[key] for key in episode.changes if key in self.latest)
+        own = [self.latest[key] for key in episode.changes if key in self.latest]
+        if episode.is_period:
+            # A change that began long before a period has last minutes that are its first.
+            own = [
+                each for each in own if each.start_s >= episode.start_s + AFTERMATH_S
+            ]
         return max(own, key=lambda e: (e.failed_requests, e.requests), default=episode)
 
     @cached_property
@@ -217,6 +177,13 @@ class Incident:
         """A hash that changes with its cause, its first reason, or its development."""
         development = self.development and subject_of(self.development)
         return short_hash(self.causes[0].name, repr((bool(self.reasons), development)))
+
+    @property
+    def is_minor(self) -> bool:
+        """Whether it has harmed no request noticeably, in its first minutes or in its last."""
+        return all(
+            each.is_minor and self._latest_of(each).is_minor for each in self.episodes
+        )
 
     @property
     def start_s(self) -> float:
@@ -286,7 +253,7 @@ class Incident:
             if each.is_open
             and (
                 not each.progress.recovery
-                or _reach_s(each) >= self.end_s - QUIET_S
+                or reach_s(each) >= self.end_s - QUIET_S
                 or _is_sole(each, self.changes)
             )
             and not _is_outweighed(each, self.changes)
@@ -329,12 +296,14 @@ class Incident:
         if not self.outlasts_spans:
             return 1, 1
         factors: list[float] = []
+        outer = {each.track for each in self.changes if not each.is_nested}
         for at, is_failure in enumerate((True, False)):
             # A pool counts the same observations as its series.
             totals: defaultdict[object, list[float]] = defaultdict(lambda: [0, 0])
             for change in self.changes:
                 series, effect, is_pooled, _ = change.track
-                if (effect in FAILURES) is is_failure:
+                is_repeated = change.is_nested and change.track in outer
+                if (effect in FAILURES) is is_failure and not is_repeated:
                     totals[series.signal, series.server, effect, change.step_s][
                         is_pooled
                     ] += change.progress.weight
@@ -346,6 +315,11 @@ class Incident:
             )
         return factors[0] or factors[1] or 1, factors[1] or factors[0] or 1
 
+    @property
+    def counted(self) -> Sequence[Episode]:
+        """The episodes whose requests count. Minor ones repeat those of the others."""
+        return [each for each in self.episodes if not each.is_minor] or self.episodes
+
     def _grown(self, affected: float, failed: float) -> tuple[int, int]:
         failures = failed * self._growth[0]
         return round(failures + (affected - failed) * self._growth[1]), round(failures)
@@ -353,7 +327,7 @@ class Incident:
     @cached_property
     def requests(self) -> tuple[int, int]:
         """The affected requests at their entry points, and the failed ones among them."""
-        affected = sum(each.requests for each in self.episodes)
+        affected = sum(each.requests for each in self.counted)
         return self._grown(
             affected, sum(each.failed_requests for each in self.episodes)
         )
@@ -372,9 +346,7 @@ class Incident:
     @cached_property
     def operations(self) -> list[Impact]:
         parts = defaultdict(list)
-        for impact in (
-            each for episode in self.episodes for each in episode.operations
-        ):
+        for impact in (each for episode in self.counted for each in episode.operations):
             parts[impact.service, impact.operation].append(impact)
         found = []
         for key, own in parts.items():
@@ -428,7 +400,7 @@ def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
         each.progress.weight
         for each in changes
         if each.progress.status is Status.RECOVERED
-        and _reach_s(each) >= _reach_s(change) - QUIET_S
+        and reach_s(each) >= reach_s(change) - QUIET_S
     )
     progress = change.progress
     return progress.recovery > 0 and recovered >= _BUSIER_RATIO * progress.weight > 0
@@ -436,8 +408,4 @@ def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
 
 def _is_sole(change: Change, changes: Sequence[Change]) -> bool:
     """Return whether no other change of the incident has been seen to end after this one."""
-    return all(each.is_open or _reach_s(each) < _reach_s(change) for each in changes)
-
-
-def is_similar(one: float, other: float) -> bool:
-    return max(one, other) <= _SIMILAR_RATIO * min(one, other)
+    return all(each.is_open or reach_s(each) < reach_s(change) for each in changes)

@@ -7,7 +7,7 @@ import numpy as np
 
 from zerostate.trace_analysis.conventions import PROBE_NAMES
 from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
-from zerostate.trace_analysis.incidents.grouping.groups import Group, consumers
+from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
 from zerostate.trace_analysis.incidents.measure.charges import (
     Signal,
 )
@@ -43,6 +43,11 @@ _MIN_TIMEOUT_S: Final = 1
 _LEAD_S: Final = 3
 _TOTAL_SHARE: Final = 0.9
 _HELD_RATIO: Final = 0.9
+_EVIDENCE: Final = {
+    **dict.fromkeys(PLACES, "by_place"),
+    Mechanism.STALLED_CALLER: "by_general_slowdown",
+}
+"""The kinds of facts that are not named after their mechanism."""
 STATES: Final = {
     Effect.SLOW: "slow",
     Effect.MORE_CALLS: "slow",
@@ -141,9 +146,7 @@ def _of_mechanism(
     detail = fact(
         "detail", symptom=symptom, is_release=mechanism is Mechanism.DEPLOYMENT
     )
-    evidence = fact(
-        "by_place" if mechanism in PLACES else f"by_{mechanism}", place=place
-    )
+    evidence = fact(_EVIDENCE.get(mechanism, f"by_{mechanism}"), place=place)
     return Explanation(main, subject, STATES[main.effect], detail, mechanism, evidence)
 
 

@@ -7,14 +7,18 @@ from itertools import accumulate
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.detector.records import Change, Reason, Status
+from zerostate.trace_analysis.incidents.impact import is_similar
 from zerostate.trace_analysis.incidents.incident import (
     OF_THE_REQUESTS,
     Incident,
     extent_s,
-    is_similar,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.sentences import MAX_SUMMARY_CHARS, summary_of
+from zerostate.trace_analysis.incidents.sentences import (
+    MAX_SUMMARY_CHARS,
+    released_summary_of,
+    summary_of,
+)
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect
 from zerostate.trace_analysis.incidents.wording.facts import (
@@ -29,13 +33,29 @@ def narrate(incident: Incident, status: Status) -> str:
     main = incident.main
     stated = [each for each in main.reasons if each.is_stated]
     circumstance = _with_exception(main.circumstance, stated)
-    return summary_of(
-        str(_lead(incident, status)),
-        f"{circumstance}{_lately(incident)}",
-        f"{_consequence(incident)}{_sequel(incident)}",
-        incident.reasons,
-        has_error=bool(message_key(main.error)),
-    )
+    observation = f"{_lead(incident, status)}{circumstance}{_lately(incident)}"
+    has_error, consequence = bool(message_key(main.error)), _consequence(incident)
+    if not main.is_period:
+        ending = f"{consequence}{_sequel(incident)}"
+        return released_summary_of(
+            observation, ending, incident.reasons, has_error=has_error
+        )
+    ending = _sequel(incident)
+    is_explained = incident.reasons or main.mechanism or has_error or ending
+    if main.operations and not is_explained:
+        ending = f" {fact('no_reason')}"
+    harm = f"{_harm(incident, consequence)} " if isinstance(consequence, Fact) else ""
+    return summary_of(harm, observation, ending, incident.reasons, has_error=has_error)
+
+
+def _harm(incident: Incident, consequence: Fact) -> Fact:
+    """Return the harmed requests, out of all requests if the spans show that number."""
+    verb = {"failed": "failed", "never_ended": "did not end"}.get(consequence.kind)
+    values = {"noun": "request", "state": verb, **consequence.values}
+    first, *others = incident.counted
+    is_counted = not (others or incident.outlasts_spans or incident.is_estimate)
+    total = round(first.served) if is_counted else 0
+    return fact("harm", **values, total=total, is_passive=not verb)
 
 
 def _with_exception(statement: Statement, reasons: Sequence[Reason]) -> Statement:

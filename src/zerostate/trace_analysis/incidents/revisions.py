@@ -12,12 +12,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
-from zerostate.trace_analysis.incidents.episodes import (
-    MAX_CAUSES,
-    Cause,
-    Episode,
-    Impact,
-)
+from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Cause, Episode
 from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
 from zerostate.trace_analysis.incidents.thresholds import ONSET_S
 from zerostate.trace_analysis.incidents.wording.facts import Fact
@@ -26,13 +21,18 @@ _COMPARED_CHARS: Final = 80
 """A shortened error keeps at least this much of its end."""
 
 
-def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
-    """Add the reasons, and rank a subsystem first that one of them shows to be at fault."""
-    named = [
+def causes_named_by(reasons: Sequence[Reason]) -> list[Cause]:
+    """Return the subsystems that reasons show to be at fault, which rank before all others."""
+    return [
         Cause(e.cause, "dependency" if e.kind == "dependency" else "service", e.fact)
         for e in reasons
         if e.cause
     ]
+
+
+def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
+    """Add the reasons, and rank a subsystem first that one of them shows to be at fault."""
+    named = causes_named_by(reasons)
     others = [e for e in episode.causes if all(e.name != new.name for new in named)]
     episode = replace(episode, causes=[*named, *others][:MAX_CAUSES])
     marked = list(reasons)
@@ -60,31 +60,36 @@ def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
     for episode in filterfalse(_is_release, episodes):
         for at, release in enumerate(result[:releases]):
             if _is_part_of_release(episode, release):
-                names = {each.name for each in release.causes}
-                causes = release.causes + [
-                    e for e in episode.causes if e.name not in names
-                ]
-                failures, others = np.add(release.abnormal, episode.abnormal).tolist()
-                result[at] = replace(
-                    release,
-                    causes=causes[:MAX_CAUSES],
-                    reasons=(*release.reasons, *_other_reasons(episode, release)),
-                    changes=sorted({*release.changes, *episode.changes}),
-                    operations=(
-                        *release.operations,
-                        *_other_operations(episode, release),
-                    ),
-                    end_s=max(release.end_s, episode.end_s),
-                    abnormal=(failures, others),
-                    requests=max(release.requests, episode.requests),
-                    failed_requests=max(
-                        release.failed_requests, episode.failed_requests
-                    ),
-                )
+                result[at] = combined(release, episode)
                 break
         else:
             result.append(episode)
     return result
+
+
+def combined(main: Episode, other: Episode) -> Episode:
+    """Add another account of the same fault to an episode. Shared requests count once."""
+    names = {each.name for each in main.causes}
+    causes = main.causes + [each for each in other.causes if each.name not in names]
+    known = {each[:2] for each in main.operations}
+    further = [each for each in other.operations if each[:2] not in known]
+    entries = [each for each in further if each.is_entry]
+    failures, delays = np.add(main.abnormal, other.abnormal).tolist()
+    return replace(
+        main,
+        causes=causes[:MAX_CAUSES],
+        reasons=(*main.reasons, *_other_reasons(other, main)),
+        changes=sorted({*main.changes, *other.changes}),
+        operations=(*main.operations, *further),
+        start_s=min(main.start_s, other.start_s),
+        end_s=max(main.end_s, other.end_s),
+        abnormal=(failures, delays),
+        served=0,
+        requests=max(main.requests + sum(e.affected for e in entries), other.requests),
+        failed_requests=max(
+            main.failed_requests + sum(e.failed for e in entries), other.failed_requests
+        ),
+    )
 
 
 @rule
@@ -101,8 +106,3 @@ def _other_reasons(episode: Episode, other: Episode) -> list[Reason]:
     """Return the reasons of further kinds, none of which the other's summary states."""
     known = {each.kind for each in other.reasons}
     return [e._replace(is_stated=False) for e in episode.reasons if e.kind not in known]
-
-
-def _other_operations(episode: Episode, other: Episode) -> list[Impact]:
-    known = {each[:2] for each in other.operations}
-    return [each for each in episode.operations if each[:2] not in known]

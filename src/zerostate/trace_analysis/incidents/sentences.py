@@ -63,28 +63,53 @@ def describe(labels: Sequence[Label], symptom: Symptom) -> Fact:
 
 
 def summary_of(
-    lead: str,
-    circumstance: str,
-    consequence: str,
+    harm: str,
+    observation: str,
+    ending: str,
     reasons: Sequence[Reason],
     *,
     has_error: bool = False,
 ) -> str:
-    """Return the main sentence, after the first reason and before the others, if they fit.
+    """Return what was measured, and then the reasons that fit.
 
-    `has_error` means that the circumstance quotes an error, which says more than a log record.
+    `has_error` means that the observation quotes an error, which says more than a log record.
     """
     others, first = [each for each in reasons if not each.is_stated], ""
-    if reasons and not (
+    if _has_essential(reasons, has_error=has_error):
+        first = " " + _fitting(others.pop(0), f"{harm}{observation}. {ending}")
+    room = MAX_SUMMARY_CHARS - len(f"{harm}.{first}{ending}")
+    sentence = shorten_error(observation, room).removesuffix(".")
+    return _with_further(f"{harm}{sentence}.{first}{ending}", others)
+
+
+def released_summary_of(
+    observation: str, ending: str, reasons: Sequence[Reason], *, has_error: bool
+) -> str:
+    """Return a summary that leads with its reason, as those that release 0.5.0 has stored do."""
+    others, first = [each for each in reasons if not each.is_stated], ""
+    if _has_essential(reasons, has_error=has_error):
+        first = _fitting(others.pop(0), f" {observation}{ending}") + " "
+    room = MAX_SUMMARY_CHARS - len(first) - len(ending)
+    return _with_further(first + shorten_error(observation, room) + ending, others)
+
+
+def _has_essential(reasons: Sequence[Reason], *, has_error: bool) -> bool:
+    """Return whether the first reason gets room, even at the cost of the observation."""
+    return bool(reasons) and not (
         reasons[0].is_stated or (has_error and reasons[0].kind == "log")
-    ):
-        first = f"{others.pop(0).fact}. "
-        if len(first + lead + circumstance + consequence) > MAX_SUMMARY_CHARS:
-            first = f"{shorten_error(reasons[0].text, MAX_SUMMARY_CHARS // 2)}. "
-    room = MAX_SUMMARY_CHARS - len(first) - len(consequence)
-    text = first + shorten_error(lead + circumstance, room) + consequence
+    )
+
+
+def _fitting(reason: Reason, rest: str) -> str:
+    """Return the sentence of a reason, without its proof if the rest leaves too little room."""
+    if len(sentence := f"{reason.fact}.") + len(rest) <= MAX_SUMMARY_CHARS:
+        return sentence
+    return f"{shorten_error(reason.text, MAX_SUMMARY_CHARS // 2)}."
+
+
+def _with_further(text: str, reasons: Sequence[Reason]) -> str:
     for reason in sorted(
-        others, key=lambda each: each.kind not in ("exception", "line")
+        reasons, key=lambda each: each.kind not in ("exception", "line")
     ):
         if len(text) + len(sentence := f" {reason.fact}.") <= MAX_SUMMARY_CHARS:
             text += sentence

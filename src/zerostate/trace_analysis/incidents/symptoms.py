@@ -1,7 +1,7 @@
 """The requests behind a change, read from the spans around its start."""
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -15,14 +15,14 @@ from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.measure.charges import Label, Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import CALLS, TIME
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
-from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
+from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.summaries import as_requests
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.thresholds import (
     BASELINE_S,
     CERTAIN_SHARE,
+    LONG_WAIT_S,
     MIN_AFFECTED,
-    MIN_PERIOD_EVIDENCE,
     MIN_REQUEST_SLOWDOWN,
     ONSET_S,
 )
@@ -43,6 +43,7 @@ class Symptom:
         rows: The abnormal rows, in time order. For a service that fell silent, its last row.
         baseline: Earlier healthy rows; empty if the series is new.
         change: The change that this is a part of, if it comes from detection.
+        is_minor: Whether it belongs to a period that harms no request noticeably.
     """
 
     code: int
@@ -52,6 +53,7 @@ class Symptom:
     baseline: Array
     change: Change | None = None
     until_s: float = 0
+    is_minor: bool = False
 
     @property
     def is_open(self) -> bool:
@@ -130,8 +132,8 @@ class Symptom:
 
     @cached_property
     def impact(self) -> float:
-        """The seconds that were lost. A request that gets no result counts as one more."""
-        costs = self.delays_s + (self.effect not in DELAYS)
+        """The seconds that were lost. A request that gets no result counts as a long wait."""
+        costs = self.delays_s + LONG_WAIT_S * (self.effect not in DELAYS)
         return float((costs * self.rows["weight"]).sum())
 
 
@@ -157,11 +159,6 @@ def symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
             found += _of_requests(timeline, change)
         else:
             found += _of_subsystem(timeline, change)
-    slow = [
-        s for s in found if (s.series.signal, s.effect) == (Signal.OWN, Effect.SLOW)
-    ]
-    for failures in (each for s in slow for each in _earlier_failures(timeline, s)):
-        found += [] if _repeats(failures, found) else [failures]
     return found
 
 
@@ -346,45 +343,6 @@ def _located(
         baseline = healthy.copy()
         baseline["time_s"] = baseline["calls"] = 0
     return Symptom(code, timeline.series[code], effect, rows, baseline, change)
-
-
-@rule
-def _earlier_failures(timeline: Timeline, slow: Symptom) -> Iterator[Symptom]:
-    """Yield the failures of a callee that began just before its caller became slow.
-
-    A caller that avoids a failing callee sees too few failures for an alarm, and then
-    waits for the remaining capacity.
-    """
-    baseline_s = slow.start_s - BASELINE_S, slow.start_s - ONSET_S
-    before = timeline.during(slow.code, *baseline_s)
-    failed = timeline.during(slow.code, baseline_s[1], slow.end_s)
-    failed = failed[failed["request_failed"] & ~failed["failed"]]
-    if len(failed) < MIN_AFFECTED or failed["start_s"][0] > slow.start_s:
-        return
-    count = len(timeline.during(slow.code, *failed["start_s"][[0, -1]]))
-    usual = before["request_failed"].sum()
-    if (
-        len(failed) * len(before) <= usual * count
-        or evidence(len(failed), count, usual, len(before)) < MIN_PERIOD_EVIDENCE
-    ):
-        return
-    rows = timeline.rows.take(timeline.requests)
-    rows = rows[rows["failed"] & np.isin(rows["trace_low"], failed["trace_low"])]
-    counts = Counter(timeline.series[code].service for code in rows["series"].tolist())
-    for code in np.unique(rows["series"]).tolist():
-        series, past = timeline.series[code], timeline.during(code, *baseline_s)
-        if 2 * counts[series.service] > len(failed):
-            parts = by_start(rows[rows["series"] == code]), past[~past["failed"]]
-            yield Symptom(code, series, Effect.FAILING, *parts)
-
-
-def _repeats(symptom: Symptom, found: list[Symptom]) -> bool:
-    return any(
-        (each.code, each.effect) == (symptom.code, symptom.effect)
-        and each.start_s <= symptom.end_s
-        and symptom.start_s <= each.end_s
-        for each in found
-    )
 
 
 def makes_more_calls(rows: Array, baseline: Array) -> bool:

@@ -50,6 +50,12 @@ LASTING_SLOWDOWN_RATIO: Final = 3
 MINOR_RATIO: Final = 10
 """A delay that is this much shorter than another is its side effect, or the usual noise."""
 
+HARM_RATIO: Final = 4
+MIN_HARM_S: Final = 0.25
+"""A request is harmed if it takes this many times as long as usual, and this much longer, or is
+noticeably slower by `MINOR_RATIO`. A busy host doubles or triples durations.
+Harm that grows by this ratio is a new period."""
+
 STALL_S: Final = 1.0
 MIN_ADDED_TIME_RATIO: Final = 0.5
 """Any share of stalled observations matters if they add this much to the usual total time."""

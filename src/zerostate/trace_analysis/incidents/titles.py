@@ -24,11 +24,15 @@ def title_of(incident: Incident, status: Status) -> str:
     _, failing_s = incident.failures_around_s
     only_fails = status is Status.ONGOING and failing_s > 0
     is_slow = main.effect in DELAYS and not only_fails
+    state = main.state
+    if main.is_period and isinstance(state, Fact):
+        # The evidence for these comes and goes while a fault stays the same.
+        state = state.revised("state", pressures=())
     predicate = str(
         fact(
             "predicate",
             count=subject.values.get("count", 1),
-            state="failing" if only_fails else main.state,
+            state="failing" if only_fails else state,
             is_ongoing=status is Status.ONGOING,
             is_release=main.mechanism is Mechanism.DEPLOYMENT,
             has_failures=incident.requests[1] > 0 and is_slow,

@@ -7,17 +7,25 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.grouping.groups import Group
+from zerostate.trace_analysis.incidents.grouping.group import Group
 from zerostate.trace_analysis.incidents.measure.charges import (
     Series,
     Signal,
     is_running,
 )
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
-from zerostate.trace_analysis.incidents.measure.statistics import median, regression
+from zerostate.trace_analysis.incidents.measure.statistics import (
+    median,
+    rate_evidence,
+    regression,
+)
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.symptoms import Symptom, measured
-from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, MIN_BASELINE
+from zerostate.trace_analysis.incidents.thresholds import (
+    BASELINE_S,
+    MIN_BASELINE,
+    MIN_EVIDENCE,
+)
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
 
@@ -145,5 +153,8 @@ def higher_load(
         return
     usual = before["weight"].sum() / max(start_s - 1 - before["start_s"][0], 1)
     rate = during["weight"].sum() / max(end_s - start_s + 1, 1)
-    if rate >= _MIN_LOAD_RATIO * usual:
+    lengths_s = end_s - start_s + 1, start_s - before["start_s"][0]
+    # A few sessions double the requests of a rare route by chance.
+    is_certain = rate_evidence((len(during), len(before)), lengths_s) >= MIN_EVIDENCE
+    if is_certain and rate >= _MIN_LOAD_RATIO * usual:
         yield Mechanism.MORE_LOAD, fact("by_rate", usual=usual, rate=rate, noun=noun)

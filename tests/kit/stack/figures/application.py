@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from statistics import median
 
-from kit.stack.figures.scenario import Scenario, were_slow
+from kit.stack.figures.scenario import Scenario, have_failed, were_slow
 from kit.stack.figures.statements import ForOperation, expect
 from kit.stack.reasons import thrown
 from kit.stack.recording import Recording
@@ -221,7 +221,7 @@ def failing_routes(random):
         run.spans,
         [
             run.lasted("web", "failing"),
-            expect("failed", count=count),
+            have_failed(count),
             expect("reason", claim="KeyError: badge", proof=proof),
         ],
     )

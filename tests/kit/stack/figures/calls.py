@@ -9,6 +9,7 @@ from kit.stack.figures.scenario import (
     before,
     during,
     end_s,
+    have_failed,
     lasted,
     start_s,
     time_s,
@@ -116,7 +117,7 @@ def unresolved_names(random, weight=1):
             expect("unresolved", count=len(addresses)),
             expect("in_requests", count=count, is_sampled=is_sampled),
             lasted("failing", failed),
-            expect("failed", count=count * weight, is_estimate=is_sampled),
+            have_failed(count * weight, is_estimate=is_sampled),
         ],
     )
 
@@ -169,7 +170,7 @@ def crash_loop(random):
         [
             expect("restarts", count=len(processes) - 1),
             lasted("unreachable", failed),
-            expect("failed", count=len(failed)),
+            have_failed(len(failed)),
         ],
     )
 
@@ -187,7 +188,7 @@ def poison_message(random):
         [
             expect("of_failed", hits=poisoned, size=len(failed), noun="deliveries"),
             lasted("failing", failed),
-            expect("failed", count=len(failed)),
+            have_failed(len(failed)),
         ],
     )
 
@@ -208,7 +209,7 @@ def unanswered_path(random):
             expect("of_unanswered", hits=paths.count("/export"), size=len(lost)),
             lasted("hanging", lost),
             expect("timeout", time_s=median(map(time_s, lost))),
-            expect("failed", count=len(lost)),
+            have_failed(len(lost)),
         ],
     )
 

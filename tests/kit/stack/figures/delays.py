@@ -112,7 +112,7 @@ def worsening_slowdown(random):
     first, worse = range(600, 1_800), range(1_800, 2_400)
     for at_s, _ in arrivals(random, range(0, 2_400, 10)):
         # Constant, because the text does not say which minutes it describes.
-        own_s = 3.3 if int(at_s) in worse else 0.42 if int(at_s) in first else 0.01
+        own_s = 1.3 if int(at_s) in worse else 0.42 if int(at_s) in first else 0.01
         requests.append(spans.add("web GET", at_s, own_s))
     latest = during(requests, worse)
     slow = during(requests, first) + latest
@@ -200,7 +200,13 @@ def backlog(random):
         [
             expect("lead", state="backed up", length_s=Between(shortest_s, longest_s)),
             expect("backlog", time_s=max(waits_s.values())),
-            expect("affected", count=len(delayed), noun="message", state="delayed"),
+            expect(
+                "harm",
+                is_passive=True,
+                count=len(delayed),
+                noun="message",
+                state="delayed",
+            ),
         ],
         details=[
             expect(

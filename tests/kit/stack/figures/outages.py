@@ -8,6 +8,7 @@ from kit.stack.figures.scenario import (
     arrivals,
     during,
     end_s,
+    have_failed,
     lasted,
     length_s,
     start_s,
@@ -37,11 +38,11 @@ def _slow_and_failing(random, slow, failed, slow_s=0.15):
 
 def failures_after_delays(random):
     slow, failed = range(200, 280), range(280, 330)
-    spans, requests = _slow_and_failing(random, slow, failed)
+    spans, requests = _slow_and_failing(random, slow, failed, slow_s=1.5)
     failures = during(requests, failed)
     slow_s = start_s(failures[0]) - start_s(during(requests, slow)[0])
     lead = lasted("failing", failures, slow_s=slow_s)
-    return Scenario(spans, [lead, expect("failed", count=len(failures))])
+    return Scenario(spans, [lead, have_failed(len(failures))])
 
 
 def failures_amid_delays(random):
@@ -50,12 +51,12 @@ def failures_amid_delays(random):
     failures = during(requests, failed)
     slow_s = length_s(during(requests, slow))
     lead = lasted("failing", failures, slow_s=slow_s, is_amid=True)
-    return Scenario(spans, [lead, expect("failed", count=len(failures))])
+    return Scenario(spans, [lead, have_failed(len(failures))])
 
 
 def delays_between_failures(random):
     first, slow, last = range(200, 250), range(250, 350), range(350, 400)
-    spans, requests = _slow_and_failing(random, slow, {*first, *last}, slow_s=3)
+    spans, requests = _slow_and_failing(random, slow, {*first, *last}, slow_s=6)
     delayed = during(requests, slow)
     slow_until_s = max(map(end_s, delayed))
     failing_s = end_s(during(requests, last)[-1]) - slow_until_s
@@ -70,7 +71,7 @@ def delays_between_failures(random):
                 then=expect("then_failing", length_s=failing_s),
             ),
             expect("slow_own_work", **times(succeeded, fault=slow)),
-            expect("failed", count=len(first) + len(last), slow=len(slow)),
+            have_failed(len(first) + len(last), slow=len(slow)),
         ],
     )
 
@@ -90,7 +91,7 @@ def two_exceptions(random):
         [
             expect("second_exception", proof=proof, hits=others),
             lasted("failing", failed),
-            expect("failed", count=len(failed)),
+            have_failed(len(failed)),
         ],
     )
 
@@ -106,7 +107,7 @@ def slowdown_with_some_failures(random):
         [
             lasted("slow", affected),
             expect("slow_own_work", **times(succeeded, fault=slow)),
-            expect("failed", count=len(failed), slow=len(affected) - len(failed)),
+            have_failed(len(failed), slow=len(affected) - len(failed)),
         ],
     )
 
@@ -123,7 +124,13 @@ def rejections(random):
         [
             lasted("rejecting requests", rejected),
             expect("rejection", error="HTTP 401"),
-            expect("affected", count=len(rejected), noun="request", state="rejected"),
+            expect(
+                "harm",
+                is_passive=True,
+                count=len(rejected),
+                noun="request",
+                state="rejected",
+            ),
         ],
     )
 
@@ -143,7 +150,7 @@ def timeouts(random):
         [
             lasted("unresponsive", lost),
             expect("timeout", time_s=median(map(time_s, lost))),
-            expect("failed", count=len(lost)),
+            have_failed(len(lost)),
         ],
     )
 
@@ -178,7 +185,10 @@ def hanging_requests(random):
                 "web load", at_s + delay_s, 0.002, parent=top, kind=SpanKind.INTERNAL
             )
         hanging += [top] * is_hanging
-    summary = [lasted("hanging", hanging), expect("never_ended", count=len(hanging))]
+    summary = [
+        lasted("hanging", hanging),
+        expect("harm", noun="request", state="did not end", count=len(hanging)),
+    ]
     return Scenario(spans, summary)
 
 
@@ -196,7 +206,13 @@ def logged_errors(random):
         spans,
         [
             expect("lead", state="logging errors", length_s=times_s[-1] - times_s[0]),
-            expect("affected", count=len(times_s), noun="record", state="logged"),
+            expect(
+                "harm",
+                is_passive=True,
+                count=len(times_s),
+                noun="record",
+                state="logged",
+            ),
             expect("of_records", hits=len(thrown_s), size=len(times_s)),
         ],
         logs=logs,

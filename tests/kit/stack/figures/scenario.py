@@ -75,4 +75,10 @@ def lasted(state, spans, **fields):
 
 
 def were_slow(count, **fields):
-    return expect("affected", count=count, noun="request", state="slow", **fields)
+    return expect(
+        "harm", is_passive=True, count=count, noun="request", state="slow", **fields
+    )
+
+
+def have_failed(count, **fields):
+    return expect("harm", count=count, noun="request", state="failed", **fields)

@@ -7,6 +7,7 @@ from kit.stack.figures.scenario import (
     arrivals,
     before,
     during,
+    have_failed,
     lasted,
     start_s,
     time_s,
@@ -86,7 +87,7 @@ def sampled_exceptions(random):
         noun="requests",
         is_sampled=True,
     )
-    count = expect("failed", count=len(failed) * weight, is_estimate=True)
+    count = have_failed(len(failed) * weight, is_estimate=True)
     return Scenario(spans, [proof, lasted("failing", failed), count])
 
 
@@ -152,7 +153,7 @@ def logged_exceptions(random):
         hits=len(traces),
         usual=len(earlier_s),
     )
-    summary = [records, lasted("failing", failed), expect("failed", count=len(failed))]
+    summary = [records, lasted("failing", failed), have_failed(len(failed))]
     return Scenario(spans, summary, logs=logs)
 
 

@@ -56,7 +56,9 @@ def test_incident_is_reported_once_when_it_opens_and_ends(tmp_path, restarts):
     assert opened["labels"] == ended["labels"]
     assert opened["labels"]["cause"] == DATABASE
     assert opened["generatorURL"] == f"{PAGE}/incidents/{opened['labels']['id']}"
-    assert ended["annotations"]["summary"].startswith(f"Recovered: {DATABASE} was slow")
+    assert ended["annotations"]["summary"].startswith(
+        f"Recovered: 40 of 40 requests were slow. {DATABASE} was slow"
+    )
 
 
 def test_incident_whose_spans_stop_is_not_called_recovered(tmp_path):

@@ -95,7 +95,7 @@ def test_open_incident_outlasts_both_retention_periods():
                 await expire(stack, [traces[at] for at in range(0, now_s - 1_020, 20)])
                 [incident] = await stack.incidents(now_s + 100)
             assert brief(incident) == ("mysql", "ongoing", 300, None, 210, 210)
-            assert " failed with refused; " in incident["summary"]
+            assert " failed with refused." in incident["summary"]
 
     asyncio.run(run())
 

@@ -120,7 +120,7 @@ def test_heartbeats_open_an_incident_in_minutes_that_were_already_evaluated():
             keys = [_report(running, at, 910 - at) for at in hanging_s]
             [incident] = await _listed(listing)
             assert briefs([incident]) == [("web", "ongoing", 600, None, 135, 135)]
-            assert incident["summary"].endswith("; 135 requests did not end.")
+            assert incident["summary"].startswith("135 requests did not end.")
             running.finish(keys)
             assert await _listed(listing) == []
 

@@ -60,7 +60,7 @@ def test_incident_from_logs_has_the_display_name_and_keeps_its_id():
 
     incident = asyncio.run(run())
 
-    assert incident["summary"].startswith("web was logging errors")
+    assert "web was logging errors" in incident["summary"]
     assert "shop/web" not in json.dumps(incident)
     assert incident["id"].endswith(short_hash("", "shop/web"))
 

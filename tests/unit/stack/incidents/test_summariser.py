@@ -190,7 +190,7 @@ def test_log_records_beyond_the_limit_of_a_minute_are_extrapolated(monkeypatch):
 
     [incident] = _failing(range(0, 600, 2)).incidents(600, logs=logs)
 
-    assert incident["summary"].endswith("; about 120 records were logged.")
+    assert incident["summary"].startswith("About 120 records were logged.")
 
 
 async def _summaries(*batches):

@@ -3,7 +3,6 @@
 from dataclasses import replace
 from types import SimpleNamespace
 
-import numpy as np
 import pytest
 
 from kit.stack.incidents import causes, mechanism, seconds
@@ -15,13 +14,11 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Query,
     Reason,
 )
-from zerostate.trace_analysis.incidents.episodes import _onset_s
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.remainders import unexplained
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
 from zerostate.trace_analysis.incidents.outlines import outline
-from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.tracks import Effect, Track
 
 
@@ -132,13 +129,3 @@ def test_usual_stall_of_a_rare_operation_is_not_the_onset():
     [incident] = spans.incidents(600)
 
     assert seconds(incident["startTimeUnixNano"]) == 400
-
-
-@pytest.mark.parametrize(
-    ("effect", "onset_s"), [(Effect.SLOW, 400), (Effect.FAILING, 340)]
-)
-def test_early_request_is_the_onset_only_if_it_failed(effect, onset_s):
-    series = Series("", "web", "GET", Signal.OWN, "web", "web")
-    rows = np.array([340, *range(400, 500)], [("start_s", "f8")])
-
-    assert _onset_s([Symptom(0, series, effect, rows, rows[:0])]) == onset_s

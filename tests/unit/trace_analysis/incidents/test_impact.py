@@ -76,7 +76,7 @@ def test_no_statement_or_table_gets_the_time_of_all_queries():
 
     found = examine(spans)
 
-    assert "waited 500 ms instead of 20 ms for 5 calls;" in found.incident["summary"]
+    assert "waited 500 ms instead of 20 ms for 5 calls." in found.incident["summary"]
     assert found.reasons == {}
 
 
@@ -91,7 +91,8 @@ def test_release_is_judged_by_all_routes_together(released_s, kind):
     incident = examine(spans).incident
 
     assert mechanism(incident) == kind
-    assert incident["summary"].endswith("disk full; 60 requests failed.")
+    assert incident["summary"].startswith("60 of 60 requests failed.")
+    assert "disk full." in incident["summary"]
 
 
 def test_route_that_occupies_its_service_is_blamed_instead_of_the_database():
@@ -161,7 +162,9 @@ def test_side_effect_of_a_lock_is_not_blamed_on_a_recent_release():
 
 
 def test_one_slow_request_minutes_later_does_not_prolong_an_incident():
-    spans = Recording().serve("web GET", [*range(200), *range(451, 500)])
+    spans = Recording().serve(
+        "web GET", [*range(200), *range(240, 450, 10), *range(451, 500)]
+    )
     spans.serve("web GET", [*range(200, 240), 450], 1)
 
     assert seconds(examine(spans).incident["endTimeUnixNano"]) == 240

@@ -165,8 +165,9 @@ def test_warning_does_not_precede_an_error():
 
     found = examine(spans, logs=[logged("cache is cold", FAULT)])
 
-    assert found.incident["summary"].startswith(
+    assert (
         "web was failing for 39 s: GET failed with disk full"
+        in found.incident["summary"]
     )
     assert "log" in found.reasons
 
@@ -235,7 +236,9 @@ def test_one_host_of_fifty_matters_if_it_adds_much_time(time_s, subjects):
             resource={"host.name": str(number % 50)},
         )
 
-    assert [each.incident["summary"][:12] for each in examine_all(spans)] == subjects
+    assert [
+        each.incident["summary"].split(". ")[1][:12] for each in examine_all(spans)
+    ] == subjects
 
 
 def test_two_hosts_on_which_several_services_suffer_are_one_incident():
@@ -250,7 +253,7 @@ def test_two_hosts_on_which_several_services_suffer_are_one_incident():
                 resource={"host.name": host},
             )
 
-    assert examine(spans).incident["summary"].startswith("Hosts a and d were slow")
+    assert "Hosts a and d were slow" in examine(spans).incident["summary"]
 
 
 def test_reason_is_found_at_one_request_in_three_minutes():
@@ -266,7 +269,7 @@ def test_reason_is_found_at_one_request_in_three_minutes():
 
     [incident] = spans.incidents(300 * 180)
 
-    assert incident["summary"].startswith("The affected requests have tenant = acme")
+    assert "The affected requests have tenant = acme" in incident["summary"]
 
 
 def test_worker_that_polls_under_the_span_of_its_process_can_fall_silent():

@@ -6,6 +6,7 @@ The result depends only on the summaries, and not on how time is divided among t
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from typing import Final, final
 
 import numpy as np
@@ -26,6 +27,7 @@ from zerostate.trace_analysis.incidents.detector.progress import (
     open_change,
 )
 from zerostate.trace_analysis.incidents.detector.records import IGNORED, Change, Status
+from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
@@ -107,7 +109,8 @@ class _Detector:
         for track in dict.fromkeys([*by_track, *tracks, *self._checks]):
             own = by_track[track]
             with isolate(part):
-                own = self._scan(track, list(own))
+                outer = self._scan(track, [e for e in own if not e.is_nested])
+                own = outer + self._nested(outer, [e for e in own if e.is_nested])
             yield from own
 
     def _cells(self, track: Track) -> Array:
@@ -157,7 +160,23 @@ class _Detector:
                     )
                     batch, parts, size = [], [], 0
 
-    def _scan(self, track: Track, changes: list[Change]) -> list[Change]:
+    def _nested(self, outer: Sequence[Change], known: Sequence[Change]) -> list[Change]:
+        """Find the slowdowns that are several times worse than the one in which they begin.
+
+        The baseline of an open change is frozen, so it would absorb any later fault.
+        """
+        last = outer[-1] if outer else None
+        if (
+            not last
+            or last.track.effect is not Effect.SLOW
+            or last.track.series.signal is Signal.QUEUE
+        ):
+            return list(known)
+        return self._scan(last.track, list(known), outer)
+
+    def _scan(
+        self, track: Track, changes: list[Change], outer: Sequence[Change] = ()
+    ) -> list[Change]:
         """Follow the open change of a track, and find those that come after it."""
         cells, period = self._cells(track), self._period
         while True:
@@ -171,13 +190,41 @@ class _Detector:
                     continue
                 if changes[-1].is_open:
                     return changes
-            if (
-                new := self._next(track, cells, changes[-1] if changes else None)
-            ) is None:
+            last = changes[-1] if changes else None
+            new = (
+                self._next_nested(cells, last, outer)
+                if outer
+                else self._next(track, cells, last)
+            )
+            if new is None:
                 return changes
             changes.append(new)
 
-    def _next(self, track: Track, cells: Array, last: Change | None) -> Change | None:
+    def _next_nested(
+        self, cells: Array, last: Change | None, outer: Sequence[Change]
+    ) -> Change | None:
+        for each in outer:
+            # The spans that explain a change already show the periods of its first minutes.
+            first_s = each.start_s + thresholds.EXPLAINED_S / 2
+            is_inside = (cells["start_s"] >= first_s) & (
+                cells["start_s"] < each.closed_s
+            )
+            if each.closed_s > self._period.since_s and is_inside.any():
+                earlier = last if last and last.start_s >= first_s else None
+                if new := self._next(
+                    each.track, cells[is_inside], earlier, is_nested=True
+                ):
+                    return replace(new, is_nested=True)
+        return None
+
+    def _next(
+        self,
+        track: Track,
+        cells: Array,
+        last: Change | None,
+        *,
+        is_nested: bool = False,
+    ) -> Change | None:
         since_s, earliest_s = float(self._period.since_s), -math.inf
         cells = _known(cells, track)
         steps = self._steps(cells)
@@ -194,6 +241,8 @@ class _Detector:
         if track in self._checks and not is_accepted:
             failure = checks.first_failure(track, cells, self._checks[track], since_s)
         test = self._test(track, since_s)
+        if is_nested:
+            test = test._replace(scale=test.scale._replace(ratio=thresholds.HARM_RATIO))
         for alarm in alarms(np.zeros(len(cells), np.int64), steps, cells, test):
             window, baseline = cells[alarm.window], cells[alarm.baseline]
             if failure and failure.window["start_s"][-1] <= window["start_s"][-1]:

@@ -145,6 +145,7 @@ class Change:
         description: With `Track.symptom`, the clause that follows the duration.
         witness: Up to format 4, how detection judged the change. It is empty since.
         is_expired: Whether it has ended and lost its summaries, so that it is never replayed.
+        is_nested: Whether its baseline is a milder change of its track, which goes on.
     """
 
     track: Track
@@ -166,6 +167,7 @@ class Change:
     description: Fact | None = field(default=None, hash=False)
     witness: str = ""
     is_expired: bool = False
+    is_nested: bool = False
 
     @property
     def key(self) -> str:

@@ -18,10 +18,13 @@ from zerostate.trace_analysis.incidents.thresholds import (
     MIN_BASELINE,
     MIN_LOST_RATIO,
     NOTICEABLE_S,
+    QUIET_S,
     WARM_UP_S,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect
 
+_MIN_GENERAL_SHARE: Final = 0.7
+"""On a busy host, about half of the requests are abnormal at times."""
 _MIN_YOUNG_SHARE: Final = 0.7
 """The other slow requests are the usual stalls."""
 
@@ -39,22 +42,28 @@ def excuse_of(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> str:
     """Return why the symptoms of one cause are no incident, given those of every cause, or ''."""
-    if _are_strays(timeline, own, groups) or _are_bystanders(own):
+    if _are_strays(timeline, own, groups) or _are_bystanders(timeline, own):
         return "minor"
     return "warm_up" if _is_warm_up(timeline, own) else ""
 
 
 @rule
-def _are_bystanders(own: Sequence[Symptom]) -> bool:
-    """Return whether delays were found only in a pool, and are too slight to matter alone."""
+def _are_bystanders(timeline: Timeline, own: Sequence[Symptom]) -> bool:
+    """Return whether minor delays raised no alarm themselves, and spared most requests."""
     loss = Loss(own)
-    return (
-        all(each.change and each.change.track.is_pooled for each in own)
-        and loss.is_delay
-        and loss.delay_s < NOTICEABLE_S
-        and loss.lost_s
-        < MIN_LOST_RATIO * max(loss.end_s - loss.start_s, AFTERMATH_S) / 2
-    )
+    changes = [each.change for each in own if each.change]
+    if not loss.is_minor or any(
+        not each.track.is_pooled
+        and loss.start_s - QUIET_S <= each.start_s
+        and each.alarm_s <= loss.end_s + each.step_s
+        for each in changes
+    ):
+        return False
+    codes = {each.code for each in own}
+    served = sum(len(timeline.during(code, loss.start_s, loss.end_s)) for code in codes)
+    least_lost_s = MIN_LOST_RATIO * max(loss.end_s - loss.start_s, AFTERMATH_S) / 2
+    is_slight = loss.delay_s < NOTICEABLE_S and loss.lost_s < least_lost_s
+    return is_slight or len(loss.rows) < max(MIN_BASELINE, _MIN_GENERAL_SHARE * served)
 
 
 def _are_few(symptoms: Sequence[Symptom]) -> bool:

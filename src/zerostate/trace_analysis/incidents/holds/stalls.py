@@ -1,8 +1,11 @@
-"""The hold on the notification of a stall that is over before anybody could react."""
+"""The holds on the notification of a slowdown that is minor, or over before anybody could react."""
 
 from collections.abc import Sequence
 from typing import Final
 
+import numpy as np
+
+from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.incident import Incident
@@ -10,6 +13,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     EXPLAINED_S,
     MIN_AFFECTED,
     MIN_BASELINE,
+    MIN_GAP_RATIO,
     QUIET_S,
     STALL_S,
 )
@@ -17,6 +21,7 @@ from zerostate.trace_analysis.incidents.tracks import DELAYS
 from zerostate.trace_analysis.incidents.wording.facts import define
 
 _RULE: Final = "brief_stall"
+_MINOR_RULE: Final = "minor_change"
 
 _REASON: Final = define(
     "held_as_brief_stall",
@@ -30,6 +35,13 @@ _SCATTERED: Final = define(
     " more than {limit} slow ones.",
 )
 
+_MINOR: Final = define(
+    "held_as_minor_change",
+    "Nothing failed, and requests are only moderately slower. It is notified if it harms"
+    " them, or lasts more than {length_s:length}.",
+)
+_MINOR_LIMITS_S: Final = 1_800, 4 * 3_600
+"""The least and the most time for which a minor slowdown may last without a notification."""
 _MAX_SCATTERED_SHARE: Final = 0.25
 
 _MAX_COMPARED: Final = 50
@@ -47,10 +59,13 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     """Judge an incident, given the earlier ones of its environment."""
     if not _is_mild(incident):
         return None
+    if incident.is_minor and incident.main.mechanism is not Mechanism.DEPLOYMENT:
+        return _minor(incident, earlier[-_MAX_COMPARED:])
     lengths_s = [
         length_s
         for each in earlier[-_MAX_COMPARED:]
         if _is_mild(each)
+        and not each.is_minor
         and not each.is_open
         and (length_s := _longest_s(each)) <= _MAX_USUAL_S
     ]
@@ -58,6 +73,9 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     if incident.requests[0] <= _FEW_REQUESTS:
         # The period also includes the wait of its last request.
         limit_s = max(limit_s, _MAX_SMALL_S + min(incident.main.time_s, QUIET_S))
+    if incident.main.mechanism in PLACES:
+        # Other instances were healthy meanwhile, so this is no hiccup of the whole host.
+        limit_s = QUIET_S
     total_s = sum(end_s - start_s for start_s, end_s in incident.periods_s)
     # Stalls in quick succession are one incident, and add up to an intermittent fault.
     if _longest_s(incident) > limit_s or total_s > MIN_AFFECTED * limit_s:
@@ -65,6 +83,20 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     reason = _REASON(count=len(lengths_s), length_s=limit_s)
     until_s = incident.periods_s[-1][0] + limit_s
     return Hold(_RULE, reason, until_s, is_listed=True)
+
+
+def _minor(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
+    """Hold a minor slowdown until it has lasted well beyond those that ended by themselves."""
+    usual_s = [
+        _longest_s(each)
+        for each in earlier
+        if each.is_minor and each.end_s < incident.start_s
+    ]
+    limit_s = float(np.clip(MIN_GAP_RATIO * max(usual_s, default=0), *_MINOR_LIMITS_S))
+    if _longest_s(incident) > limit_s:
+        return None
+    until_s = incident.periods_s[-1][0] + limit_s
+    return Hold(_MINOR_RULE, _MINOR(length_s=limit_s), until_s, is_listed=True)
 
 
 @rule
@@ -82,7 +114,10 @@ def _scattered(incident: Incident) -> Hold | None:
 
 def prolonged(hold: Hold, incident: Incident, now_s: float) -> Hold:
     """Extend the hold of a stall that has ended in time, until requests confirm that end."""
-    if hold.rule == _RULE and hold.until_s < now_s <= incident.ongoing_until_s:
+    if (
+        hold.rule in (_RULE, _MINOR_RULE)
+        and hold.until_s < now_s <= incident.ongoing_until_s
+    ):
         return hold._replace(until_s=incident.ongoing_until_s)
     return hold
 

@@ -21,6 +21,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_GAP_RATIO,
+    QUIET_S,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect
 
@@ -49,6 +50,26 @@ def latest_period(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, i
     return timed if is_long else [], (end_s - length_s, end_s)
 
 
+def without_later_faults(
+    latest: Sequence[Episode], cluster: Sequence[Change], explained: Sequence[Episode]
+) -> list[Episode]:
+    """Drop the episodes of a cluster's last minutes that a later slowdown has caused."""
+    return [
+        each
+        for each in latest
+        if not any(
+            other.start_s > cluster[-1].start_s
+            and other.effect is each.effect is Effect.SLOW
+            and (other.environment, other.subsystem)
+            == (each.environment, each.subsystem)
+            and other.start_s <= each.end_s
+            and (other.end_s >= min(each.start_s, other.known_s - QUIET_S))
+            and not other.is_minor
+            for other in explained
+        )
+    ]
+
+
 def up_to_date(
     episodes: Sequence[Episode],
     latest: Sequence[Episode],
@@ -64,12 +85,7 @@ def up_to_date(
     for episode in episodes:
         own = [changes[key] for key in episode.changes if key in changes]
         later = [each for each in own if _outlasts(each, episode, own, witnessed_s)]
-        silences = [
-            each
-            for each in own
-            if each.track.effect is Effect.SILENT
-            and (each in later or _is_separate(each, episode))
-        ]
+        silences = [each for each in later if each.track.effect is Effect.SILENT]
         # Without the spans of its latest period, a change stays where it is.
         split = {each.key for each in silences} | {
             key
@@ -90,13 +106,6 @@ def up_to_date(
 
 def _is_substantial(episode: Episode) -> bool:
     return episode.requests >= (MIN_AFFECTED if episode.error else MIN_BASELINE)
-
-
-@rule
-def _is_separate(silence: Change, episode: Episode) -> bool:
-    """Return whether a service fell silent during a minor fault of its own."""
-    is_own = silence.track.series.server == episode.subsystem
-    return is_own and not episode.may_lead_to_silence(silence.start_s)
 
 
 @rule

@@ -10,10 +10,19 @@ from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Episode
-from zerostate.trace_analysis.incidents.incident import IDLE_GAPS, Incident, is_similar
+from zerostate.trace_analysis.incidents.impact import is_similar
+from zerostate.trace_analysis.incidents.incident import IDLE_GAPS, Incident, short_hash
+from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.incidents.network import tasks
-from zerostate.trace_analysis.incidents.thresholds import QUIET_S
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.revisions import combined
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    HARM_RATIO,
+    ONSET_S,
+    QUIET_S,
+    STALL_S,
+)
+from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
 
 _MAX_ESCALATION_S: Final = 1_800
 
@@ -25,12 +34,18 @@ def assemble(
     episodes: Iterable[Episode],
     changes: Mapping[str, Change],
     witnessed_s: Mapping[str, float],
-    latest: Iterable[Episode] = (),
+    latest: Iterable[Episode],
+    records: Iterable[Record],
 ) -> list[Incident]:
     """Merge episodes into incidents. Both mappings are by the keys of changes.
 
     `latest` are the episodes of the last minutes of long changes.
     """
+    extents_s = {
+        (each.marks[0], each.start_s): each.end_s
+        for each in records
+        if each.marks and each.state not in (Kind.MERGED, Kind.WITHDRAWN)
+    }
     by_change = {key: each for each in latest for key in each.changes}
 
     def incident_of(own: Sequence[Episode]) -> Incident:
@@ -46,17 +61,60 @@ def assemble(
     # The episodes of each fault, and their end. An intermittent one may have thousands.
     by_subsystem: defaultdict[tuple[str, str], list[tuple[list[Episode], float]]]
     by_subsystem = defaultdict(list)
-    for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
+    for episode in _distinct(episodes):
         earlier = by_subsystem[episode.environment, episode.subsystem]
         own, end_s, alone = list[Episode](), 0.0, incident_of([episode])
         for at in range(len(earlier) - 1, max(-1, len(earlier) - MAX_CAUSES), -1):
-            if _continues(earlier[at][0][-1], earlier[at][1], alone):
+            members, until_s = earlier[at]
+            last = next(
+                e for e in reversed(members) if e.is_minor is members[0].is_minor
+            )
+            is_joined = _as_recorded(members[0], episode, extents_s)
+            if _continues(last, until_s, alone) if is_joined is None else is_joined:
                 own, end_s = earlier.pop(at)
                 break
         own.append(episode)
         earlier.append((own, max(end_s, alone.end_s)))
     found = [incident_of(own) for faults in by_subsystem.values() for own, _ in faults]
     return sorted(found, key=lambda each: (each.start_s, each.id))
+
+
+def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
+    """Return episodes by start. A period that several changes have revealed counts once."""
+    found: list[Episode] = []
+    positions: dict[object, int] = {}
+    for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
+        kind = (
+            episode.effect,
+            episode.is_minor,
+            episode.mechanism is Mechanism.DEPLOYMENT,
+        )
+        key = episode.environment, episode.subsystem, kind, message_key(episode.error)
+        if key in positions and _are_twins(twin := found[positions[key]], episode):
+            other, main = sorted((twin, episode), key=lambda e: (e.known_s, e.requests))
+            found[positions[key]] = combined(main, other)
+        else:
+            positions[key] = len(found)
+            found.append(episode)
+    return found
+
+
+def _are_twins(first: Episode, second: Episode) -> bool:
+    is_concurrent = second.start_s <= min(
+        first.start_s + AFTERMATH_S, first.end_s - ONSET_S
+    )
+    return is_concurrent and all(e.is_period and e.operations for e in (first, second))
+
+
+def _as_recorded(
+    first: Episode, episode: Episode, extents_s: Mapping[tuple[str, float], float]
+) -> bool | None:
+    """Return whether an earlier release joined two of its episodes, or None if that is unknown."""
+    mark = short_hash(first.environment, first.subsystem)
+    if first.is_period or episode.is_period or (mark, first.start_s) not in extents_s:
+        return None
+    is_first = episode.start_s > first.start_s and (mark, episode.start_s) in extents_s
+    return not is_first and episode.start_s <= extents_s[mark, first.start_s]
 
 
 @rule
@@ -75,6 +133,9 @@ def _continues(last: Episode, end_s: float, later: Incident) -> bool:
         codes = {each.error.partition(": ")[0] for each in (episode, last)}
         is_alike = _has_subject_of(episode, last) and episode.state == last.state
         return is_alike and len(codes) == 1
+    if episode.is_minor is not last.is_minor:
+        # Nothing mild dates or prolongs something severe.
+        return episode.is_minor and later.end_s <= end_s + QUIET_S
     return _is_same_fault(last, episode, pause_s)
 
 
@@ -85,24 +146,23 @@ def _has_subject_of(episode: Episode, other: Episode) -> bool:
 
 @rule
 def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
+    """Return whether two episodes of one subsystem have the same reason."""
     is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
     if episode.effect is not last.effect:
-        # A lasting fault must not absorb the later incidents of its subsystem.
-        is_recent = episode.start_s - last.start_s <= _MAX_ESCALATION_S
-        is_own_fault = is_deployment or Effect.LOGGING in (episode.effect, last.effect)
-        if episode.effect is Effect.SILENT:
-            is_own_fault |= not last.may_lead_to_silence(episode.start_s)
-        return pause_s <= QUIET_S and is_recent and not is_own_fault
-    if not is_deployment and pause_s <= QUIET_S:
-        return True
-    is_same = _has_subject_of(episode, last) or episode.track == last.track
+        return pause_s <= QUIET_S and not is_deployment and _leads_to(last, episode)
     # A release cannot have caused what preceded it.
-    is_same &= last.mechanism is Mechanism.DEPLOYMENT
-    if is_deployment and not (is_same or episode.error):
+    is_same_release = last.mechanism is Mechanism.DEPLOYMENT and (
+        _has_subject_of(episode, last) or episode.track == last.track
+    )
+    if is_deployment and not (is_same_release or episode.error):
         return False
-    if pause_s > QUIET_S and (
-        _follows_rollback(last, episode) or _have_other_reasons(last, episode)
+    if (
+        pause_s <= QUIET_S
+        and not is_deployment
+        and not _is_added(last, episode, pause_s)
     ):
+        return True
+    if _follows_rollback(last, episode) or _have_other_reasons(last, episode):
         return False
     # One error is one fault, whichever routes happen to be called.
     if message_key(episode.error):
@@ -111,23 +171,55 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
         each[:2] for each in episode.operations
     }
     is_alike = episode.error == last.error and (
-        episode.effect is not Effect.SLOW or is_similar(episode.time_s, last.time_s)
+        episode.effect is not Effect.SLOW
+        or episode.is_minor
+        or is_similar(episode.time_s, last.time_s)
     )
     is_same_signal = episode.chart.series.signal is last.chart.series.signal
     return is_alike and is_same_signal and (bool(shared) or episode.track == last.track)
 
 
+def _leads_to(last: Episode, episode: Episode) -> bool:
+    """Return whether a recent episode is severe enough to have another effect as its sequel."""
+    if episode.start_s - last.start_s > _MAX_ESCALATION_S or Effect.LOGGING in (
+        episode.effect,
+        last.effect,
+    ):
+        return False
+    if episode.effect is Effect.SILENT:
+        return last.may_lead_to_silence(episode.start_s)
+    if (
+        last.effect not in DELAYS
+        or episode.effect in DELAYS
+        or _reasons_of(last) & _reasons_of(episode)
+    ):
+        return True
+    return last.time_s >= STALL_S and last.mechanism is not Mechanism.STALLED_CALLER
+
+
+def _is_added(last: Episode, episode: Episode, pause_s: float) -> bool:
+    """Return whether an episode may be another fault on top of one that has not ended."""
+    if episode.effect not in DELAYS:
+        low, high = sorted((last.failed_share, episode.failed_share))
+        return pause_s < -ONSET_S or 0 < HARM_RATIO * low <= high
+    is_elsewhere = episode.chart.series != last.chart.series or _have_other_reasons(
+        last, episode
+    )
+    return is_elsewhere and episode.time_s >= HARM_RATIO * last.time_s
+
+
+def _reasons_of(episode: Episode) -> set[tuple[str, str]]:
+    return {
+        (e.kind, message_key(e.text))
+        for e in episode.reasons
+        if e.kind not in _WEAK_REASONS
+    }
+
+
 @rule
 def _have_other_reasons(one: Episode, other: Episode) -> bool:
     """Return whether two episodes are both explained, and no reason applies to both."""
-    keys, other_keys = (
-        {
-            (e.kind, message_key(e.text))
-            for e in each.reasons
-            if e.kind not in _WEAK_REASONS
-        }
-        for each in (one, other)
-    )
+    keys, other_keys = _reasons_of(one), _reasons_of(other)
     return bool(keys and other_keys) and keys.isdisjoint(other_keys)
 
 

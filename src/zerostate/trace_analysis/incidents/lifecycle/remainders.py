@@ -11,9 +11,16 @@ import numpy as np
 from zerostate.trace_analysis.incidents import thresholds
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, History, Status
+from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S
+from zerostate.trace_analysis.incidents.measure.statistics import quantile
+from zerostate.trace_analysis.incidents.measure.summaries import CELL
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    MINOR_RATIO,
+    QUIET_S,
+)
 from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect, Observer
 from zerostate.trace_analysis.service_names import denotes
 
@@ -30,13 +37,14 @@ class _Cover(NamedTuple):
     end_s: float
     operation: str | None
     has_failures: bool
-    has_long_requests: bool
+    longest_s: float
     is_open: bool
+    is_minor: bool
 
     def coincides(self, change: Change) -> bool:
         """Return whether a change that describes itself starts and ends with this period."""
         slack_s = thresholds.RECURRENCE_S
-        if abs(self.start_s - change.start_s) > slack_s:
+        if self.is_minor or abs(self.start_s - change.start_s) > slack_s:
             return False
         return self.is_open or change.closed_s <= self.end_s + 3 * slack_s
 
@@ -46,9 +54,12 @@ class _Cover(NamedTuple):
         is_same_onset = change.start_s <= self.start_s + 2 * AFTERMATH_S
         is_as_severe = {
             Effect.FAILING: self.has_failures,
+            Effect.SLOW: not self.is_minor
+            or _added_s(change) <= MINOR_RATIO * self.longest_s,
+            Effect.LOGGING: not self.is_minor,
             Effect.HANGING: self.has_failures
-            or self.has_long_requests
-            or is_same_onset,
+            or self.longest_s >= thresholds.LONG_WAIT_S
+            or (is_same_onset and not self.is_minor),
         }
         return (
             (
@@ -60,6 +71,12 @@ class _Cover(NamedTuple):
             and self.start_s <= change.progress.end_s + QUIET_S
             and self.end_s >= change.start_s - QUIET_S
         )
+
+
+def _added_s(change: Change) -> float:
+    """Return the delay of the requests that raised the alarm of a change."""
+    usual = np.frombuffer(change.baseline, CELL)
+    return change.checkpoints[0].recent_s - quantile(usual["time_s"], usual["weight"])
 
 
 def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
@@ -75,8 +92,9 @@ def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
         end_s,
         "",
         is_open=incident.is_open,
+        is_minor=incident.is_minor,
         has_failures=False,
-        has_long_requests=is_silent or longest_s >= thresholds.LONG_WAIT_S,
+        longest_s=np.inf if is_silent else longest_s,
     )
     for cause in incident.causes:
         yield cause.name, cover
@@ -87,17 +105,17 @@ def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
             each.service,
             cover._replace(operation=operation, has_failures=each.failed > 0),
         )
-    if not incident.operations and not all(
-        each.is_secondary for each in incident.changes
-    ):
-        # Without spans, only its track shows who suffered.
-        yield (
-            main.track.series.service,
-            cover._replace(
-                operation=main.track.series.operation,
-                has_failures=main.effect in FAILURES,
-            ),
-        )
+    # Background work has no affected requests, and neither has an incident without spans.
+    counted = {each.service.rpartition("/")[2] for each in incident.operations}
+    for change in incident.changes:
+        series, effect, *_ = change.track
+        if not (change.is_secondary or series.service.rpartition("/")[2] in counted):
+            yield (
+                series.service,
+                cover._replace(
+                    operation=series.operation, has_failures=effect in FAILURES
+                ),
+            )
 
 
 def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
@@ -125,6 +143,15 @@ def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
     ]
     is_bypassed = bool(own) and all(each.status is Status.RECOVERED for each in own)
     return replace(incident, is_bypassed=is_bypassed)
+
+
+def harmless_incidents(episodes: Iterable[Episode]) -> Iterator[Incident]:
+    """Yield the excused slowdowns, which account for the slow requests of their callers too."""
+    for each in episodes:
+        if each.is_period and (
+            each.excuse == "warm_up" or (each.excuse and each.is_minor)
+        ):
+            yield Incident([replace(each, is_minor=True)], [])
 
 
 def unexplained(

@@ -369,7 +369,11 @@ def _successor(record: Record, incidents: Sequence[Incident]) -> int | None:
 
     def candidates() -> Iterator[tuple[int, float, int]]:
         for at, incident in enumerate(incidents):
-            if not _overlaps(record, incident):
+            # The link to a held incident must not lead to a fault that began later.
+            is_later = (
+                not record.state and incident.start_s > record.start_s + AFTERMATH_S
+            )
+            if is_later or not _overlaps(record, incident):
                 continue
             shared = len(set(record.marks).intersection(_marks(incident)))
             # Late spans may show that the supposed cause only suffers from another.

@@ -1,5 +1,6 @@
 """What the symptoms of the task network mean: whether they are a fault, whose, and which."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -81,7 +82,7 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
         return [symptom]
     if symptom.effect is Effect.FAILING:
         # A change outlasts a short recovery, so it may span several faults.
-        cuts_s = recoveries_s(timeline, symptom.series.server)
+        cuts_s = _recoveries_s(timeline, symptom.series.server)
         runs = np.split(symptom.rows, np.searchsorted(symptom.rows["start_s"], cuts_s))
         faults = (replace(symptom, rows=each) for each in runs if len(each))
         return [each for each in faults if not _is_ordinary(timeline, each)]
@@ -96,7 +97,20 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
     return [each for each in parts if not _is_ordinary(timeline, each)]
 
 
-def recoveries_s(timeline: Timeline, peer: str) -> list[float]:
+def continues_fault(
+    timeline: Timeline, peer: str, earlier: Sequence[Symptom], symptom: Symptom
+) -> bool:
+    """Return whether a peer's symptom is no new fault, which a lasting slowdown would hide."""
+    start_s = earlier[0].start_s
+    if symptom.effect is Effect.FAILING and any(
+        start_s < each <= symptom.start_s for each in _recoveries_s(timeline, peer)
+    ):
+        return False
+    effects = {each.effect for each in earlier}
+    return symptom.start_s <= start_s + ONSET_S or effects == {symptom.effect}
+
+
+def _recoveries_s(timeline: Timeline, peer: str) -> list[float]:
     """Return a time between each two faults of a peer at which its checks kept passing."""
     kinds = [
         _calls(timeline, (0, np.inf), server=peer, operation=e) for e in tasks.CHECKS

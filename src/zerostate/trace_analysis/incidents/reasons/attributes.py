@@ -285,7 +285,12 @@ def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
         is_of_process = key.scope == "span" and len({e[2:] for e in entries}) == len(
             processes
         )
-        for wanted in dict.fromkeys([(chosen[0],), tuple(sorted(chosen, key=repr))]):
+        choices = [(chosen[0],), tuple(sorted(chosen, key=repr))]
+        # An exact size only identifies a kind of request. A large one may explain something.
+        is_size = (
+            re.search(conventions.QUANTITIES, key.name) and str(chosen[0]).isdigit()
+        )
+        for wanted in dict.fromkeys(() if is_size else choices):
             own = [each for each in entries if each.value in wanted]
             # The spans of an error handler have other values than those of any healthy request.
             steps = {each.step for each in own}

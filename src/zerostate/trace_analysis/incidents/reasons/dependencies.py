@@ -1,14 +1,16 @@
-"""The dependency whose address is in an error. Many drivers record no span for a connection."""
+"""The dependency that an error names, or whose driver raised it. Many drivers record no span for a connection."""
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from zerostate.trace_analysis.error_groups.stack_traces import parse_stack_trace
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.exceptions import nearest_exception
 from zerostate.trace_analysis.incidents.saturation import host_of
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
@@ -25,14 +27,47 @@ def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
     if case.blame.mechanism or not (case.is_failure and is_unknown):
         return
     words = set(_WORD.findall(error.value("error") or error.value("message")))
-    named = defaultdict(set)
+    subsystems = defaultdict(set)
     for series in case.timeline.series:
         if series.service == own.service and series.signal is Signal.CALL:
-            port = series.server.rpartition(":")[2]
-            if port.isdigit() and {host_of(series.server), port} <= words:
-                named[series.server].add(series.subsystem)
+            subsystems[series.server].add(series.subsystem)
+    kind, named = (
+        "dependency",
+        [each for each in subsystems if _has_address(words, each)],
+    )
+    if not named:
+        kind, raiser = "driver", _raiser(case)
+        named = [each for each in subsystems if _is_driver(raiser, each)]
     if len(named) == 1:
-        [(server, subsystems)] = named.items()
-        name = min(subsystems) if len(subsystems) == 1 else server
-        claim = fact("dependency", name=name)
+        [server] = named
+        name = min(subsystems[server]) if len(subsystems[server]) == 1 else server
+        claim = fact(kind, name=name)
         yield error._replace(kind="dependency", claim=claim, is_stated=True, cause=name)
+
+
+def _has_address(words: set[str], server: str) -> bool:
+    port = server.rpartition(":")[2]
+    return port.isdigit() and {host_of(server), port} <= words
+
+
+def _raiser(case: Case) -> str:
+    """Return the innermost frame that most of the failures have, or an empty string."""
+    rows, frames = case.sample.affected, Counter[str]()
+    for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True):
+        fields = nearest_exception(spans, key)
+        chain = parse_stack_trace(fields[2]) if fields else []
+        innermost = next((each.frames[0] for each in chain if each.frames), None)
+        if spans:
+            frames[f"{innermost.path} {innermost.function}" if innermost else ""] += 1
+    return next((e for e, count in frames.items() if 2 * count > frames.total()), "")
+
+
+def _is_driver(frame: str, server: str) -> bool:
+    """Return whether a frame is in an installed package that is named after a database system."""
+    system, is_database, _ = server.partition("://")
+    package = (
+        rf"(?:node_modules/@?|-packages/|/gems/|\b(?:org|com)\.)\w*{re.escape(system)}"
+    )
+    return bool(
+        is_database and re.search(package, frame.replace("\\", "/"), re.IGNORECASE)
+    )

@@ -56,7 +56,7 @@ def _of_spans(case: Case) -> Reason | None:
     read = 0
     for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True):
         read += 1 if spans else 0
-        if found := _nearest(spans, key):
+        if found := nearest_exception(spans, key):
             counts[template := normalise_message(exception_text(found))] += 1
             examples.setdefault(template, found)
     healthy = [set(_templates(e)) for e in case.spans_of(case.sample.healthy) if e]
@@ -130,7 +130,7 @@ def _templates(spans: Sequence[SpanDetail]) -> Iterator[str]:
     return (normalise_message(exception_text(e)) for s in spans for e in _exceptions(s))
 
 
-def _nearest(spans: Sequence[SpanDetail], key: int) -> list[str] | None:
+def nearest_exception(spans: Sequence[SpanDetail], key: int) -> list[str] | None:
     """Return the last exception of a span, or of its nearest failed relative in its process."""
     by_key = {each.key: each for each in spans}
     if (origin := by_key.get(key)) is None:
@@ -138,7 +138,7 @@ def _nearest(spans: Sequence[SpanDetail], key: int) -> list[str] | None:
     relatives, span = [origin], origin
     own = [each for each in spans if each.origin == origin.origin]
     for _ in range(_MAX_DEPTH):
-        children = [each for each in own if each.parent == span.key and each.failed]
+        children = _failed_below(own, span)
         if not children:
             break
         relatives.insert(0, span := children[-1])
@@ -150,3 +150,17 @@ def _nearest(spans: Sequence[SpanDetail], key: int) -> list[str] | None:
             break
         relatives.append(span := parent)
     return next((found[-1] for e in relatives if (found := list(_exceptions(e)))), None)
+
+
+def _failed_below(spans: Sequence[SpanDetail], top: SpanDetail) -> list[SpanDetail]:
+    """Return the failed children of a span or, if it has not failed, its nearest failed descendants.
+
+    A request can fail although its server span does not, as with GraphQL.
+    """
+    parents = {top.key}
+    for _ in range(1 if top.failed else _MAX_DEPTH):
+        children = [each for each in spans if each.parent in parents]
+        if (failed := [each for each in children if each.failed]) or not children:
+            return failed
+        parents = {each.key for each in children}
+    return []

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -26,6 +27,8 @@ _MAX_SOURCE_CHARS: Final = 60
 @rule
 def slower_line(case: Case) -> Iterator[Reason]:
     main = case.main
+    if case.blame.mechanism is Mechanism.STALLED_CALLER:
+        return  # If everything is slower, the line that always took longest grows most.
     if main.effect is not Effect.SLOW or main.series.signal not in (
         Signal.OWN,
         Signal.REQUEST,

@@ -42,6 +42,7 @@ def surge(case: Case) -> Iterator[Reason]:
         now, before = each.has_value[is_now], each.has_value[is_before & each.has_key]
         if (
             (each.key.scope, each.operator) != ("span", "=")
+            or each.is_of_process
             or is_result(case, each.key)
             or not len(before)
             or before.mean() > _MAX_USUAL_SHARE
@@ -93,6 +94,8 @@ def expensive_route(case: Case) -> Iterator[Reason]:
 @rule
 def expensive_client(case: Case) -> Iterator[Reason]:
     """Yield a new value whose requests took most of the time, although they may be few."""
+    if case.is_failure and case.blame.server != case.service:
+        return  # Requests that wait for a broken dependency are its victims.
     requests, found = case.longest.requests, []
     total = len(case.timeline.served({case.service}, *case.periods.during_s))
     for each in candidates(case, case.longest):

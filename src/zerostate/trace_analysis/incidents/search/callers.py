@@ -1,8 +1,8 @@
 """The evidence that a caller is at fault for what its calls lost."""
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -16,7 +16,6 @@ from zerostate.trace_analysis.incidents.blame import (
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss, new_demand
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.scales import TIME
 from zerostate.trace_analysis.incidents.measure.statistics import median, quantile
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.saturation import STALLING
@@ -33,6 +32,7 @@ from zerostate.trace_analysis.incidents.tracks import Effect
 _MAX_DELAY_RATIO: Final = 3
 """A packet delay applies once to a response, but several times to a call with a handshake."""
 
+_PARTS: Final = (Signal.OWN, Signal.CALL, Signal.TRANSIT)
 _TOTAL_SHARE: Final = 0.9
 _MIN_CROWDED_SHARE: Final = 0.7
 
@@ -121,14 +121,72 @@ def more_calls(_scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def stall(scene: Scene, loss: Loss) -> Blame | None:
-    """Most callees of a service became slow concurrently."""
-    comparable = [
-        each.core.main
-        for each in scene.concurrent(loss)
-        if not each.core.is_minor(loss.core)
+    """Most parts of the same requests became slow together: the callees and the own code."""
+    if loss.effect is not Effect.SLOW or loss.series.signal not in _PARTS:
+        return None
+    service, server = loss.series.service, loss.series.server
+    harmful = [
+        e for e in scene.losses if e.is_delay and not e.is_minor and e.coincides(loss)
     ]
-    is_stalled = _is_caller_stalled(scene.timeline, loss.core.main, comparable)
+    is_shared = server != service and any(
+        each.series.server == server and each.series.service != service
+        for each in harmful
+    )
+    if is_shared or are_retries(loss.main.rows, loss.main.baseline):
+        return None
+    parts = _slowdowns(scene, loss.core)
+    if (main := parts.pop(server, None)) is None:
+        return None
+    slow = {name for name, each in parts.items() if each.is_like(main)}
+    # A part that became slow at another time has a fault of its own.
+    slow -= {e.series.server for e in harmful} - {
+        e.series.server for e in scene.concurrent(loss)
+    }
+    # A delay in the network leaves the service's own code as fast as it was.
+    spared = parts.keys() - slow - {service}
+    is_stalled = bool(slow) and len(slow) >= len(spared)
     return _caller(loss, Mechanism.STALLED_CALLER) if is_stalled else None
+
+
+class _Slowdown(NamedTuple):
+    """The median time that a part of the requests lost, per usual time and per call."""
+
+    ratio: float
+    per_call_s: float
+
+    def is_like(self, other: "_Slowdown") -> bool:
+        """A lack of CPU time multiplies all durations, and a slow network adds to each call."""
+        return self.ratio >= 1 and (
+            self.ratio * _MAX_DELAY_RATIO >= other.ratio
+            or self.per_call_s * _MAX_DELAY_RATIO >= other.per_call_s > 0
+        )
+
+
+def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
+    """Compare each part of a service's requests during a loss with the time before it."""
+    timeline, parts = scene.timeline, defaultdict(list)
+    operations = {each.series.operation for each in loss.symptoms}
+    for code, series in enumerate(timeline.series):
+        if series.service != loss.series.service or series.signal not in _PARTS:
+            continue
+        rows = timeline.during(code, loss.rows["request_start_s"].min(), loss.end_s)
+        if series.operation in operations:
+            rows = rows[np.isin(rows["request"], loss.rows["request"])]
+        elif series.server in (series.service, loss.series.server):
+            continue
+        if usual_s := median(scene.before(code, loss)["time_s"]):
+            rows = rows[~(np.isnan(rows["time_s"]) | rows["is_background"])]
+            added_s = rows["time_s"] - usual_s
+            calls = (
+                np.inf if series.signal is Signal.OWN else np.maximum(rows["calls"], 1)
+            )
+            parts[series.server].append(np.stack([added_s / usual_s, added_s / calls]))
+    joined = {name: np.hstack(own) for name, own in parts.items()}
+    return {
+        name: _Slowdown(median(ratios), median(times_s))
+        for name, (ratios, times_s) in joined.items()
+        if len(ratios) >= MIN_AFFECTED
+    }
 
 
 def _waits_for_pool(timeline: Timeline, loss: Loss) -> bool:
@@ -186,35 +244,3 @@ def _is_caller_delayed(
         ):
             return True
     return False
-
-
-def _is_caller_stalled(
-    timeline: Timeline, symptom: Symptom, others: Sequence[Symptom]
-) -> bool:
-    """Return whether most callees of a service became slow concurrently, and only for it."""
-    environment, service = symptom.series[:2]
-    shared = {each.series.server for each in others if each.series.service != service}
-    slow = {
-        each.series.server
-        for each in others
-        if each.series.service == service
-        and each.effect is Effect.SLOW
-        and each.series.signal in (Signal.CALL, Signal.TRANSIT)
-    } - shared
-    if symptom.series.server not in slow or len(slow) == 1:
-        return False
-    calls: Counter[str] = Counter()
-    delayed: Counter[str] = Counter()
-    for code, series in enumerate(timeline.series):
-        is_call = series.signal in (Signal.CALL, Signal.TRANSIT)
-        if is_call and series[:2] == (environment, service):
-            rows = timeline.during(code, symptom.start_s, symptom.end_s)
-            times_s = rows["time_s"][~np.isnan(rows["time_s"])]
-            calls[series.server] += len(times_s)
-            delayed[series.server] += int(np.count_nonzero(times_s >= TIME.margin))
-    unaffected = [
-        server
-        for server, count in calls.items()
-        if count >= MIN_AFFECTED and not delayed[server]
-    ]
-    return len(slow) > len(unaffected)

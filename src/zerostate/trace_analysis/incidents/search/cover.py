@@ -24,10 +24,13 @@ _Suspects = dict[_Cause, Blame]
 
 
 def search(
-    timeline: Timeline, losses: Sequence[Loss], meters: Meters
+    timeline: Timeline,
+    losses: Sequence[Loss],
+    meters: Meters,
+    baseline: Timeline | None = None,
 ) -> dict[Loss, Blame]:
     """Return the blame of each loss of an environment."""
-    scene = Scene(timeline, losses, meters)
+    scene = Scene(timeline, losses, meters, baseline)
     suspects = {loss: _by_cause(loss, own) for loss, own in suspects_of(scene).items()}
     blames: dict[Loss, Blame] = {}
     for loss in scene.losses:
@@ -60,7 +63,7 @@ def _is_side_effect(loss: Loss, other: Loss) -> bool:
     delay_s, other_s = (
         each.delay_s / max(1, median(each.rows["calls"])) for each in (loss, other)
     )
-    return loss.is_minor(other) and delay_s * MINOR_RATIO <= other_s
+    return loss.is_far_milder(other) and delay_s * MINOR_RATIO <= other_s
 
 
 def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:

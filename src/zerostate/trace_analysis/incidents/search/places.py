@@ -24,7 +24,11 @@ from zerostate.trace_analysis.incidents.search.origins import confined
 from zerostate.trace_analysis.incidents.search.releases import release
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE, MIN_BASELINE
+from zerostate.trace_analysis.incidents.thresholds import (
+    CERTAIN_SHARE,
+    LASTING_SLOWDOWN_RATIO,
+    MIN_BASELINE,
+)
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import listed
 
@@ -55,7 +59,40 @@ def place_of_callee(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def place_of_caller(scene: Scene, loss: Loss) -> Blame | None:
-    return _place_of(scene.timeline, loss.core, "origin")
+    timeline, core = scene.timeline, loss.core
+    found = _place_of(timeline, core, "origin")
+    if not found and core.effect is Effect.SLOW and (slowest := _slowest(scene, core)):
+        found = _place_of(timeline, slowest, "origin")
+    return found and found._replace(symptom=core.main)
+
+
+def _slowest(scene: Scene, loss: Loss) -> Loss | None:
+    """Return the requests of all operations that slowed down far more than the faster third.
+
+    If the load of a whole fleet rises, every instance has abnormal requests, so the past
+    cannot single one out. The result is None unless these requests have most of the loss.
+    """
+    timeline, parts, ratios = scene.timeline, [], []
+    first_s, last_s = np.sort(loss.rows["request_start_s"])[[0, -1]]
+    for code, series in enumerate(timeline.series):
+        if (series.service, series.signal) == (loss.series.service, Signal.OWN):
+            rows, usual = (
+                timeline.during(code, first_s, last_s),
+                scene.before(code, loss),
+            )
+            rows = rows[~(rows["is_background"] | rows["request_failed"])]
+            if len(rows) and (usual_s := median(usual["request_time_s"])):
+                parts.append(Symptom(code, series, Effect.SLOW, rows, usual))
+                ratios.append(rows["request_time_s"] / usual_s)
+    if not parts:
+        return None
+    limit = LASTING_SLOWDOWN_RATIO * max(1, np.quantile(np.concatenate(ratios), 1 / 3))
+    slowest = Loss(parts).where([each >= limit for each in ratios])
+    if not slowest.symptoms:
+        return None
+    rows, delays_s = loss.distinct
+    covered_s = delays_s[np.isin(rows["request"], slowest.rows["request"])].sum()
+    return slowest if covered_s >= _MIN_SHARE * delays_s.sum() else None
 
 
 def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:

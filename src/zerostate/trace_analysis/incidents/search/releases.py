@@ -28,7 +28,7 @@ def release(scene: Scene, loss: Loss) -> Blame | None:
     """The loss is confined to a new version, and is no side effect of a larger one."""
     core, service = loss.core, loss.series.service
     if any(
-        each.series.service == service and core.is_minor(each.core)
+        each.series.service == service and core.is_far_milder(each.core)
         for each in scene.concurrent(loss)
     ):
         return None

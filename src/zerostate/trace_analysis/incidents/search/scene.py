@@ -3,10 +3,14 @@
 from collections.abc import Sequence
 from typing import Final, final
 
+import numpy as np
+
 from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.thresholds import STEP_S
 
 
 @final
@@ -17,8 +21,14 @@ class Scene:
     """
 
     def __init__(
-        self, timeline: Timeline, losses: Sequence[Loss], meters: Meters
+        self,
+        timeline: Timeline,
+        losses: Sequence[Loss],
+        meters: Meters,
+        baseline: Timeline | None,
     ) -> None:
+        """`baseline` is the other set of traces in a comparison."""
+        self._baseline = baseline
         self.timeline: Final = timeline
         self.meters: Final = meters
         self.losses: Final = sorted(losses, key=lambda each: -each.impact)
@@ -35,6 +45,12 @@ class Scene:
                 or each.core.begins_with(self.timeline, loss.core)
             ]
         return self._concurrent[loss]
+
+    def before(self, code: int, loss: Loss) -> Array:
+        """Return the rows of a series with which those of a loss are compared."""
+        if self._baseline:
+            return self._baseline.of(code)
+        return self.timeline.during(code, -np.inf, loss.start_s - STEP_S)
 
     def symptoms_beside(self, loss: Loss) -> list[Symptom]:
         """Return the main symptom of each concurrent loss."""

@@ -94,6 +94,9 @@ _SUMMARIES: Final = {
     + _ABOUT
     + "{count:,} request{count:s} failed{slow:? and {slow:,} {slow:was} slow}.",
     "never_ended": "; " + _ABOUT + "{count:,} request{count:s} did not end.",
+    "harm": "{is_estimate:?About }{count:,}{total:? of {total:,} {noun}{total:s}}{total:^ {noun}{count:s}}"
+    " {is_passive:?{count:was} }{state}{slow:?, and {slow:,} {slow:was} slow}.",
+    "no_reason": "The underlying reason is unknown.",
     "reason": "{claim} ({proof})",
 }
 
@@ -108,6 +111,8 @@ _MECHANISMS: Final = {
     "by_more_calls": "The number of calls per request rose.",
     "by_stalled_caller": "Its calls to several callees slowed down at once, and only for it,"
     " so its event loop, CPU or network is at fault.",
+    "by_general_slowdown": "Most parts of its requests slowed down together, which points to"
+    " its process, its host or its network rather than to one callee.",
     "by_more_load": "It spent most of its time on the added requests of one route.",
     "by_stopped": "Its callers failed, and it recorded no span for their calls.",
     "by_hanging": "It served other requests, but these calls timed out without a server span.",
@@ -134,6 +139,7 @@ _REASONS: Final = {
     "table": "Requests waited for queries of the table{count:s} {tables:and}",
     "exception": "The root exception is {error:error}",
     "dependency": "The error names the address of {name}",
+    "driver": "The error was raised by the driver of {name}",
     "line": "The added time is spent at {location:short}{source:?: {source}}",
     "log": '{service:?{service} logged}{service:^Kubernetes reported} "{message:error}"{error:? with {error:error}}',
     "peer": "The requester recorded: {message:short}",

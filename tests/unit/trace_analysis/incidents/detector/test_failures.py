@@ -34,8 +34,9 @@ def test_outage_of_hours_stays_open_and_counts_every_failure(gap_s, start_s, min
     [incident] = spans.incidents(end_s + 10)
 
     assert brief(incident) == ("mysql", "ongoing", start_s, None, count, count)
-    assert incident["summary"].endswith(f" with refused; {count:,} requests failed.")
-    assert incident["summary"].startswith(f"mysql has been failing for {minutes} min: ")
+    assert incident["summary"].startswith(f"{count:,} requests failed.")
+    assert " with refused." in incident["summary"]
+    assert f"mysql has been failing for {minutes} min: " in incident["summary"]
     assert not incident["estimated"]
     assert [each["failed"] for each in incident["operations"]] == [count]
     values = [each for each in incident["series"]["values"] if each is not None]
@@ -190,8 +191,8 @@ def test_rejections_that_displace_successes_are_an_incident(status, error):
     assert brief(incident) == ("web", "recovered", 200, 259, 60, 60)
     assert incident["effect"] == "failing"
     assert incident["summary"] == (
-        f"web was rejecting requests for 59 s: GET responded with HTTP {status};"
-        " 60 requests were rejected."
+        f"60 of 60 requests were rejected. web was rejecting requests for 59 s: GET responded with HTTP {status}."
+        " The underlying reason is unknown."
     )
 
 
@@ -206,7 +207,7 @@ def test_release_that_raises_not_found_on_a_working_route_is_blamed():
     [incident] = spans.incidents(300)
 
     assert incident["mechanism"]["kind"] == "deployment"
-    assert "100 requests were rejected" in incident["summary"]
+    assert "100 of 200 requests were rejected" in incident["summary"]
 
 
 @pytest.mark.parametrize(("rate", "error"), [(1, None), (5, None), (1, "Http404")])
@@ -266,8 +267,7 @@ def test_requests_that_never_end_are_hanging():
 
     assert brief(incident) == ("web", "recovered", 602, 898, 120, 120)
     assert incident["summary"] == (
-        "web was hanging for 5 min: its requests started but did not end;"
-        " 120 requests did not end."
+        "120 requests did not end. web was hanging for 5 min: its requests started but did not end."
     )
     assert incident["example"]["traceId"]
 
@@ -297,10 +297,11 @@ def test_new_error_that_is_only_logged_is_an_incident():
     [incident] = spans.incidents(600, logs=[records(_TEXT, range(300, 400, 2))])
 
     assert brief(incident) == ("web", "recovered", 300, 398, 0, 0)
-    assert incident["summary"].startswith(
+    assert (
         'web was logging errors for 98 s: it started to log "cannot save order '
+        in incident["summary"]
     )
-    assert incident["summary"].endswith("; 50 records were logged.")
+    assert incident["summary"].startswith("50 records were logged.")
 
 
 @pytest.mark.parametrize(
@@ -365,7 +366,7 @@ def test_records_after_an_outage_are_counted_without_those_during_it(
 
     found = spans.incidents(700, logs=[records(_TEXT, times_s)])
 
-    assert [each["summary"].rpartition("; ")[2] for each in found[1:]] == [
+    assert [each["summary"].partition(" web ")[0] for each in found[1:]] == [
         f"{count} records were logged." for count in counts
     ]
 

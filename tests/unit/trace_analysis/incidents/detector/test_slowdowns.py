@@ -26,8 +26,8 @@ def test_slowdown_has_its_times_and_count():
 
     assert brief(incident) == ("web", "recovered", 100, 139, 40, 0)
     assert incident["summary"] == (
-        "web was slow for 39 s: GET spent 400 ms instead of 10 ms in its own code;"
-        " 40 requests were slow."
+        "40 of 40 requests were slow. web was slow for 39 s: GET spent 400 ms instead of 10 ms in its own code."
+        " The underlying reason is unknown."
     )
 
 
@@ -139,12 +139,12 @@ def test_lasting_slowdown_becomes_the_baseline_after_a_day():
 
 def test_slowdown_that_worsens_states_both_times():
     def time_of(at):
-        return 0.01 if at < 600 else 0.4 if at < 1_800 else 3
+        return 0.01 if at < 600 else 0.4 if at < 1_800 else 1.2
 
     [incident] = _requests(range(0, 2_400, 10), time_of).incidents(2_400)
 
     assert brief(incident) == ("web", "ongoing", 600, None, 180, 0)
-    assert " at first, and lately 3 s; " in incident["summary"]
+    assert " at first, and lately 1.2 s." in incident["summary"]
 
 
 def test_drift_over_hours_is_an_incident():
@@ -257,7 +257,7 @@ def test_counts_under_sampling_are_weighted_estimates():
 
     assert brief(incident) == ("mysql", "recovered", 100, 139, 160, 160)
     assert incident["estimated"]
-    assert incident["summary"].endswith("; about 160 requests failed.")
+    assert incident["summary"].startswith("About 160 requests failed.")
     assert incident["operations"][0]["requests"] == 160
 
 

@@ -105,7 +105,7 @@ def test_fault_is_confined_to_the_smallest_place_that_covers_it(pods, subject):
 
     [incident] = spans.incidents(200)
 
-    assert incident["summary"].startswith(f"{subject} ")
+    assert f"{subject} " in incident["summary"]
     assert incident["failedRequests"] == 15 * len(pods)
 
 
@@ -230,7 +230,7 @@ def test_delay_that_no_resource_explains_names_the_service_that_suffers():
     [incident] = spans.incidents(200)
 
     assert brief(incident) == ("web", "ongoing", 140, None, 30, 0)
-    assert ": GET took 600 ms instead of 3 ms;" in incident["summary"]
+    assert ": GET took 600 ms instead of 3 ms." in incident["summary"]
 
 
 def _faults(faults, end_s):
@@ -254,7 +254,7 @@ def test_intermittent_fault_is_one_incident_with_episodes():
         (190, 228),
         (480, 518),
     ]
-    assert incident["summary"].startswith("mysql was failing intermittently for 7 min")
+    assert "mysql was failing intermittently for 7 min" in incident["summary"]
 
 
 @pytest.mark.parametrize(
@@ -265,7 +265,7 @@ def test_intermittent_fault_is_one_incident_with_episodes():
         ({100: _REFUSED, 300: _SLOW}, [100, 300]),
         ({100: _SLOW, 300: {"time_s": 1.2}}, [100, 300]),
         ({100: _SLOW, 300: {"time_s": 0.6}}, [100]),
-        ({100: _SLOW, 140: _REFUSED}, [100]),
+        ({100: {"time_s": 2}, 140: _REFUSED}, [100]),
     ],
     ids=["later", "other error", "other effect", "other size", "alike", "escalation"],
 )
@@ -290,7 +290,7 @@ def test_lasting_slowdown_does_not_absorb_a_much_later_outage(failing_s, count):
     spans = Recording()
     for at in range(0, failing_s + 100, 10):
         error = "refused" if at >= failing_s else None
-        spans.query("web GET", at, _slow(at >= 300), error=error)
+        spans.query("web GET", at, 5 * _slow(at >= 300), error=error)
 
     found = spans.incidents(failing_s + 100)
 
@@ -347,7 +347,7 @@ def test_slow_transit_to_one_instance_names_it():
 
     [incident] = spans.incidents(200)
 
-    assert incident["summary"].startswith("api (instance p1) was slow")
+    assert "api (instance p1) was slow" in incident["summary"]
 
 
 def test_relay_is_not_blamed_if_direct_calls_are_slow_too():

@@ -61,7 +61,7 @@ def test_new_instances_with_another_fault_are_an_incident(spans):
 def test_new_instance_that_does_not_become_faster_is_reported_at_once():
     [incident] = _rollout(lambda _: 0.5).incidents(125)
 
-    assert incident["summary"].startswith("web 2 has been slow")
+    assert "web 2 has been slow" in incident["summary"]
 
 
 def test_fading_slowdown_of_an_old_instance_is_an_incident():

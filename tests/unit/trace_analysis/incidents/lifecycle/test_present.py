@@ -73,7 +73,7 @@ def test_reason_follows_the_affected_tenant(later, expected):
 
     [incident] = spans.incidents(3_000)
 
-    assert incident["summary"].startswith(expected)
+    assert expected in incident["summary"]
     assert "tenant = a" not in repr(incident)
 
 
@@ -81,7 +81,7 @@ def _interrupted(failing_s, end_s):
     def fields_at(at):
         if 0 <= at - failing_s < 60:
             return {"error": "refused"}
-        return {"time_s": 0.4} if 600 <= at < end_s else {}
+        return {"time_s": 1.5} if 600 <= at < end_s else {}
 
     return fields_at
 
@@ -91,7 +91,7 @@ def test_slowdown_that_failures_interrupted_is_slow_again(failing_s):
     [incident] = _queries(_interrupted(failing_s, 3_000), 3_000).incidents(3_000)
 
     assert incident["effect"] == "slow"
-    assert incident["summary"].startswith("mysql has been slow for 40 min")
+    assert "mysql has been slow for 40 min" in incident["summary"]
 
 
 def test_ended_slowdown_gives_the_duration_of_its_failures():
@@ -110,7 +110,7 @@ def test_service_that_dies_during_a_minor_incident_is_silent(failing_s):
     found = [e for e in spans.incidents(3_000) if e["status"] == "ongoing"]
 
     assert [each["title"] for each in found] == ["web is silent"]
-    assert found[0]["summary"].startswith("web has been silent for 10 min")
+    assert "web has been silent for 10 min" in found[0]["summary"]
 
 
 def test_brief_death_during_a_mild_slowdown_is_an_incident_of_its_own():

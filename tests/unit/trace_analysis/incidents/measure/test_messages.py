@@ -82,9 +82,8 @@ def test_stopped_consumer_counts_its_messages(ahead_s):
     [incident] = incidents_of(spans.batch(), now_s=400)
 
     assert brief(incident) == ("worker", "ongoing", 300, None, 46, 0)
-    assert incident["summary"].endswith(
-        ": it consumed nothing from the queue jobs; 46 messages were delayed."
-    )
+    assert incident["summary"].startswith("46 messages were delayed.")
+    assert ": it consumed nothing from the queue jobs." in incident["summary"]
 
 
 def test_stopped_consumer_recovers_when_it_has_drained_its_backlog():

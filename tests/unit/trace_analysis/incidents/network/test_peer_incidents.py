@@ -155,11 +155,11 @@ def test_error_of_a_program_is_no_fault_of_its_executor(code, count):
     [
         (
             "chain_unreachable",
-            "chain was unreachable for 59 s: no; 60 requests failed.",
+            "60 of 60 requests failed. chain was unreachable for 59 s: no.",
         ),
         (
             "insufficient_balance",
-            "alice was out of funds for 59 s: no; 60 requests failed.",
+            "60 of 60 requests failed. alice was out of funds for 59 s: no.",
         ),
     ],
 )
@@ -198,7 +198,7 @@ def test_small_task_is_not_compared_with_large_ones():
 def test_slow_calls_are_the_connection_if_programs_run_as_before(run_s, subject):
     [summary] = _summaries(_only_bob(call_s=0.5, run_s=run_s))
 
-    assert summary.startswith(f"{subject} was slow")
+    assert f"{subject} was slow" in summary
 
 
 @pytest.mark.parametrize(("call_s", "count"), [(0.5, 0), (2.0, 1)])
@@ -291,4 +291,4 @@ def test_relay_is_not_blamed_for_the_slowness_of_its_only_executor():
 
     [summary] = _summaries(network)
 
-    assert summary.startswith("The connection to bob was slow")
+    assert "The connection to bob was slow" in summary

@@ -95,14 +95,14 @@ def test_packet_loss_of_the_requester_explains_the_delays_of_its_executors():
 
     [summary] = _summaries(network)
 
-    assert summary.startswith("alice was losing packets")
+    assert "alice was losing packets" in summary
 
 
 @pytest.mark.parametrize(("relay", "subject"), [(None, "alice"), ("hub", "The relay")])
 def test_delay_of_all_executors_is_blamed_on_their_last_shared_hop(relay, subject):
     [summary] = _summaries(_steady(lambda _: {"call_s": 2}, relay=relay))
 
-    assert summary.startswith(subject)
+    assert subject in summary
     assert ("own link" in summary) is (relay is None)
 
 
@@ -145,8 +145,8 @@ def test_lasting_delay_at_a_relay_does_not_hide_an_empty_account():
 
     delay, failure = sorted(_summaries(network))
 
-    assert delay.startswith("The relay")
-    assert failure.startswith("alice was out of funds")
+    assert ". The relay" in delay
+    assert ". alice was out of funds" in failure
 
 
 @pytest.mark.parametrize("fuel", [10**6, 10**9])
@@ -162,7 +162,9 @@ def test_cancelled_execution_is_slow_if_a_backup_overtook_it(fuel, delay_s, slow
             for executor in ("bob", "carol"):
                 network.task(executor, at, run_s=2, fuel=fuel)
 
-    assert [each.partition(" was slow")[0] for each in _summaries(network)] == slow
+    assert [
+        each.partition(" was slow")[0].split(". ")[-1] for each in _summaries(network)
+    ] == slow
 
 
 def test_slow_executor_is_reported_beside_a_far_slower_one():

@@ -63,7 +63,7 @@ def test_exception_replaces_the_status_that_it_repeats_in_the_summary():
     spans = _throwing(lambda at: at in FAULT and thrown("OSError", "full"), "full")
 
     assert examine(spans).incident["summary"] == (
-        "web was failing for 39 s: GET failed with OSError: full; 40 requests failed."
+        "40 of 40 requests failed. web was failing for 39 s: GET failed with OSError: full."
     )
 
 

@@ -51,7 +51,7 @@ def test_attribute_of_the_slow_requests_is_named_and_found(key, odd, even, text)
     found = examine(_by_parity(key, odd, even))
 
     assert found.reasons["attribute"].endswith(f"{text} {_HALVES}")
-    assert found.incident["summary"].startswith("The affected requests have ")
+    assert "The affected requests have " in found.incident["summary"]
     assert found.traces("attribute") == _ODD
 
 

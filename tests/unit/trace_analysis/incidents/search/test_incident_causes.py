@@ -41,8 +41,7 @@ def test_retries_do_not_blame_the_caller_of_a_dead_service():
     [incident] = spans.incidents()
 
     assert incident["summary"] == (
-        "pricing was unreachable for 39 s: Quote failed with gRPC status 14;"
-        " 40 requests failed."
+        "40 of 40 requests failed. pricing was unreachable for 39 s: Quote failed with gRPC status 14."
     )
 
 

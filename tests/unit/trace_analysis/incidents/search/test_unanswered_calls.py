@@ -41,7 +41,7 @@ def test_caller_without_file_descriptors_is_at_fault(fault, cause):
     [incident] = _outage(**fault).incidents(200)
 
     assert causes(incident)[0] == cause
-    assert incident["summary"].startswith(f"{cause} was")
+    assert f"{cause} was" in incident["summary"]
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_caller_without_file_descriptors_is_at_fault(fault, cause):
 def test_callee_for_which_callers_wait_is_not_called_unreachable(time_s, state):
     [incident] = _outage(error="reset", time_s=time_s).incidents(200)
 
-    assert incident["summary"].startswith(f"api was {state} for")
+    assert f"api was {state} for" in incident["summary"]
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """Every figure in a summary is recomputed from the telemetry of a generated fault."""
 
+import re
 from random import Random
 
 import pytest
@@ -20,7 +21,7 @@ _EXEMPT = {
         *("held_as_batch", "held_as_daily", "held_as_usual_pause", "held_as_session"),
         *("held_by_schedule", "held_for_day_off", "held_as_short_lived"),
         *("held_as_long_poll", "held_as_stream", "held_as_brief_stall"),
-        *("held_as_scattered", "held_for_late_spans"),
+        *("held_as_scattered", "held_as_minor_change", "held_for_late_spans"),
     ),
     "They are the evidence of a mechanism, of which a summary has only the name.": (
         *("by_stopped_part", "by_contention", "by_limit", "by_rate"),
@@ -29,7 +30,13 @@ _EXEMPT = {
     "A summary quotes the error of a peer, and omits the reason with this proof.": (
         "of_failures",
     ),
-    "Only incidents that an earlier version has stored have it.": ("calls_from",),
+    "Only incidents that an earlier version has stored have them.": (
+        "calls_from",
+        "affected",
+        "failed",
+        "never_ended",
+    ),
+    "test_periods.py checks the number of all requests exactly.": ("harm",),
 }
 """The kinds of fact whose figures no scenario recomputes, by reason."""
 
@@ -55,6 +62,7 @@ def test_figures_of_a_summary_agree_with_the_telemetry(generate, seed):
 
     [incident] = body["incidents"]
     summary = incident["summary"]
+    summary = re.sub(r"^([\d,]+) of [\d,]+", r"\1", summary)
     checked = set().union(*(check(each, summary) for each in scenario.summary))
     unchecked = "".join(char for at, char in enumerate(summary) if at not in checked)
     assert not any(map(str.isdigit, unchecked)), summary

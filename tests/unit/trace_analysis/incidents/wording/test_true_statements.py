@@ -66,7 +66,10 @@ def _slow_then_failing(version):
     def fields(at):
         if at >= 400:
             return {"error": "boom", "resource": {"service.version": version}}
-        return slow(at >= 300) | {"resource": {"service.version": "1"}}
+        return {
+            "time_s": 1.5 if at >= 300 else 0.01,
+            "resource": {"service.version": "1"},
+        }
 
     return requests(fields, range(500)).incidents(500)
 
@@ -363,5 +366,5 @@ def test_fault_of_many_instances_is_not_confined_to_five_of_them():
 
     summary = examine(requests(fields, range(500))).incident["summary"]
 
-    assert summary.startswith("The affected requests pass through version 1 of web")
+    assert "The affected requests pass through version 1 of web" in summary
     assert "instance" not in summary

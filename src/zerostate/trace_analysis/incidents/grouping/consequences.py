@@ -1,0 +1,226 @@
+"""The groups that merely follow from another: backlogs, silences, recoveries and side effects."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final
+
+from zerostate.trace_analysis.incidents.blame import Mechanism
+from zerostate.trace_analysis.incidents.decisions import rule
+from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
+from zerostate.trace_analysis.incidents.impact import is_similar
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.network.faults import is_of_network, is_stall
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    LONG_WAIT_S,
+    MIN_AFFECTED,
+    MIN_GAP_RATIO,
+    MIN_GAP_S,
+    ONSET_S,
+    QUIET_S,
+    STALL_S,
+)
+from zerostate.trace_analysis.incidents.tracks import DELAYS
+
+_LEAD_S: Final = 3
+
+
+def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Group]:
+    """Add each group to the one that explains it, and return those that none explains."""
+    callers = defaultdict(set)
+    for series in timeline.series:
+        if series.signal is Signal.TRANSIT:
+            callers[series.subsystem].add(series.service)
+
+    def waiting_for(group: Group) -> set[str]:
+        services = [each.series.service for each in group.symptoms] + [group.server]
+        for service in services:
+            services += callers[service].difference(services)
+        return set(services)
+
+    waiting = {id(group): waiting_for(group) for group in groups}
+    spans_s = {id(group): (group.start_s, group.end_s) for group in groups}
+    tops = []
+    for group in sorted(groups, key=lambda each: -each.start_s):
+        causes = [
+            cause
+            for cause in groups
+            if spans_s[id(cause)][0] - ONSET_S - _uncertainty_s(group)
+            <= group.start_s
+            <= spans_s[id(cause)][1] + ONSET_S / 2
+            and not any(cause is each for each in group.with_explained())
+            and _explains(timeline, cause, group, waiting[id(cause)])
+        ]
+        if causes:
+            min(causes, key=lambda c: abs(c.start_s - group.start_s)).explained.append(
+                group
+            )
+        else:
+            tops.append(group)
+    return tops
+
+
+def _uncertainty_s(group: Group) -> float:
+    """Return how long before its real start a silence may have had its last request."""
+    gaps_s = [each.change.usual_gap_s for each in group.symptoms if each.change]
+    return MIN_GAP_RATIO * min(gaps_s) if group.is_silence else 0
+
+
+@rule
+def _explains(
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    """Return whether `group` follows from `cause`, given the services that wait for that."""
+    first = group.symptoms[0]
+    if group.is_silence:
+        return _explains_silence(timeline, cause, group, waiting)
+    if first.series.signal is Signal.QUEUE:
+        return _explains_backlog(timeline, cause, group, waiting)
+    if not (group.is_within(cause) and cause.loss.may_cause(group.loss)):
+        return False
+    if is_of_network(timeline, first) and (
+        first.series.signal is Signal.CALL or not group.loss.is_delay
+    ):
+        return _explains_peer(timeline, cause, group, waiting)
+    if group.server == cause.server:
+        return _is_recovery(cause, group)
+    return not cause.is_silence and _is_side_effect(timeline, cause, group, waiting)
+
+
+@rule
+def _is_recovery(cause: Group, group: Group) -> bool:
+    """Return whether a subsystem was merely slow around a worse fault of its own."""
+    if cause.is_silence:
+        return group.loss.is_delay and group.start_s > cause.start_s + ONSET_S
+    return group.loss.is_delay and (group.loss.is_minor or not cause.loss.is_delay)
+
+
+@rule
+def _is_side_effect(
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    """Return whether `cause` reaches `group` by a call path or a shared process."""
+    loss, lag_s = group.loss, group.start_s - cause.start_s
+    is_smaller = loss.impact <= cause.loss.impact
+    # The calls that a faulty service makes also affect the other users of their callee.
+    callees = {each.series.server for each in cause.symptoms}
+    if (
+        (error := loss.error(timeline))
+        and error == cause.loss.error(timeline)
+        and loss.series.server in callees
+    ):
+        return is_smaller
+    if group.has(Mechanism.DEPLOYMENT):
+        return False
+    if group.server in callees and loss.is_delay and is_smaller:
+        return True
+    if loss.is_far_milder(cause.loss) or (loss.is_minor and is_smaller):
+        # Other callees seem slow while a service is overloaded, or catches up afterwards.
+        is_timely = (
+            min(lag_s, abs(cause.loss.core.end_s - group.start_s)) <= AFTERMATH_S
+        )
+        return group.server in waiting or (is_timely and loss.series.service in waiting)
+    service = loss.series.service
+    is_own_and_calls = service == cause.loss.series.service and service in (
+        cause.loss.series.server,
+        loss.series.server,
+    )
+    if is_own_and_calls and loss.effect in DELAYS and cause.loss.effect in DELAYS:
+        # A busy service lengthens the calls that it times, and the reverse, but by less.
+        is_timely = any(
+            abs(group.start_s - e.start_s) <= ONSET_S for e in cause.symptoms
+        )
+        if not is_similar(loss.delay_s, cause.loss.delay_s):
+            is_smaller = loss.delay_s < cause.loss.delay_s
+        return is_timely and is_smaller
+    # Requests that wait for a slow callee occupy their service's workers and connections.
+    is_queueing = loss.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
+    if (
+        is_queueing
+        and loss.is_delay
+        and cause.loss.delay_s >= max(STALL_S, loss.delay_s)
+    ):
+        lag_s = 0  # They may run out at any peak of the traffic.
+    return group.server in waiting and lag_s <= (
+        AFTERMATH_S if is_queueing else ONSET_S
+    )
+
+
+def _explains_peer(
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    """Peers fail independently, but an outage can fail a requester or leave its tasks waiting."""
+    if cause.loss.is_delay or cause.is_silence:
+        return False
+    if group.symptoms[0].series.signal is not Signal.CALL:
+        return _is_side_effect(timeline, cause, group, waiting)
+    starts_s = cause.loss.rows["start_s"]
+    is_meanwhile = (starts_s >= group.start_s) & (starts_s <= group.end_s)
+    return (
+        is_of_network(timeline, cause.loss.main)
+        and int(is_meanwhile.sum()) >= MIN_AFFECTED
+        and group.start_s - cause.start_s <= AFTERMATH_S
+        and all(map(is_stall, group.symptoms))
+    )
+
+
+def _explains_backlog(
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    first = group.symptoms[0]
+    if cause.is_silence or cause.symptoms[0].series.signal is Signal.QUEUE:
+        return False
+    # Even a mild slowdown overloads a busy consumer, but then the backlog starts with it.
+    if cause.loss.is_minor and group.start_s > cause.start_s + AFTERMATH_S:
+        return False
+    # A producer that was held up sends its messages at once when it is released.
+    is_released = abs(group.start_s - cause.end_s) <= _LEAD_S
+    ends = consumers(timeline, first) + ([first.series.service] if is_released else [])
+    # A consumer that does not resume after the cause has ended is another incident.
+    resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()
+    return bool(resumed_s <= cause.end_s + QUIET_S) and not waiting.isdisjoint(ends)
+
+
+@rule
+def _explains_silence(
+    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+) -> bool:
+    """Whatever stopped the requests of a service says more than their absence."""
+    if cause.is_silence:
+        return _stopped_together(cause, group)
+    has_ended = not any(each.is_open for each in cause.symptoms)
+    if has_ended and group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group):
+        return False
+    if group.server in waiting and cause.loss.delay_s >= MIN_GAP_S:
+        return True  # All its workers wait.
+    if group.server == cause.server and cause.loss.main.is_unanswered:
+        return True
+    # Requests that are only slow would still make their calls.
+    is_only_slow = cause.loss.is_delay and cause.loss.delay_s < LONG_WAIT_S
+    is_with_onset = group.start_s - cause.start_s <= ONSET_S
+    return (
+        is_with_onset
+        and not is_only_slow
+        and group.server in _connected(timeline, waiting)
+    )
+
+
+def _connected(timeline: Timeline, names: set[str]) -> set[str]:
+    """Return the subsystems that calls or messages link to the given ones, in any direction."""
+    found, edges = set(names), {(each.service, each.server) for each in timeline.series}
+    while linked := {edge for edge in edges if not found.isdisjoint(edge)}:
+        found.update(*linked)
+        edges -= linked
+    return found
+
+
+@rule
+def _stopped_together(cause: Group, group: Group) -> bool:
+    """Return whether two services fell silent at once; the busier one stands for both."""
+    gaps_s = [
+        (min(s.change.usual_gap_s for s in each.symptoms if s.change), each.server)
+        for each in (cause, group)
+    ]
+    slack_s = ONSET_S + MIN_GAP_RATIO * gaps_s[1][0]
+    return gaps_s[0] < gaps_s[1] and abs(group.start_s - cause.start_s) <= slack_s

@@ -1,0 +1,131 @@
+"""Groups: the symptoms that have one cause and one reason."""
+
+from collections import defaultdict
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Final
+
+from zerostate.trace_analysis.incidents.blame import PLACES, Blame, Mechanism
+from zerostate.trace_analysis.incidents.grouping.periods import recovery_s
+from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.symptoms import Symptom, makes_more_calls
+from zerostate.trace_analysis.incidents.thresholds import MIN_BASELINE, ONSET_S, STALL_S
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+_TRIGGERS: Final = (Mechanism.DEPLOYMENT, Mechanism.CACHE_MISSES)
+
+_CALL_OVERHEAD_RATIO: Final = 5
+
+
+@dataclass
+class Group:
+    """The symptoms of one fault, the numbers of their periods, and the groups that they explain."""
+
+    blames: list[Blame]
+    periods: set[int]
+    explained: list["Group"] = field(default_factory=list)
+    excuse: str = ""
+
+    def __post_init__(self) -> None:
+        self.blames.sort(key=lambda each: (each.symptom.start_s, each.symptom.code))
+
+    @property
+    def server(self) -> str:
+        return self.blames[0].server
+
+    @property
+    def name(self) -> str:
+        """The server, with the name of its database if only one of them suffers."""
+        series = self.main.symptom.series
+        is_only = all(
+            each.series.subsystem == series.subsystem for each in self.symptoms
+        )
+        return (
+            series.subsystem
+            if is_only and self.server == series.server
+            else self.server
+        )
+
+    @property
+    def symptoms(self) -> list[Symptom]:
+        return [each.symptom for each in self.blames]
+
+    @property
+    def start_s(self) -> float:
+        return self.blames[0].symptom.start_s
+
+    @property
+    def end_s(self) -> float:
+        return max(each.end_s for each in self.symptoms)
+
+    @cached_property
+    def loss(self) -> Loss:
+        return Loss(self.symptoms)
+
+    @cached_property
+    def main(self) -> Blame:
+        """The blame that describes the group: the largest route of its largest loss."""
+        pools = defaultdict(list)
+        for each in self.blames:
+            series = each.symptom.series
+            is_proven = each.proof is not None and each.mechanism in _TRIGGERS
+            rank = (
+                is_proven,
+                is_proven and series.service == self.server,
+                not each.symptom.is_background,
+            )
+            pools[rank, series.signal, series.server, each.symptom.effect].append(each)
+        losses = {key: Loss([e.symptom for e in own]) for key, own in pools.items()}
+        # Stalled queries hold the connections for which the other requests wait.
+        if any(
+            e.series.signal is Signal.CALL and e.delay_s >= STALL_S
+            for e in losses.values()
+        ):
+            losses = {
+                k: e
+                for k, e in losses.items()
+                if e.series.signal is not Signal.CONNECTION
+            }
+        key = max(losses, key=lambda each: (each[0], _weight(losses[each])))
+        main = losses[key].core.main
+        blamed = next(e for e in pools[key] if e.symptom.baseline is main.baseline)
+        if blamed.mechanism is Mechanism.STALLED_CALLER:
+            # The requests of another part may suffice to show which instance is slow.
+            places = (e for e in self.blames if e.mechanism in PLACES and e.proof)
+            blamed = next(places, blamed)
+        # A route may be affected only some requests after the others.
+        before = main.baseline[main.baseline["request_start_s"] < self.start_s]
+        if MIN_BASELINE <= len(before) < len(main.baseline):
+            main = replace(main, baseline=before)
+        return blamed._replace(symptom=main)
+
+    @property
+    def is_silence(self) -> bool:
+        return all(each.effect is Effect.SILENT for each in self.symptoms)
+
+    def is_within(self, cause: "Group") -> bool:
+        """Return whether it lasts no longer than a cause and the recovery from that."""
+        return (
+            self.start_s >= cause.start_s - ONSET_S
+            and self.end_s <= cause.end_s + recovery_s(cause.loss.delay_s)
+        )
+
+    def has(self, mechanism: Mechanism) -> bool:
+        return any(each.mechanism is mechanism for each in self.blames)
+
+    def with_explained(self) -> list["Group"]:
+        return [self, *(g for each in self.explained for g in each.with_explained())]
+
+
+def _weight(loss: Loss) -> float:
+    """Further calls also take the caller's own time, such as that of its ORM."""
+    is_loop = loss.is_delay and makes_more_calls(loss.main.rows, loss.main.baseline)
+    return loss.impact * (_CALL_OVERHEAD_RATIO if is_loop else 1)
+
+
+def consumers(timeline: Timeline, symptom: Symptom) -> list[str]:
+    """Return the services that consumed the messages of a queue's symptom or its baseline."""
+    origins = {*symptom.rows["callee"].tolist(), *symptom.baseline["callee"].tolist()}
+    return sorted({timeline.origins[at].service for at in origins if at >= 0})

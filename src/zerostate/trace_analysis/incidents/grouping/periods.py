@@ -1,0 +1,257 @@
+"""Periods: the stretches of time in which a service suffers one kind and level of harm.
+
+On a noisy host some change is always open, so a change says only which observations are
+abnormal. Periods say when a fault began and ended, and each is explained by itself.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import pairwise
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.grouping.harm import Harm
+from zerostate.trace_analysis.incidents.impact import (
+    MAX_SPARED,
+    Loss,
+    is_similar,
+    timeouts,
+)
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import evidence
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.network.faults import (
+    faulty_parts,
+    is_of_network,
+)
+from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    HARM_RATIO,
+    MIN_AFFECTED,
+    MINOR_RATIO,
+    ONSET_S,
+    QUIET_S,
+    STEP_S,
+)
+from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
+
+
+def cut_into_periods(
+    timeline: Timeline, symptoms: Sequence[Symptom]
+) -> Iterator[list[Symptom]]:
+    """Yield the symptoms of each period, reduced to its requests."""
+    delays, failures = list[Symptom](), list[Symptom]()
+    for each in symptoms:
+        if is_of_network(timeline, each):
+            # The checks of a peer show directly when each of its faults ended.
+            yield from ([part] for part in faulty_parts(timeline, each))
+        elif each.effect is Effect.SILENT or each.series.signal is Signal.QUEUE:
+            yield [each]
+        else:
+            (delays if each.effect in DELAYS else failures).append(each)
+    for period in _periods(timeline, delays):
+        if not period[0].is_minor:
+            failures += list(timeouts(timeline, Loss(period), failures))
+        # Nobody waits for background work, so its mild delays are no evidence of anything.
+        if not (period[0].is_minor and period[0].is_background):
+            yield period
+    yield from _periods(timeline, failures)
+
+
+def _periods(
+    timeline: Timeline, symptoms: Sequence[Symptom]
+) -> Iterator[list[Symptom]]:
+    by_service = defaultdict(list)
+    for each in symptoms:
+        by_service[each.series.service, each.is_background].append(each)
+    for own in by_service.values():
+        harm = Harm.of(timeline, own)
+        for run in _runs(harm, harm.requests["is_abnormal"]):
+            for first, requests in _layered(_levels(harm[run])).items():
+                part = Loss(own).where(
+                    [np.isin(e.rows["request"], requests) for e in own]
+                )
+                yield [replace(each, is_minor=first.is_minor) for each in part.symptoms]
+
+
+def _runs(harm: Harm, is_hit: Array) -> list[slice]:
+    """Return the stretches from a hit to a hit that no pause interrupts, in order."""
+    found, pending = [], [np.flatnonzero(is_hit)]
+    while pending:
+        hits = pending.pop()
+        if before := _hits_before_pause(harm.requests, hits):
+            pending += hits[before:], hits[:before]
+        else:
+            found.append(slice(int(hits[0]), int(hits[-1]) + 1))
+    return found
+
+
+def _hits_before_pause(requests: Array, hits: Array) -> int:
+    """Return the number of hits before the clearest pause, or 0 if there is none.
+
+    Only healthy requests of the same operations prove a pause, and time alone does not.
+    """
+    busy_until_s = np.maximum.accumulate(requests["end_s"][hits])
+    gaps_s = requests["start_s"][hits[1:]] - busy_until_s[:-1]
+    # A fault may follow another more closely if it comes with a new version.
+    _, firsts = np.unique(requests["version"][hits], return_index=True)
+    is_release = np.isin(np.arange(1, len(hits)), firsts)
+    is_long = gaps_s > np.where(is_release, STEP_S, QUIET_S)
+    if not is_long.any():
+        return 0
+    chances = _chances(requests, hits)
+    expected = np.cumsum(chances)
+    spared = (expected[hits[1:] - 1] - expected[hits[:-1]]) * is_long
+    at = int(spared.argmax())
+    # The pause itself has lowered the chances, and the longest of many gaps is long anyway.
+    missing = -len(hits) * math.log1p(-spared[at] / len(hits))
+    return at + 1 if missing >= MAX_SPARED + math.log(len(hits)) else 0
+
+
+def _chances(requests: Array, hits: Array) -> Array:
+    """Return for each request the share of hits that its operation had while they lasted."""
+    operations = requests["operation"]
+    size = int(operations.max()) + 1
+    served = np.bincount(operations[hits[0] : hits[-1] + 1], minlength=size)
+    shares = np.bincount(operations[hits], minlength=size) / np.maximum(served, 1)
+    return np.asarray(shares[operations])
+
+
+def _levels(harm: Harm) -> list[Harm]:
+    """Cut a stretch wherever its harm abruptly becomes several times larger or smaller."""
+    _, at = max(_steps(harm), default=(0, 0))
+    return [*_levels(harm[:at]), *_levels(harm[at:])] if at else [harm]
+
+
+def _worst_requests(harm: Harm) -> Iterator[Array]:
+    """Yield a mask for each error, or for each delay from the longest down by halves."""
+    requests = harm.requests
+    if harm.error:
+        frequent = np.flatnonzero(np.bincount(harm.abnormal["error"]) >= MIN_AFFECTED)
+        yield from (requests["error"] == code for code in frequent)
+        return
+    delays_s = requests["delay_s"] * requests["is_harmed"]
+    octaves = np.unique(np.floor(np.log2(delays_s[delays_s > 0])))
+    yield from (delays_s >= 2**octave for octave in octaves)
+
+
+def _steps(harm: Harm) -> Iterator[tuple[float, int]]:
+    """Yield the evidence and the index of each edge between a peak and milder harm."""
+    for is_hit in _worst_requests(harm):
+        runs = (_densest(harm, is_hit, each) for each in _runs(harm, is_hit))
+        peaks = [each for each in runs if is_hit[each].sum() >= MIN_AFFECTED]
+        padded = [slice(0, 0), *peaks, slice(len(harm), len(harm))]
+        valleys = [slice(one.stop, other.start) for one, other in pairwise(padded)]
+        for peak, (before, after) in zip(peaks, pairwise(valleys), strict=True):
+            hits = peak.start + np.flatnonzero(is_hit[peak])
+            chances = _chances(harm.requests, hits)
+            for valley, edge in ((before, peak.start), (after, peak.stop)):
+                if _is_step(harm[peak], harm[valley], chances[peak], chances[valley]):
+                    counts = (
+                        len(hits),
+                        len(harm[peak]),
+                        is_hit[valley].sum(),
+                        len(harm[valley]),
+                    )
+                    yield float(evidence(*counts)), edge
+
+
+def _densest(harm: Harm, is_hit: Array, run: slice) -> slice:
+    """Trim the ends of a run in which hits are less than half as frequent as on average."""
+    chances = _chances(harm.requests[run], np.flatnonzero(is_hit[run]))
+    sums = np.append(0, np.cumsum(is_hit[run] - chances / 2))
+    end = int((sums - np.minimum.accumulate(sums)).argmax())
+    first = int(sums[:end].argmin())
+    # A request that already suffers as much as the later ones is the onset, however lonely.
+    is_onset = harm.requests["delay_s"][run] >= harm[run].level_s / 2
+    is_onset[first:] = True
+    first = int((is_onset & is_hit[run]).argmax())
+    return slice(run.start + first, run.start + end)
+
+
+def _is_step(
+    peak: Harm, valley: Harm, peak_chances: Array, valley_chances: Array
+) -> bool:
+    """Return whether adjacent stretches differ too much and too abruptly for one period."""
+    if not len(valley.abnormal) or not _is_worse(peak, valley):
+        return False
+    first_s, last_s = valley.abnormal["start_s"][[0, -1]]
+    lead_s = peak.requests["start_s"][0] - first_s
+    lag_s = last_s - peak.abnormal["end_s"].max()
+    # A fault takes a moment to build up, and the requests that it held up need time to drain.
+    is_draining = valley.requests["is_harmed"].sum() >= MIN_AFFECTED
+    if lead_s <= ONSET_S and lag_s <= (
+        recovery_s(peak.level_s) if is_draining else ONSET_S
+    ):
+        return False
+    # A long mild stretch would dilute the first seconds of the fault that ends it.
+    distances_s = peak.requests["start_s"][0] - valley.requests["start_s"]
+    if lead_s > 0 and not _is_worse(
+        peak, valley[distances_s <= max(QUIET_S, peak.length_s)]
+    ):
+        return False
+    is_far_milder = peak.level_s > MINOR_RATIO * valley.level_s
+    if valley_chances.sum() < MAX_SPARED:
+        return is_far_milder
+    # Over equally many requests on both sides, a steady rise reaches a ratio of at most 3.
+    peak, valley = peak[peak_chances > 0], valley[valley_chances > 0]
+    count = min(len(peak), len(valley))
+    if lead_s > 0:
+        peak, valley = peak[:count], valley[-count:]
+    else:
+        peak, valley = peak[-count:], valley[:count]
+    return peak.per_request >= HARM_RATIO * valley.per_request
+
+
+def recovery_s(delay_s: float) -> float:
+    """Return how long a service may stay slow after its requests have waited for a time."""
+    return max(AFTERMATH_S, delay_s)
+
+
+def _is_worse(one: Harm, other: Harm) -> bool:
+    """Return whether harm is of a higher level. More requests with one error are not."""
+    if one.error:
+        return one.error != other.error
+    if (
+        one.is_minor
+        or one.level_s < other.level_s
+        or is_similar(one.level_s, other.level_s)
+    ):
+        return False
+    if one.length_s < QUIET_S:
+        # A fault has brief peaks of its own.
+        return other.is_minor and one.harmed_share >= HARM_RATIO * other.harmed_share
+    return other.is_minor or one.level_s >= HARM_RATIO * other.level_s
+
+
+def _layered(stretches: Sequence[Harm]) -> dict[Harm, Array]:
+    """Return the first stretch of each period, with the keys of all its abnormal requests.
+
+    A mild delay goes on beneath a worse one, and keeps the requests that lose no more.
+    """
+    parts: dict[Harm, list[Array]] = {}
+    lasting: list[Harm] = []
+    for stretch in stretches:
+        while lasting and _is_worse(lasting[-1], stretch):
+            lasting.pop()
+        requests = stretch.abnormal
+        if (
+            lasting
+            and stretch.is_minor is not lasting[-1].is_minor
+            and not _is_worse(stretch, lasting[-1])
+        ):
+            lasting.clear()
+        if lasting:
+            is_unchanged = np.ones(len(requests), bool)
+            if _is_worse(stretch, lasting[-1]):
+                is_unchanged = requests["delay_s"] < 2 * lasting[-1].level_s
+            parts[lasting[-1]].append(requests[is_unchanged])
+            requests = requests[~is_unchanged]
+        if len(requests):
+            parts[stretch] = [requests]
+            lasting.append(stretch)
+    return {first: np.concatenate(own)["request"] for first, own in parts.items()}
