@@ -26,6 +26,7 @@ from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.log_templates import Log
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Spans, keys_of
+from zerostate.trace_analysis.incidents.revisions import causes_named_by
 from zerostate.trace_analysis.incidents.saturation import Periods
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import seconds
@@ -76,6 +77,9 @@ async def find_causes(
     evidence = EvidenceReader(adapt_reader(reader).analysis, *stores)
     with suppress(StoreUnavailableError, QueryDeadlineError):
         reasons = await _reasons(evidence, worse[0], sets)
+        for named in causes_named_by(reasons)[:1]:
+            others = [each for each in causes if each["name"] != named.name]
+            causes = [_json(worse[0]._replace(cause=named)), *others]
         causes[0]["reasons"] = list(map(reason_json, reasons))
     return Causes(causes, _regression(_exact(worse[0], pairs)))
 

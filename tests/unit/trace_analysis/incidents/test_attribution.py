@@ -1,6 +1,8 @@
 """Tests for the causes of the difference between two sets of traces."""
 
+from kit.stack.recording import Recording
 from kit.stack.traffic import during, stored_spans, traffic
+from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.trace_analysis.incidents.attribution import attribute
 
@@ -40,3 +42,23 @@ def test_attribution_finds_a_fault_that_only_logs_show():
 
     assert found.cause[:2] == ("api", "service")
     assert found.cause.evidence == 'GET /books stopped logging "saved book"'
+
+
+def test_attribution_ranks_hanging_payments_above_many_slightly_slower_polls():
+    def spans_of(poll_s, payment_s):
+        spans = Recording()
+        for at in range(600):
+            spans.add(
+                "worker GET",
+                at / 10,
+                poll_s,
+                kind=SpanKind.CLIENT,
+                facts={"db.system": "redis", "db.statement": "GET k"},
+            )
+        for at in range(0, 60, 10):
+            spans.query("web POST /pay", at, payment_s)
+        return columns_of(stored_spans(spans.batch()))
+
+    ranked = attribute(spans_of(0.005, 30), spans_of(0.001, 0.01))
+
+    assert [each.cause.name for each in ranked] == ["mysql", "redis"]
