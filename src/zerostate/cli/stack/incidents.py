@@ -156,7 +156,8 @@ def reason_lines(reasons: Sequence[Reason]) -> Iterator[str]:
 
 
 def _lines(incident: Incident) -> Iterator[str]:
-    yield one_line(incident.get("title", incident["summary"]))
+    mark = " (minor)" if incident.get("minor") else ""
+    yield one_line(incident.get("title", incident["summary"])) + mark
     yield from (f"  {one_line(line)}" for line in _details(incident))
     yield from (f"  {line}" for line in reason_lines(incident.get("reasons", [])))
 

@@ -102,7 +102,10 @@ export function verdictOf(
   if (ongoing.length)
     return verdict(
       ongoing.some((each) => severityOf(each) === "error") ? "error" : "warn",
-      plural(ongoing.length, "ongoing incident"),
+      plural(
+        ongoing.length,
+        ongoing.every(({ minor }) => minor) ? "ongoing minor incident" : "ongoing incident",
+      ),
     );
   if (total.errorRatio >= HIGH_ERROR_RATIO)
     return verdict("error", `${formatRatio(total.errorRatio)} of requests are failing`);

@@ -25,7 +25,7 @@ import { buildTrace } from "../trace/model.js";
 import { actionBar } from "./actions.js";
 import { changeCards } from "./concurrent_changes.js";
 import { withheldNotice } from "./holds.js";
-import { getIncidents, impactMark } from "./list.js";
+import { getIncidents, impactMark, minorMark } from "./list.js";
 import {
   STATUSES,
   axisOf,
@@ -178,6 +178,7 @@ function headline(incident) {
         },
         label,
       ),
+      minorMark(incident),
       status !== "withdrawn" && impactMark(incident),
       " ",
       episodeLink(incident),

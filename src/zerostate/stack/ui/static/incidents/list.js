@@ -118,6 +118,7 @@ export function incidentRow(incident, hasEnvironment, recurrences = []) {
         h("span", { class: "mark warn", title: explanation }, label),
       hasEnvironment && environment && h("bdi", { class: "mark quiet" }, escapeName(environment)),
       h("a", { href: `/incidents/${id}`, "data-nav": true }, h("bdi", {}, escapeName(title))),
+      minorMark(incident),
       impactMark(incident),
       episodes.length > 1 && h("span", { class: "mark quiet" }, plural(episodes.length, "episode")),
       acknowledgement && h("span", { class: "mark quiet" }, "acknowledged"),
@@ -133,6 +134,12 @@ export function incidentRow(incident, hasEnvironment, recurrences = []) {
         h("ul", { class: "incidents" }, ...others),
       ),
   );
+}
+
+/** @param {Incident} incident */
+export function minorMark({ minor }) {
+  const title = "Nothing failed, and requests were only moderately slower.";
+  return Boolean(minor) && h("span", { class: "mark quiet", title }, "minor");
 }
 
 /** @param {Incident} incident */
