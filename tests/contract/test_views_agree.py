@@ -139,7 +139,7 @@ _LIMITS = {
 
 
 async def _views(client, **params):
-    params |= {"start": T0_NS, "end": T0_NS + _END_S * 10**9}
+    params = {"start": T0_NS, "end": T0_NS + _END_S * 10**9} | params
 
     async def get(name, **more):
         # A view waits only so long for its analysis, and then says that it is incomplete.
@@ -280,5 +280,48 @@ def test_views_agree_before_and_after_their_results_are_stored(
                 _check_services(views)
                 _check_statements(views)
                 _check_failures(views)
+
+    with_store(scenario)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("with_store", ["durable", "clickhouse"], indirect=True)
+def test_views_count_only_the_requested_part_of_a_minute(with_store):
+    async def check(client, times_s):
+        payments, carts, crawls, faults = (
+            sum(at in times_s for at in each)
+            for each in (_PAYMENTS_S, _CARTS_S, _CRAWLS_S, _FAULT_S)
+        )
+        total = payments + carts + crawls
+        views = await _views(
+            client,
+            start=T0_NS + times_s.start * 10**9,
+            end=T0_NS + times_s.stop * 10**9,
+        )
+        api = views.overview["services"][0]
+        [edge] = (each for each in views.graph["calls"] if each["server"] == "api")
+        for row in (api, edge, views.service):
+            assert "estimated" not in row
+            _assert_counts(row, total, faults, crawls)
+            assert row["callsPerSecond"] == pytest.approx(total / len(times_s))
+        assert sum(each["calls"] for each in api["points"]) == total
+        assert sum(each["calls"] for each in views.endpoints) == total
+        [update] = (e for e in views.queries["queries"] if e["statement"] == _UPDATE)
+        _assert_counts(update, payments, faults)
+        assert not views.queries["estimated"]
+        assert [each["count"] for each in views.errors] == [faults]
+        [loop] = (each for each in views.findings if each["kind"] == "n_plus_one_query")
+        assert loop["count"] == carts
+
+    async def scenario(store):
+        await store.write(_shop())
+        sources = _sources(store, TriageStore(None), None)
+        with closing(DerivedData(sources, Clock(86_400))) as data:
+            analyses = Analyses(store.reader, data)
+            await analyses.scheduler.advance()
+            routes = query_routes(store.reader, data.clock, analyses=analyses)
+            client = checked_client(Starlette(routes=routes))
+            for times_s in (range(145, 445), range(433, 467), range(407, 540)):
+                await check(client, times_s)
 
     with_store(scenario)

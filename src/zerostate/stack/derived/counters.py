@@ -3,18 +3,33 @@
 import asyncio
 import math
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from time import monotonic
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from typing_extensions import override
 
+from zerostate.errors import ZeroStateError
 from zerostate.stack.derived.feed import Entry, FeedState
 from zerostate.stack.derived.follower import MinuteDigests, is_large
 from zerostate.stack.derived.limits import SLICE_S
 from zerostate.stack.derived.span_reader import batches
+from zerostate.stack.store.aggregates.partial_minutes import partial_minutes
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
+from zerostate.stack.store.queries.span_samples import SqlSamples
+from zerostate.units import NS_PER_S
 
 _BRIEF_READ_S: Final = 0.5
 """How long a view that does not wait reads the minutes that have no counters."""
+
+_MAX_EXACT_NS: Final = 180 * MINUTE_NS
+"""Rounding to minutes extends a longer range by about 1 % at most."""
+
+_PRESENT_NS: Final = NS_PER_S
+"""A range that ended so recently ends at the present, and no spans follow it."""
+
+_MAX_PARTIAL_SPANS: Final = 100_000
+"""A minute with more spans takes too long to read for each refresh of a view."""
 
 _Counters = TypeVar("_Counters")
 _Digest = TypeVar("_Digest")
@@ -47,15 +62,49 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
     ) -> Mapping[int, _Counters]:
         return offers
 
-    async def _recent(self, minutes: range, *, waits: bool) -> Recent[_Counters]:
-        """Count the minutes that have changed, newest first, for a limited time in a large store.
+    async def counted_range(
+        self, start_ns: int, end_ns: int, *, waits: bool
+    ) -> range | None:
+        """Return the start times that views count for a range, or None for its whole minutes.
 
-        Without `waits`, the counters of the minutes that are still open may be a round old.
+        A bound is rounded outwards if it is the present, or if its minute is too large to read.
         """
+        # A reader that was written for an earlier release knows only whole minutes.
+        is_built_in = isinstance(self.data.sources.samples, SqlSamples)
+        if not is_built_in or not 0 < end_ns - start_ns <= _MAX_EXACT_NS:
+            return None
+        minutes = minutes_of(start_ns, end_ns)
+        whole_ns = range(minutes.start * MINUTE_NS, minutes.stop * MINUTE_NS)
+        if range(start_ns, end_ns) == whole_ns:
+            return None
+        # The view reports a feed that fails when it reads the counters.
+        with suppress(ZeroStateError), self.data.reporting_damage():
+            await self._poll(waits=waits)
+        counts = self._feed.state.counts
+        if counts.get(minutes[0], 0) > _MAX_PARTIAL_SPANS:
+            start_ns = whole_ns.start
+        is_live = end_ns >= self._clock.wall_ns() - _PRESENT_NS
+        if is_live or counts.get(minutes[-1], 0) > _MAX_PARTIAL_SPANS:
+            end_ns = whole_ns.stop
+        starts_ns = range(start_ns, end_ns)
+        return None if starts_ns == whole_ns else starts_ns
+
+    async def _poll(self, *, waits: bool) -> None:
         waits = waits or not self.data.is_scheduled
         # A shared database has no version, and is too costly to poll for each refresh.
         if waits or self._feed.version is not None or not self._feed.state.entries:
             await self._feed.poll()
+
+    async def _recent(
+        self, minutes: range, starts_ns: range | None, *, waits: bool
+    ) -> Recent[_Counters]:
+        """Count the minutes that have changed, newest first, for a limited time in a large store.
+
+        Without `waits`, the counters of the minutes that are still open may be a round old.
+        `starts_ns` is the result of `counted_range`.
+        """
+        waits = waits or not self.data.is_scheduled
+        await self._poll(waits=waits)
         state = self._feed.state
         outdated = await self._outdated(state)
         first_open = self._first_open_minute()
@@ -66,6 +115,12 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
             is_current = sequence >= max(arrived, entry.expired, entry.deleted)
             if minute in minutes and entry.spans and is_current:
                 counters[minute] = offer
+        for minute, part_ns in partial_minutes(starts_ns).items():
+            if minute in state.counts:
+                reading = await self._reader.count_part(minute, part_ns, state)
+                counters |= await asyncio.to_thread(
+                    self._extract, [minute], reading, state
+                )
         missing = {
             n for n in outdated - counters.keys() if n in minutes and n in state.counts
         }

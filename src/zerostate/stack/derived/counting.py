@@ -33,23 +33,39 @@ class Counts(NamedTuple):
             RequestCounts.join([each.requests for each in parts]),
         )
 
+    @classmethod
+    def missing(cls, times_s: range) -> Self:
+        """Return the record that a period could not be counted."""
+        steps_s = times_s[::STEP_S]
+        return cls(
+            StatementCounts(inexact_s=frozenset(steps_s)),
+            RequestCounts.missing(steps_s),
+        )
+
     def during(self, times_s: range) -> "Counts":
         return Counts(self.statements.during(times_s), self.requests.during(times_s))
 
 
 async def count_period(
-    samples: SpanSamples, sample: Spans, times_s: range, margin_s: int
+    samples: SpanSamples,
+    sample: Spans,
+    times_s: range,
+    margin_s: int,
+    starts_ns: range | None = None,
 ) -> Counts:
     """Count the statements and requests that start in `times_s`, by step.
 
     The steps that the sample has cut are read in full, unless they are too large for that.
+    `starts_ns` further restricts the spans that count.
     """
     parts: list[Counts] = []
     pending: dict[int, Spans] = {}
     first_s = times_s.start
     for step_s in (each for each in sample.cut_steps_s if each < times_s.stop):
         if sum(len(each.rows) for each in pending.values()) >= _MAX_PENDING_SPANS:
-            counts = await asyncio.to_thread(_count, sample, pending, margin_s)
+            counts = await asyncio.to_thread(
+                _count, sample, pending, margin_s, starts_ns
+            )
             parts.append(counts.during(range(first_s, step_s)))
             first_s = max(first_s, step_s)
             pending = {}
@@ -59,20 +75,28 @@ async def count_period(
             pending[step_s] = await samples.of_range(first_ns, last_ns, BUCKETS)
 
     def total() -> Counts:
-        rest = _count(sample, pending, margin_s).during(range(first_s, times_s.stop))
+        rest = _count(sample, pending, margin_s, starts_ns).during(
+            range(first_s, times_s.stop)
+        )
         return Counts.join([*parts, rest]) if parts else rest
 
     return await asyncio.to_thread(total)
 
 
-def _count(sample: Spans, steps: Mapping[int, Spans], margin_s: int) -> Counts:
+def _count(
+    sample: Spans, steps: Mapping[int, Spans], margin_s: int, starts_ns: range | None
+) -> Counts:
     """Count a sample in which some steps are replaced."""
     if steps:
         sample = joined([_copy(sample, steps.keys()), *map(_copy, steps.values())])
     with CPU_LIMITER:
         spans = sample.detached(margin_s, MAX_REQUEST_S)
+        is_counted = np.ones(len(spans.rows), bool)
+        if starts_ns is not None:
+            is_counted = spans.start_in(starts_ns)
         return Counts(
-            StatementCounts.of(spans, STEP_S), RequestCounts.of(spans, STEP_S)
+            StatementCounts.of(spans, STEP_S, is_counted),
+            RequestCounts.of(spans, STEP_S, is_counted),
         )
 
 

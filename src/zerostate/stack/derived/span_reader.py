@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, Self, final
 
@@ -11,6 +11,7 @@ import numpy as np
 
 from zerostate._base.caches import LruCache
 from zerostate.stack.derived.counting import Counts, count_period
+from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.incidents.isolation import Problems
@@ -35,6 +36,12 @@ _CACHED_MINUTES: Final = 25
 _OPEN_BYTES: Final = 16 * 10**6
 _OPEN_MINUTES: Final = 3
 """The newest minutes, whose charges are kept so that new spans extend them."""
+
+_SAMPLE_BYTES: Final = 8 * 10**6
+"""Enough for the samples of the minutes at both ends of a range."""
+
+_NEAR_MINUTES: Final = 1 + MAX_REQUEST_S // 60
+"""Spans within this distance of a minute may belong to its requests."""
 
 _NAME_BYTES: Final = 400
 
@@ -91,6 +98,7 @@ class SpanReader:
         """With `extends`, the caller must report all changes to `outdate`."""
         self._samples, self._problems, self._extends = samples, problems, extends
         self._cache = LruCache[int, Charges](_CACHE_BYTES)
+        self._minute_samples = LruCache[Hashable, Spans](_SAMPLE_BYTES)
         self._open = LruCache[int, tuple[Reading, float]](_OPEN_BYTES)
         """The reading of each minute, and the earliest start of the spans that it lacks."""
 
@@ -107,8 +115,38 @@ class SpanReader:
         with self._problems.isolate(MEASUREMENT):
             return await self._read(batch, counts)
         # Only the minutes whose spans cannot be converted are omitted.
+        if len(batch) == 1:
+            period_s = range(batch[0] * 60, batch[0] * 60 + 60)
+            return Reading(Charges.join([]), Counts.missing(period_s))
         halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
-        return Reading.join([await self.read(e, counts) for e in halves if all(halves)])
+        return Reading.join([await self.read(e, counts) for e in halves])
+
+    async def count_part(
+        self, minute: int, starts_ns: range, state: FeedState
+    ) -> Reading:
+        """Count the spans that start in a part of a minute. The result has no charges."""
+        period_s = range(minute * 60, minute * 60 + 60)
+        counted = Counts.missing(period_s)
+        with self._problems.isolate(MEASUREMENT):
+            spans = await self._sample_of_minute(minute, state)
+            counted = await count_period(
+                self._samples, spans, period_s, MARGIN_S, starts_ns
+            )
+        return Reading(Charges.join([]), counted)
+
+    async def _sample_of_minute(self, minute: int, state: FeedState) -> Spans:
+        """Return a cached sample, because the start of a live range moves through its minute."""
+        near = range(minute - _NEAR_MINUTES, minute + _NEAR_MINUTES + 1)
+        key = state.epoch, minute, *(state.entries.get(each) for each in near)
+        spans = self._minute_samples.get(key)
+        if spans is None:
+            spans = await self._whole_requests(
+                minute * 60, minute * 60 + 60, state.counts
+            )
+            size_bytes = spans.rows.nbytes + spans.parents.nbytes + spans.links.nbytes
+            size_bytes += _NAME_BYTES * (len(spans.shapes) + len(spans.origins))
+            self._minute_samples.put(key, spans, size_bytes)
+        return spans
 
     async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
         first_s, end_s, kept = batch[0] * 60, (batch[-1] + 1) * 60, []
@@ -118,18 +156,12 @@ class SpanReader:
             first_s = max(first_s, _first_affected_s(charges, since_s, batch[0]))
             charges = charges.where(charges.rows["request_start_s"] < first_s)
             kept = [Reading(charges, earlier.counts.during(range(first_s)))]
-        spans = await self._spans(first_s, end_s)
-        starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
-        is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
-        reach_s = float((starts_s + times_s)[is_own].max(initial=0))
-        later = range(batch[-1] + 1, int(reach_s + MARGIN_S) // 60 + 1)
-        if reach_s > end_s + MARGIN_S and any(each in counts for each in later):
-            spans = await self._spans(first_s, reach_s)
+        spans = await self._whole_requests(first_s, end_s, counts)
         for minute in batch:
             self._cache.discard(minute)
-        counted = Counts.join([])
+        period_s = range(first_s, end_s)
+        counted = Counts.missing(period_s)
         with self._problems.isolate(MEASUREMENT):
-            period_s = range(first_s, end_s)
             counted = await count_period(self._samples, spans, period_s, MARGIN_S)
 
         def measure() -> Reading:
@@ -167,6 +199,19 @@ class SpanReader:
         for minute in batch:
             part = replace(charges, rows=charges.rows.compress(minutes == minute))
             self._cache.put(minute, part, _size_bytes(part))
+
+    async def _whole_requests(
+        self, first_s: int, end_s: int, counts: Mapping[int, int]
+    ) -> Spans:
+        """Return the spans of a period that ends with a minute, and the rest of its requests."""
+        spans = await self._spans(first_s, end_s)
+        starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
+        is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
+        reach_s = float((starts_s + times_s)[is_own].max(initial=0))
+        later = range(end_s // 60, int(reach_s + MARGIN_S) // 60 + 1)
+        if reach_s > end_s + MARGIN_S and any(each in counts for each in later):
+            spans = await self._spans(first_s, reach_s)
+        return spans
 
     async def _spans(self, first_s: float, end_s: float) -> Spans:
         # A request that ends within the margin may have a child one margin later.

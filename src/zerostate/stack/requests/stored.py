@@ -12,7 +12,7 @@ from zerostate.stack.derived.counters import MinuteCounters
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
-from zerostate.stack.derived.span_reader import MEASUREMENT, Reading
+from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.requests.figures import RequestFigures
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
 from zerostate.trace_analysis.incidents.measure.request_counts import (
@@ -37,12 +37,10 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         counts = RequestCounts()
         is_complete = False
         with suppress(ZeroStateError), self.data.reporting_damage():
-            recent = await self._recent(minutes, waits=waits)
+            recent = await self._recent(minutes, query.starts_ns, waits=waits)
             stored = await asyncio.to_thread(self._stored, minutes, recent.replaced)
             counts = RequestCounts.join([stored, *recent.counters.values()])
-            is_complete = (
-                recent.is_complete and MEASUREMENT not in self._problems.recent()
-            )
+            is_complete = recent.is_complete and counts.is_complete
         return RequestFigures(
             counts, query, self._first_open_minute(), is_complete=is_complete
         )

@@ -50,13 +50,18 @@ class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
     name = "statements"
 
     async def counts(
-        self, minutes: range, step_minutes: int, *, waits: bool
+        self,
+        minutes: range,
+        step_minutes: int,
+        starts_ns: range | None = None,
+        *,
+        waits: bool,
     ) -> tuple[StatementCounts, bool]:
         """Return the counters of a range, and whether they cover all of its minutes.
 
         No row crosses a multiple of `step_minutes`.
         """
-        recent = await self._recent(minutes, waits=waits)
+        recent = await self._recent(minutes, starts_ns, waits=waits)
         state = self._feed.state
         wanted = {each for each in state.counts if each in minutes}
         if not wanted:

@@ -3,13 +3,14 @@
 import asyncio
 from dataclasses import replace
 from math import inf
+from unittest.mock import patch
 
 import pytest
 
 from kit.stack.incidents import erase, expire, stored, watched
 from kit.stack.recording import Recording, http
 from kit.stack.spans import T0_NS
-from zerostate.stack.derived import counters, follower
+from zerostate.stack.derived import counters, follower, span_reader
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.requests.figures import outcomes_of
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
@@ -175,3 +176,23 @@ def test_abandoned_requests_fail_and_last_as_long_as_their_callers_waited():
     assert endpoint.durations.counts == (1, 2)
     assert endpoint.durations.total_ns == pytest.approx(61e9, rel=0.02)
     assert 29.5e9 < endpoint.slowest.duration_ns <= 30e9
+
+
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [(span_reader, "count_period"), (span_reader.SpanReader, "_read")],
+)
+def test_minute_that_cannot_be_counted_stays_incomplete_after_a_restart(owner, name):
+    spans = Recording().serve("api GET /", [0], facts=http(404))
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            with patch.object(owner, name, side_effect=IndexError):
+                await _settle(stack)
+            stack.restart()
+            requests = stack.analyses.requests
+            assert not (await requests.figures(_QUERY, waits=True)).is_complete
+            later = replace(_QUERY, first_minute=_MINUTE + 1)
+            assert (await requests.figures(later, waits=True)).is_complete
+
+    asyncio.run(run())

@@ -58,7 +58,9 @@ class DurationsApi:
 
     async def _durations(self, request: Request) -> Response:
         params = request.query_params
-        query = await parse_metrics_query(params, self._reader, self._clock.wall_ns())
+        query = await parse_metrics_query(
+            request, self._reader, self._requests, self._clock.wall_ns()
+        )
         if query.service is None:
             raise InvalidQueryError("parameter 'service' is required")
         metrics, environments = await in_environment(self._reader, query)

@@ -1,6 +1,7 @@
 """Findings endpoints: those of one trace, and those of a time range, ranked."""
 
 from contextlib import suppress
+from dataclasses import replace
 from typing import final
 
 from starlette.requests import Request
@@ -76,9 +77,14 @@ class FindingsApi:
             stored = await self._analyses.findings.tally(
                 window.requested_start_ns, window.end_ns
             )
-        figures = await self._analyses.requests.figures(
-            window.query, waits=waits(request)
+        requests = self._analyses.requests
+        starts_ns = await requests.counted_range(
+            window.requested_start_ns, window.end_ns, waits=waits(request)
         )
+        query = replace(window.query, starts_ns=starts_ns)
+        if starts_ns is not None:
+            window = replace(window, rows=await self._reader.operation_metrics(query))
+        figures = await requests.figures(query, waits=waits(request))
         allows_preview = params.get("preview") == "true" and not waits(request)
         body = await self._ranker.findings(
             window,

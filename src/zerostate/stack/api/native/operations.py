@@ -58,7 +58,11 @@ class RedQuery(MetricsQuery):
         first, end = self.first_minute, self.last_minute + 1
         if step_minute is not None and self.step_minutes:
             first, end = step_minute, min(step_minute + self.step_minutes, end)
-        return self.coverage.seconds(first * MINUTE_NS, end * MINUTE_NS)
+        start_ns, end_ns = first * MINUTE_NS, end * MINUTE_NS
+        if self.starts_ns is not None:
+            start_ns = max(start_ns, self.starts_ns.start)
+            end_ns = min(end_ns, self.starts_ns.stop)
+        return self.coverage.seconds(start_ns, end_ns)
 
 
 @final
@@ -78,8 +82,9 @@ class OperationsApi:
         ]
 
     async def _operations(self, request: Request) -> Response:
-        params = request.query_params
-        query = await parse_metrics_query(params, self._reader, self._clock.wall_ns())
+        query = await parse_metrics_query(
+            request, self._reader, self._requests, self._clock.wall_ns()
+        )
         rows = await self._reader.operation_metrics(query)
         names = display_names((row.identity for row in rows), query.service)
         return await build_in_thread(
@@ -88,7 +93,7 @@ class OperationsApi:
 
     async def _endpoints(self, request: Request) -> Response:
         query = await parse_metrics_query(
-            request.query_params, self._reader, self._clock.wall_ns()
+            request, self._reader, self._requests, self._clock.wall_ns()
         )
         spans = await self._reader.operation_metrics(query)
         figures = await self._requests.figures(query, waits=waits(request))
@@ -138,21 +143,27 @@ def mark_incomplete(body: TimeRange, figures: RequestFigures) -> None:
 
 
 async def parse_metrics_query(
-    params: QueryParams, reader: Reader, now_ns: int
+    request: Request, reader: Reader, requests: StoredRequests, now_ns: int
 ) -> RedQuery:
     """Parse the parameters ``service``, ``environment``, ``step`` and the time range.
 
     Raises:
         InvalidQueryError: A parameter is malformed, or there are too many points.
     """
+    params = request.query_params
     start_ns, end_ns = bounds_ns(params, now_ns)
     last = range_minutes(params, start_ns, end_ns).stop - 1
+    starts_ns = await requests.counted_range(start_ns, end_ns, waits=waits(request))
+    if starts_ns is not None and not get_param(params, "end"):
+        # The present instant may be the first of a minute.
+        starts_ns = range(starts_ns.start, (last + 1) * MINUTE_NS)
     query = RedQuery(
         service=params.get("service") or None,
         environment=params.get("environment") or None,
         first_minute=start_ns // MINUTE_NS,
         last_minute=last,
         step_minutes=_step_minutes(params),
+        starts_ns=starts_ns,
         coverage=Coverage.of(await reader.start_range(), end_ns, now_ns),
     )
     minutes = last - query.first_minute + 1
@@ -186,7 +197,7 @@ def _step_minutes(params: QueryParams) -> int | None:
 
 
 def time_fields(query: RedQuery) -> TimeRange:
-    """Return the effective time range, widened to the whole minutes of the rollups."""
+    """Return the bounds of the steps, which are whole minutes."""
     return {
         "start": query.first_minute * MINUTE_NS // NS_PER_US,
         "end": (query.last_minute + 1) * MINUTE_NS // NS_PER_US,

@@ -66,7 +66,7 @@ class ServiceGraphApi:
 
     async def _graph(self, request: Request) -> Response:
         query = await parse_metrics_query(
-            request.query_params, self._reader, self._clock.wall_ns()
+            request, self._reader, self._requests, self._clock.wall_ns()
         )
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         figures = await self._requests.figures(query, waits=waits(request))
@@ -86,7 +86,7 @@ class ServiceGraphApi:
 
     async def _services(self, request: Request) -> Response:
         query = await parse_metrics_query(
-            request.query_params, self._reader, self._clock.wall_ns()
+            request, self._reader, self._requests, self._clock.wall_ns()
         )
         figures = await self._requests.figures(query, waits=waits(request))
         spans, environments = await self._measured(query, figures)

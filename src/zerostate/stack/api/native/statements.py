@@ -16,7 +16,7 @@ from zerostate.stack.api.time_range import range_ns
 from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES
 from zerostate.stack.statements.schemas import QueryEndpoint, RankedQueries, RankedQuery
 from zerostate.stack.statements.stored import StoredStatements
-from zerostate.stack.store.aggregates.span_metrics import minutes_of
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
 from zerostate.trace_analysis.incidents.measure.arrays import combine
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statement_counts import (
@@ -44,13 +44,18 @@ def queries_route(statements: StoredStatements) -> Route:
         params = request.query_params
         start_ns, end_ns = range_ns(params, data.clock.wall_ns())
         minutes = minutes_of(start_ns, end_ns)
+        starts_ns = await statements.counted_range(
+            start_ns, end_ns, waits=waits(request)
+        )
         counts, is_complete = StatementCounts(), False
         with data.reporting_damage():
             counts, is_complete = await statements.counts(
-                minutes, _step_minutes(minutes), waits=waits(request)
+                minutes, _step_minutes(minutes), starts_ns, waits=waits(request)
             )
         body = await asyncio.to_thread(
-            lambda: _Ranking(counts, minutes, params).body(is_complete=is_complete)
+            lambda: _Ranking(counts, minutes, starts_ns, params).body(
+                is_complete=is_complete
+            )
         )
         return json_response(body)
 
@@ -67,9 +72,14 @@ def _step_minutes(minutes: range) -> int:
 @final
 class _Ranking:
     def __init__(
-        self, counts: StatementCounts, minutes: range, filters: Mapping[str, str]
+        self,
+        counts: StatementCounts,
+        minutes: range,
+        starts_ns: range | None,
+        filters: Mapping[str, str],
     ) -> None:
         self._counts, self._names, self._minutes = counts, counts.names, minutes
+        self._starts_ns = starts_ns
         keys = "environment", "service", "namespace", "database"
         examples, groups = combine(*(counts.rows[key] for key in keys))
         scopes = [
@@ -147,9 +157,11 @@ class _Ranking:
         """
         first, end = self._minutes.start, self._minutes.stop
         step = _step_minutes(self._minutes)
-        lengths = np.diff(
-            np.arange(first - first % step, end + step, step).clip(first, end)
-        )
+        bounds = np.arange(first - first % step, end + step, step).clip(first, end)
+        lengths = np.diff(bounds).astype(float)
+        if self._starts_ns is not None:
+            lengths[0] -= (self._starts_ns.start - first * MINUTE_NS) / MINUTE_NS
+            lengths[-1] -= (end * MINUTE_NS - self._starts_ns.stop) / MINUTE_NS
         at = rows["at_s"] // 60 // step - first // step
         times_ns = np.bincount(at, rows["time_us"], len(lengths)) * NS_PER_US
         empty_steps = self._first_call_s // 60 // step - first // step

@@ -11,6 +11,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store.aggregates.partial_minutes import split_query
 from zerostate.stack.store.aggregates.span_metrics import Durations, MetricsQuery
 from zerostate.stack.store.model.service_identity import Service
 
@@ -106,7 +107,7 @@ def call_metrics(
     fetch: Callable[[MetricsQuery], Iterable[EdgePart]], query: MetricsQuery
 ) -> tuple[CallMetrics, ...]:
     """Return the edges for `query`; `fetch` returns all services' parts in a time range."""
-    parts = _with_known_servers(list(fetch(query)))
+    parts = _with_known_servers(list(_fetch_parts(fetch, query)))
     if query.first_minute and any(
         part.failed and part.connection == Connection.EXTERNAL for part in parts
     ):
@@ -135,6 +136,18 @@ def call_metrics(
 
 
 _EdgeKey: TypeAlias = tuple[int, str, str, int, str, str]
+
+
+def _fetch_parts(
+    fetch: Callable[[MetricsQuery], Iterable[EdgePart]], query: MetricsQuery
+) -> Iterable[EdgePart]:
+    if query.starts_ns is None:
+        return fetch(query)
+    return (
+        part._replace(minute=query.step_of(part.minute))
+        for each in split_query(query)
+        for part in fetch(each)
+    )
 
 
 def _with_known_servers(parts: Sequence[EdgePart]) -> list[EdgePart]:

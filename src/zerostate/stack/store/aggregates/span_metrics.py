@@ -154,6 +154,8 @@ class MetricsQuery:
             search for the other span of a call.
         only_requests: The store MAY return only server and consumer spans, with all
             operations merged under an empty name, and without the slowest span.
+        starts_ns: The start times to count, if they cover only a part of the first or the
+            last minute. The store reads the spans of such a minute.
     """
 
     service: str | None = None
@@ -163,6 +165,7 @@ class MetricsQuery:
     step_minutes: int | None = None
     apart_minutes: int = 60
     only_requests: bool = False
+    starts_ns: range | None = None
 
     def selects(self, service: Service) -> bool:
         is_named = self.service in (None, service.name, service.qualified_name)
@@ -173,6 +176,12 @@ class MetricsQuery:
         minute = start_ns // MINUTE_NS
         if not self.first_minute <= minute <= self.last_minute:
             return None
+        if self.starts_ns is not None and start_ns not in self.starts_ns:
+            return None
+        return self.step_of(minute)
+
+    def step_of(self, minute: int) -> int:
+        """Return the first minute of the step that contains a minute of the range."""
         if self.step_minutes is None:
             return self.first_minute
         return minute - (minute - self.first_minute) % self.step_minutes

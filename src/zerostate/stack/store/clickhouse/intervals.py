@@ -63,5 +63,10 @@ def started_in(minutes: Intervals) -> str:
     )
 
 
+def started_during(starts_ns: range) -> str:
+    """Return a condition for the spans that start in a range."""
+    return within("Timestamp", [(_timestamp(starts_ns[0]), _timestamp(starts_ns[-1]))])
+
+
 def _timestamp(at_ns: int) -> str:
     return f"fromUnixTimestamp64Nano({min(max(at_ns, _NS_RANGE[0]), _NS_RANGE[1])})"

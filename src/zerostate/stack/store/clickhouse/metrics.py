@@ -124,6 +124,11 @@ def parse_metrics(
     """Convert rows of `metrics_sql`, and merge those of the same series and point."""
     groups: defaultdict[tuple[Any, ...], list[tuple[Any, ...]]] = defaultdict(list)
     for minute, (service, *names, kind, status), sums in rows:
+        if query.only_requests:
+            # Rows from spans must have the same key as those from rollups.
+            if kind not in _RECEIVERS:
+                continue
+            names[-1] = ""
         codes = KINDS.get(kind, 0), STATUSES.get(status, 0)
         groups[minute, service or UNKNOWN_SERVICE, *names, *codes].append(sums)
     metrics = []

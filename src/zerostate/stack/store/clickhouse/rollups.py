@@ -25,6 +25,7 @@ from zerostate.stack.store.clickhouse.intervals import (
     around,
     clipped,
     merge_intervals,
+    started_during,
     started_in,
     within,
 )
@@ -74,6 +75,8 @@ class Rollups:
     deadline_s: float = math.inf
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
+        if query.starts_ns is not None:
+            return self._partial_metrics(query, query.starts_ns)
         raw, _, stored = self._plan(SPAN_METRICS, query, 0)
         rows = []
         if stored:
@@ -90,6 +93,8 @@ class Rollups:
         return metrics.parse_metrics(rows, query)
 
     def edge_parts(self, query: MetricsQuery) -> Iterator[EdgePart]:
+        if query.starts_ns is not None:
+            return self._partial_edges(query.first_minute, query.starts_ns)
         raw, read, stored = self._plan(SERVICE_GRAPH, query, query.apart_minutes)
         rows = []
         if stored:
@@ -100,6 +105,24 @@ class Rollups:
                 service_graph.calls_sql(spans, raw, metrics.step_sql(query))
             )
         return service_graph.parse_calls(rows)
+
+    def _partial_metrics(
+        self, query: MetricsQuery, starts_ns: range
+    ) -> tuple[OperationMetrics, ...]:
+        """Aggregate the spans of a part of one minute."""
+        where = f"{started_during(starts_ns)} AND {metrics.of_service(query, 'ServiceName')}"
+        spans = distinct_sql(
+            metrics.PROJECTION, self._spans, where, around([query.first_minute])
+        )
+        rows = self._rows(metrics.metrics_sql(spans, metrics.step_sql(query)))
+        return metrics.parse_metrics(rows, query)
+
+    def _partial_edges(self, number: int, starts_ns: range) -> Iterator[EdgePart]:
+        """Aggregate the calls of a part of one minute."""
+        spans = self._whole_traces([number], self.deadline_s)
+        minute = f"toInt64(if({started_during(starts_ns)}, {number}, -1))"
+        calls = service_graph.calls_sql(spans, around([number]), "minute", minute)
+        return service_graph.parse_calls(self._rows(calls))
 
     def copied_minutes(self, first: int, last: int) -> Intervals:
         """Return intervals that cover the minutes in a range that have copies of a span.
@@ -179,7 +202,7 @@ WHERE Minute >= {periods.KEY_FACTOR} GROUP BY Minute
             )
             series = metrics.metrics_sql(spans, "minute")
         else:
-            spans = self._whole_traces(batch, deadline_s)
+            spans = self._whole_traces([each.number for each in batch], deadline_s)
             series = service_graph.calls_sql(spans, minutes, "minute")
         states = [
             (
@@ -200,9 +223,8 @@ LEFT JOIN (
 ) AS aggregated ON number = point
 """)  # noqa: S608  # our own names
 
-    def _whole_traces(self, batch: Sequence[Minute], deadline_s: float) -> str:
-        """Return a FROM clause for the spans of the traces that have a span in `batch`."""
-        numbers = [minute.number for minute in batch]
+    def _whole_traces(self, numbers: Sequence[int], deadline_s: float) -> str:
+        """Return a FROM clause for the spans of the traces that have a span in some minutes."""
         # ClickHouse does not move GLOBAL IN to PREWHERE.
         operator = "GLOBAL IN" if self.schema.is_distributed else "IN"
         of_traces = (

@@ -62,7 +62,7 @@ SELECT cityHash64(TraceId, SpanId) AS id,
     transform(toString(SpanKind), {list(KINDS)}, {[int(k) for k in KINDS.values()]}, 0)
         AS kind,
     if(ServiceName = '', '{UNKNOWN_SERVICE}', ServiceName) AS name,
-    {NAMESPACE} AS namespace, {ENVIRONMENT} AS environment, {MINUTE} AS minute,
+    {NAMESPACE} AS namespace, {ENVIRONMENT} AS environment,
     {DURATION} AS length, {FAILED} AS failed, {WEIGHT} AS weight,
     toUInt64(toUnixTimestamp64Nano(Timestamp)) AS start, cityHash64(ScopeName) AS scope,
     match(SpanName, {CONNECTION_NAMES!r}) AS is_connection, {_first_of(QUEUE)} AS topic,
@@ -243,12 +243,13 @@ _MEASUREMENTS: Final = _let(
 """The minute, the key and the summands of each side of ``call``."""
 
 
-def calls_sql(source: str, minutes: Intervals, point: str) -> str:
+def calls_sql(source: str, minutes: Intervals, point: str, minute: str = MINUTE) -> str:
     """Return SQL for the point, key and sums of each edge part in `minutes`.
 
-    `source` is the FROM clause of the spans to pair. `point` is a function of ``minute``.
+    `source` is the FROM clause of the spans to pair. `point` is a function of ``minute``,
+    and `minute` is the SQL that assigns it to a span.
     """
-    spans = f"{_SPANS} FROM ({_COLUMNS} FROM {source})"
+    spans = f"{_SPANS} FROM ({_COLUMNS}, {minute} AS minute FROM {source})"
     families = f"""
 {_FAMILIES} FROM ({_NODES} FROM ({spans}) GROUP BY id)
 ARRAY JOIN if(node_parent = 0, [0], [0, 1]) AS is_child

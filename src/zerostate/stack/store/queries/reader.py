@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics
+from zerostate.stack.store.aggregates.partial_minutes import merged_metrics
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.store.context.cancellation import run_in_thread
 from zerostate.stack.store.model.outlines import SpanLabels, SpanOutline
@@ -152,7 +153,9 @@ class SqlReader:
     async def operation_metrics(
         self, query: MetricsQuery
     ) -> tuple[OperationMetrics, ...]:
-        return await self._run(lambda snapshot: snapshot.operation_metrics(query))
+        return await self._run(
+            lambda snapshot: merged_metrics(snapshot.operation_metrics, query)
+        )
 
     async def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
         return await self._run(lambda snapshot: snapshot.call_metrics(query))

@@ -73,6 +73,16 @@ class Key(NamedTuple):
     request_ns: int = 0
 
 
+_MISSING: Final = Key(
+    View.CALL,
+    SpanClass("", "", "", "", 0, has_error_status=False),
+    Work.BACKGROUND,
+    Outcome.FAILED,
+    is_sampled=False,
+)
+"""The key of the times that could not be counted. It matches no span."""
+
+
 class Packed(NamedTuple):
     """The stored form of `RequestCounts`. Its rows are transposed, which compresses better."""
 
@@ -88,7 +98,8 @@ class RequestCounts:
     keys: Sequence[Key] = ()
 
     @classmethod
-    def of(cls, spans: Spans, step_s: int) -> Self:
+    def of(cls, spans: Spans, step_s: int, is_counted: Array) -> Self:
+        """Count the spans of a mask. The others only complete their traces."""
         requests = RequestColumns(spans)
         entries = np.flatnonzero(requests.is_entry & (requests.work != Work.BACKGROUND))
         names: dict[str, int] = {}
@@ -97,7 +108,8 @@ class RequestCounts:
             _of_spans(spans, requests, entries, View.ENDPOINT, names),
             _of_calls(spans, requests, entries, names),
         ]
-        at, *columns = np.concatenate(parts, axis=1)
+        table = np.concatenate(parts, axis=1)
+        at, *columns = table.compress(is_counted[table[0]], axis=1)
         weights = spans.rows["weight"][at]
         columns += spans.rows["origin"][at], weights != 1
         overruns_ns = _overruns_ns(spans, requests, at, views=columns[0])
@@ -134,6 +146,15 @@ class RequestCounts:
         rows["weight"] = weights
         rows["key"] = groups
         return cls.join([cls(rows, keys)]).in_steps(0, step_s)
+
+    @classmethod
+    def missing(cls, times_s: Sequence[int]) -> Self:
+        """Return the record that some steps could not be counted."""
+        return cls(np.array([(at_s, 0, 0) for at_s in times_s], _ROW), [_MISSING])
+
+    @property
+    def is_complete(self) -> bool:
+        return _MISSING not in self.keys
 
     @classmethod
     def join(cls, parts: Sequence[Self]) -> Self:

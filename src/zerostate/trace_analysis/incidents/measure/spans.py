@@ -353,6 +353,13 @@ class Spans(NamedTuple):
         )
         return np.asarray(values[self.rows["shape"]])
 
+    def start_in(self, starts_ns: range) -> Array:
+        """Return a mask of the spans that start in a range."""
+        first_s = float(starts_ns.start) / NS_PER_S
+        end_s = float(starts_ns.stop) / NS_PER_S
+        starts_s = self.rows["start_s"]
+        return np.asarray((starts_s >= first_s) & (starts_s < end_s))
+
     def detached(self, margin_s: float, max_time_s: float) -> Self:
         """Cut spans off a parent that is very long, or not within a margin of them.
 

@@ -62,13 +62,15 @@ class StatementCounts:
     read_spans: Mapping[int, int] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, spans: Spans, step_s: int) -> Self:
+    def of(cls, spans: Spans, step_s: int, is_counted: Array) -> Self:
+        """Count the spans of a mask. The others only complete their traces."""
         steps_s = (spans.rows["start_s"] // step_s).astype(np.int64) * step_s
         times_s, sizes = np.unique(steps_s, return_counts=True)
         read_spans = dict(zip(times_s.tolist(), sizes.tolist(), strict=True))
         if not any(each.is_query for each in spans.shapes):
             return cls(read_spans=read_spans)
         at, columns = queries_of(spans)
+        at = at[is_counted[at]]
         requests = columns.entries[at]
         calls, entries = spans.rows.take(at), spans.rows.take(requests)
         rows, names = np.zeros(len(at), _ROW), {"": 0}

@@ -45,6 +45,7 @@ from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
+from zerostate.stack.store.segments.read.minute_spans import MinuteSpans
 from zerostate.stack.store.segments.read.newest_traces import SimpleFilter
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import SegmentCache
@@ -114,14 +115,27 @@ class Snapshot:
         )
 
     def operation_metrics(self, query: MetricsQuery) -> tuple[OperationMetrics, ...]:
+        if query.starts_ns is not None:
+            return metrics_of(
+                self._minute_spans(query, query.starts_ns).rollups(), query
+            )
         return metrics_of(self.rollups.spans(self._within(query), query), query)
 
     def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
         return call_metrics(self._edge_parts, query)
 
     def _edge_parts(self, query: MetricsQuery) -> Iterable[EdgePart]:
+        if query.starts_ns is not None:
+            spans = self._minute_spans(query, query.starts_ns)
+            neighbours = self.sharing_traces(spans.segments) if spans.segments else ()
+            return edge_parts_of(spans.graphs(neighbours), query)
         near = self._within(query, query.apart_minutes)
         return edge_parts_of(self.rollups.calls(near, query), query)
+
+    def _minute_spans(self, query: MetricsQuery, starts_ns: range) -> MinuteSpans:
+        return MinuteSpans(
+            self.engine.files, self.rollups.partials, self._within(query), starts_ns
+        )
 
     def truncated_listings(self) -> frozenset[str]:
         return frozenset().union(

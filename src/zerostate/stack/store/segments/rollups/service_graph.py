@@ -15,7 +15,7 @@ from zerostate.stack.store.aggregates.call_metrics import (
     EdgePart,
     Side,
 )
-from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.segments.rollups.call_attributes import (
     distinct_rows,
@@ -55,9 +55,16 @@ class ServiceGraph:
     ends: CallEnds
 
     @classmethod
-    def of_spans(cls, table: pa.Table) -> "ServiceGraph":
+    def of_spans(
+        cls, table: pa.Table, starts_ns: range | None = None
+    ) -> "ServiceGraph":
+        """Pair spans. The calls outside `starts_ns` are moved to an earlier minute."""
         names: Names = {NO_NAME: 0}
         ends = ends_of(table, names)
+        if starts_ns is not None:
+            own_ns = table["start_ns"].to_numpy()
+            is_outside = (own_ns < starts_ns.start) | (own_ns >= starts_ns.stop)
+            ends["minute"][is_outside] = starts_ns.start // MINUTE_NS - 1
         topic_calls = _topic_calls(table, ends, names)
         ends = pair(ends | {"operation": encoded(table["operation"])[0]}, names)
         kinds, parent_at = ends["kind"], ends["parent_at"]
