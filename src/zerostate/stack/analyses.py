@@ -24,7 +24,7 @@ class Analyses:
         self.errors: Final = ErrorTriage(reader, self.evaluator)
         self.statements: Final = StoredStatements(self.evaluator)
         self.findings: Final = StoredFindings(self.evaluator)
-        self.requests: Final = StoredRequests(self.evaluator)
+        self.requests: Final = StoredRequests(reader, self.evaluator)
         digests = self.requests, self.statements, self.findings
         self.evaluator.offers.extend(each.offer for each in digests)
         self.scheduler: Final = Scheduler(

@@ -19,6 +19,7 @@ from zerostate.stack.store.aggregates.call_metrics import (
     Connection,
 )
 from zerostate.stack.store.aggregates.span_metrics import (
+    MINUTE_NS,
     OTHER_OPERATIONS,
     Durations,
     MetricsQuery,
@@ -87,6 +88,28 @@ def outcomes_of(rows: Iterable[OperationMetrics]) -> Outcomes:
     return Outcomes(failed, rejected)
 
 
+def open_part(query: MetricsQuery, open_minute: int) -> MetricsQuery | None:
+    """Return the query for the open minutes of the step that also has settled ones."""
+    if not query.first_minute < open_minute <= query.last_minute:
+        return None
+    last = query.last_minute
+    if query.step_minutes:
+        last = min(last, query.step_of(open_minute - 1) + query.step_minutes - 1)
+    if last < open_minute:
+        return None
+    starts_ns = query.starts_ns
+    if starts_ns is not None:
+        starts_ns = range(
+            open_minute * MINUTE_NS, min(starts_ns.stop, (last + 1) * MINUTE_NS)
+        )
+    return MetricsQuery(
+        service=query.service,
+        first_minute=open_minute,
+        last_minute=last,
+        starts_ns=starts_ns,
+    )
+
+
 @final
 class RequestFigures:
     """The counters of one query. Its methods block.
@@ -102,7 +125,10 @@ class RequestFigures:
         open_minute: int,
         *,
         is_complete: bool,
+        open_spans: Sequence[OperationMetrics] = (),
     ) -> None:
+        """`open_spans` are the result of `open_part`."""
+        self._open_spans = open_spans
         self._counts = counts
         self._query = query
         self._step_minutes = (
@@ -110,6 +136,7 @@ class RequestFigures:
         )
         self._open_minute = open_minute if is_complete else 0
         self._views: dict[View, Mapping[Service, list[tuple[int, Key, float]]]] = {}
+        self._late: dict[View, Mapping[SpanClass, float]] = {}
         self._fold = cache(operation_name)
         self.is_complete: Final = is_complete
 
@@ -215,17 +242,16 @@ class RequestFigures:
         steps = defaultdict[SpanClass, dict[int, list[OperationMetrics]]](dict)
         for row in spans:
             if by_service and row.identity in by_service:
-                is_error = row.status == StatusCode.ERROR
-                own = SpanClass(
-                    *row.identity, self._fold(row.operation), row.kind, is_error
-                )
-                steps[own].setdefault(row.minute, []).append(row)
+                steps[self._class_of(row)].setdefault(row.minute, []).append(row)
             elif row.kind in RECEIVERS:
                 yield Work.SERVED, row
         counters = _matched(by_service, steps)
+        late = self._late_weights(view) if counters else {}
         for own, rows_by_minute in steps.items():
             if own in counters:
-                for row in self._corrected(own, rows_by_minute, counters[own]):
+                for row in self._corrected(
+                    own, rows_by_minute, counters[own], late.get(own, 0)
+                ):
                     yield row.work, row
             elif own.kind in RECEIVERS:
                 yield from (
@@ -234,11 +260,32 @@ class RequestFigures:
                     for row in rows
                 )
 
+    def _class_of(self, row: OperationMetrics) -> SpanClass:
+        is_error = row.status == StatusCode.ERROR
+        return SpanClass(*row.identity, self._fold(row.operation), row.kind, is_error)
+
+    def _late_weights(self, view: View) -> Mapping[SpanClass, float]:
+        """Return the weight of the spans in the `open_part` that the counters lack."""
+        if view in self._late:
+            return self._late[view]
+        late = self._late[view] = defaultdict[SpanClass, float](float)
+        if part := open_part(self._query, self._open_minute):
+            for row in self._open_spans:
+                late[self._class_of(row)] += row.durations.weight
+            counts = self._counts.during(
+                range(part.first_minute * 60, part.last_minute * 60 + 60)
+            )
+            for _, weight, code in counts.rows.tolist():
+                if counts.keys[code].view is view:
+                    late[counts.keys[code].spans] -= weight
+        return late
+
     def _corrected(
         self,
         own: SpanClass,
         steps: Mapping[int, list[OperationMetrics]],
         counters: Mapping[int, _Counted],
+        late_weight: float,
     ) -> Iterator[RequestMetrics]:
         """Yield the requests among one class of spans in each step."""
         everything = [each for counted in counters.values() for each in counted]
@@ -255,22 +302,22 @@ class RequestFigures:
         # A sample may have missed the unusual outcomes of any step.
         is_estimate = _is_estimate(everything)
         for minute, rows in steps.items():
-            # Where the counters are exact, the spans that they omit are what their kind suggests.
             end = min(minute + self._step_minutes, self._query.last_minute + 1)
-            is_exact = not is_sampled and end <= self._open_minute
             counted = counters.get(minute, [])
             durations, slowest = without_overruns(
                 Durations.union(row.durations for row in rows),
                 max(row.slowest for row in rows),
                 counted,
             )
-            weights = _weights(
-                own,
-                durations.weight,
-                counted,
-                work,
-                usual_share if is_exact else observed_share,
-            )
+            # Where the counters are exact, the spans that they omit are what their kind suggests.
+            share = usual_share
+            if is_sampled or minute >= self._open_minute:
+                share = observed_share
+            elif end > self._open_minute and late_weight > 0:
+                uncounted = durations.weight - sum(weight for _, weight in counted)
+                late_ratio = late_weight / max(uncounted, late_weight)
+                share += (observed_share - usual_share) * late_ratio
+            weights = _weights(own, durations.weight, counted, work, share)
             if (weight := sum(weights.values())) < _MIN_WEIGHT:
                 continue
             if weight < durations.weight - _MIN_WEIGHT:
@@ -298,12 +345,14 @@ def _is_unusual(key: Key) -> bool:
         key.work is not key.spans.usual_work
         or key.outcome is not key.spans.usual_outcome
         or key.span_ns > 0
+        or key.may_hide_failure
     )
 
 
 def _is_estimate(counted: _Counted) -> bool:
     return any(
-        key.is_sampled and key.outcome is not key.spans.usual_outcome
+        key.may_hide_failure
+        or (key.is_sampled and key.outcome is not key.spans.usual_outcome)
         for key, _ in counted
     )
 

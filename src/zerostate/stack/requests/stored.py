@@ -8,12 +8,14 @@ from typing import Final, final
 from typing_extensions import override
 
 from zerostate.errors import ZeroStateError
+from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.counters import MinuteCounters
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.span_reader import Reading
-from zerostate.stack.requests.figures import RequestFigures
+from zerostate.stack.requests.figures import RequestFigures, open_part
+from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
 from zerostate.trace_analysis.incidents.measure.request_counts import (
     Packed,
@@ -28,6 +30,10 @@ _REVISION: Final = 2
 class StoredRequests(MinuteCounters[RequestCounts, Packed]):
     name = "requests"
 
+    def __init__(self, reader: Reader, evaluator: Consumer) -> None:
+        super().__init__(evaluator)
+        self._metrics = reader.operation_metrics
+
     async def figures(self, query: MetricsQuery, *, waits: bool) -> RequestFigures:
         """Return the means to measure the requests of a query.
 
@@ -41,8 +47,12 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
             stored = await asyncio.to_thread(self._stored, minutes, recent.replaced)
             counts = RequestCounts.join([stored, *recent.counters.values()])
             is_complete = recent.is_complete and counts.is_complete
+        open_minute = self._first_open_minute()
+        part = open_part(query, open_minute)
+        is_irregular = any(key.work is not key.spans.usual_work for key in counts.keys)
+        open_spans = await self._metrics(part) if part and is_irregular else ()
         return RequestFigures(
-            counts, query, self._first_open_minute(), is_complete=is_complete
+            counts, query, open_minute, is_complete=is_complete, open_spans=open_spans
         )
 
     def _stored(self, minutes: range, replaced: set[int]) -> RequestCounts:
@@ -70,18 +80,26 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
     def _extract(
         self, batch: Sequence[int], reading: Reading, state: FeedState
     ) -> dict[int, RequestCounts]:
-        counts = reading.counts.requests.unusual().in_steps(0, 60)
-        return {
-            minute: counts.during(range(minute * 60, minute * 60 + 60)).unusual()
-            for minute in batch
-        }
+        counts = reading.counts.requests
+        first_open = self._first_open_minute()
+        unusual = counts.unusual().in_steps(0, 60)
+        found = {}
+        for minute in batch:
+            times_s = range(minute * 60, minute * 60 + 60)
+            if minute < first_open:
+                found[minute] = unusual.during(times_s).unusual()
+            else:
+                # Its usual spans must be told from those that arrive after the count.
+                found[minute] = counts.during(times_s).in_steps(0, 60)
+        return found
 
     @override
     def _updated(
         self, digest: Packed | None, minutes: Mapping[int, RequestCounts | None]
     ) -> Packed:
         old = RequestCounts.unpack(digest) if digest else RequestCounts()
-        parts = [old.without_minutes(minutes), *filter(None, minutes.values())]
+        new = (each.unusual() for each in minutes.values() if each)
+        parts = [old.without_minutes(minutes), *new]
         return RequestCounts.join(parts).pack()
 
 

@@ -14,6 +14,7 @@ from zerostate.stack.derived import counters, follower, span_reader
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.requests.figures import outcomes_of
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
+from zerostate.stack.store.capabilities import period_sample
 from zerostate.trace_analysis.incidents.measure.request_counts import View
 
 _MINUTE = T0_NS // MINUTE_NS
@@ -196,3 +197,50 @@ def test_minute_that_cannot_be_counted_stays_incomplete_after_a_restart(owner, n
             assert (await requests.figures(later, waits=True)).is_complete
 
     asyncio.run(run())
+
+
+def _operations(spans, times_s):
+    facts = {"graphql.operation.type": "query"}
+    for at_s in times_s:
+        server = spans.add("api POST /graphql", at_s)
+        spans.add(
+            "api query Cart", at_s, parent=server, kind=SpanKind.INTERNAL, facts=facts
+        )
+    return spans
+
+
+@pytest.mark.parametrize("plain_s", [70, 245], ids=["settled minute", "open minute"])
+def test_live_range_keeps_the_requests_of_a_route_without_operations(plain_s):
+    spans = _operations(Recording(), [*range(10), 255, 256])
+    spans.serve("api POST /graphql", [plain_s] * 3)
+
+    async def run():
+        async with watched(spans.batch(end_s=250)) as stack:
+            stack.clock.now_s = 260
+            stack.analyses.data.is_scheduled = True
+            assert await _totals(stack) == (13, 0)
+            await stack.store.write(spans.batch(first_s=250))
+            figures = await stack.analyses.requests.figures(_QUERY, waits=False)
+            return figures.endpoints(await stack.store.reader.operation_metrics(_QUERY))
+
+    counts = {row.operation: row.durations.span_count for row in asyncio.run(run())}
+
+    assert counts == {"POST /graphql": 3, "query Cart": 12}
+
+
+def test_sample_of_operations_without_a_failure_is_an_estimate(monkeypatch):
+    monkeypatch.setattr(period_sample, "STEP_SPANS", 50)
+    spans = _operations(Recording(), [1] * 100).serve("api GET /", [1] * 100)
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            await _settle(stack)
+            figures = await stack.analyses.requests.figures(_QUERY, waits=True)
+            metrics = await stack.store.reader.operation_metrics(_QUERY)
+            return figures.measure(metrics, View.SERVICE).rows + figures.endpoints(
+                metrics
+            )
+
+    estimates = {row.operation: row.durations.is_estimate for row in asyncio.run(run())}
+
+    assert estimates == {"GET /": False, "POST /graphql": True, "query Cart": True}

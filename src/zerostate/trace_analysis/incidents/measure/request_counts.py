@@ -15,6 +15,7 @@ from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.incidents.measure.spans import Array, Kind, Spans
 from zerostate.trace_analysis.requests.model import Outcome, Work
+from zerostate.trace_analysis.requests.roles import Role
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.units import NS_PER_S
 
@@ -62,6 +63,8 @@ class Key(NamedTuple):
     Attributes:
         span_ns: The duration of an operation that outlasted its abandoned request, or else 0.
         request_ns: The duration of that request. Both are rounded down to their bucket.
+        may_hide_failure: Whether the spans are a sample of traces with operations, whose
+            failures the sample may have missed.
     """
 
     view: View
@@ -71,6 +74,7 @@ class Key(NamedTuple):
     is_sampled: bool
     span_ns: int = 0
     request_ns: int = 0
+    may_hide_failure: bool = False
 
 
 _MISSING: Final = Key(
@@ -103,21 +107,22 @@ class RequestCounts:
         requests = RequestColumns(spans)
         entries = np.flatnonzero(requests.is_entry & (requests.work != Work.BACKGROUND))
         names: dict[str, int] = {}
+        is_uncertain = _sampled_with_operations(spans, requests)
         parts = [
             _of_spans(spans, requests, entries, View.SERVICE, names),
             _of_spans(spans, requests, entries, View.ENDPOINT, names),
-            _of_calls(spans, requests, entries, names),
+            _of_calls(spans, requests, entries, is_uncertain, names),
         ]
         table = np.concatenate(parts, axis=1)
         at, *columns = table.compress(is_counted[table[0]], axis=1)
         weights = spans.rows["weight"][at]
-        columns += spans.rows["origin"][at], weights != 1
+        columns += spans.rows["origin"][at], weights != 1, is_uncertain[at]
         overruns_ns = _overruns_ns(spans, requests, at, views=columns[0])
         examples, groups = combine(*columns, *map(_ranks, overruns_ns))
         texts = list(names)
         keys = []
         fields = np.array([each[examples] for each in (*columns, *overruns_ns)])
-        for *example, span_ns, request_ns in fields.T.tolist():
+        for *example, may_hide_failure, span_ns, request_ns in fields.T.tolist():
             view, name, kind, has_error_status, work, outcome, code, is_sampled = (
                 example
             )
@@ -139,6 +144,7 @@ class RequestCounts:
                     bool(is_sampled),
                     span_ns,
                     request_ns,
+                    bool(may_hide_failure),
                 )
             )
         rows = np.empty(len(at), _ROW)
@@ -186,7 +192,7 @@ class RequestCounts:
         return self._where(np.array(is_kept, bool)[self.rows["key"]])
 
     def unusual(self) -> Self:
-        """Keep the classes in which some spans differ from their kind, or have not succeeded."""
+        """Keep the classes in which some spans differ from their kind, or may not have succeeded."""
         classes = {
             (each.view, each.spans)
             for each in self.keys
@@ -195,6 +201,7 @@ class RequestCounts:
         return self.with_keys(
             [
                 each.outcome is not Outcome.SUCCEEDED
+                or each.may_hide_failure
                 or (each.view, each.spans) in classes
                 for each in self.keys
             ]
@@ -216,6 +223,16 @@ class RequestCounts:
         rows["key"] = (is_used.cumsum() - 1)[rows["key"]]
         keys = [self.keys[code] for code in np.flatnonzero(is_used).tolist()]
         return replace(self, rows=rows, keys=keys)
+
+
+def _sampled_with_operations(spans: Spans, requests: RequestColumns) -> Array:
+    """Return a mask of the sampled traces in which a request carries an operation."""
+    is_sampled = np.asarray(spans.rows["weight"] != 1)
+    if not is_sampled.any():
+        return is_sampled
+    traces = spans.rows["trace_low"]
+    is_carried = (spans.column("role") == Role.OPERATION) & ~requests.is_entry
+    return np.asarray(is_sampled & np.isin(traces, traces[is_carried]))
 
 
 def _overruns_ns(
@@ -258,14 +275,21 @@ def _of_spans(
 
 
 def _of_calls(
-    spans: Spans, requests: RequestColumns, entries: Array, names: dict[str, int]
+    spans: Spans,
+    requests: RequestColumns,
+    entries: Array,
+    is_uncertain: Array,
+    names: dict[str, int],
 ) -> Array:
-    """Like `_of_spans`, for the calls whose server rejected them or hid its failure."""
+    """Like `_of_spans`, for the calls whose server rejected them or may hide a failure."""
     kind = spans.column("recorded_kind")
     at = entries[requests.has_parent[entries] & (kind[entries] == Kind.SERVER)]
     is_marked = spans.rows["has_error_status"]
     has_error_status = is_marked | (is_marked & (kind == Kind.CLIENT))[requests.parents]
-    at = at[requests.outcome[at] != Outcome.SUCCEEDED]
+    is_unusual = (requests.outcome != Outcome.SUCCEEDED) | (
+        is_uncertain & ~has_error_status
+    )
+    at = at[is_unusual[at]]
     callers = encode(
         (qualified_name(e.name, e.namespace) for e in spans.origins), names
     )
