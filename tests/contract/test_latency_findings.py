@@ -64,3 +64,15 @@ def test_names_with_ids_are_one_endpoint(query_store):
     assert query_store([spans.batch()], _findings) == [
         ("GET /users/?", "tenant = b", 20, 40)
     ]
+
+
+@pytest.mark.parametrize("earlier", [20, 3_000])
+def test_earlier_requests_do_not_hide_a_recent_regression(query_store, earlier):
+    spans = Recording()
+    times_s = [100 * each / earlier for each in range(earlier)]
+    spans.serve("web GET /", times_s, resource={"service.version": "1"})
+    spans.serve("web GET /", range(100, 120), 0.9, resource={"service.version": "2"})
+
+    assert query_store([spans.batch()], _findings) == [
+        ("GET /", "service.version = 2", 20, earlier + 20)
+    ]

@@ -73,6 +73,12 @@ _MAX_TAIL_RATIO: Final = 0.25
 _MIN_SPREAD_RATIO: Final = 2.5
 """Durations have a long tail if their 70th percentile is this many times their 10th."""
 
+_PEAK_RATIO: Final = 1.5
+"""A rare mode consists of the durations within this factor of its middle."""
+
+_MIN_PROMINENCE: Final = 4
+"""It has this many times the requests of the durations below it, whereas a tail thins out."""
+
 _SLOW_TRACES: Final = 20
 _FAST_TRACES: Final = 30
 _MAX_TRIALS: Final = 3
@@ -252,8 +258,9 @@ def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:
 def _bimodal(
     endpoints: Mapping[Operation, Durations],
 ) -> list[tuple[Operation, _Modes]]:
-    """Return the operations with a slow mode, by the time that it costs."""
+    """Return the operations with a slow mode, by the time that it costs. Rare modes are last."""
     ranked = []
+    rare = []
     for operation, durations in endpoints.items():
         fast_ns, *levels_ns = durations.quantiles_ns(_QUANTILES)
         if durations.weight < 2 * MIN_REQUESTS:
@@ -277,7 +284,35 @@ def _bimodal(
                     continue
                 ranked.append((-modes.slow * min(slow_ns, NS_PER_S), operation, modes))
                 ceiling_ns = floor_ns
-    return [(operation, modes) for _, operation, modes in sorted(ranked)]
+        if ceiling_ns is None and (peak := _rare_mode(durations, fast_ns)):
+            rare.append(
+                (-peak.slow * min(peak.threshold_ns, NS_PER_S), operation, peak)
+            )
+    return [(operation, modes) for _, operation, modes in sorted(ranked) + sorted(rare)]
+
+
+def _rare_mode(durations: Durations, fast_ns: float) -> _Modes | None:
+    """Return the largest slow mode beyond `_QUANTILES`.
+
+    The other requests of a week must not hide the regression of its last hour.
+    """
+    total = durations.weight
+    ratios = []
+    slower = total * (1 - _QUANTILES[-1])
+    while slower >= MIN_REQUESTS:
+        slower /= 2
+        ratios.append(1 - slower / total)
+    for slow_ns in durations.quantiles_ns(ratios):
+        if not is_increase(slow_ns, fast_ns, _SLOWDOWN_NS):
+            continue
+        floor_ns = round(slow_ns / _PEAK_RATIO)
+        ceiling_ns = round(slow_ns * _PEAK_RATIO)
+        far, fast, below = durations.up_to(
+            (round(floor_ns / _PEAK_RATIO), floor_ns, ceiling_ns)
+        )
+        if below - fast >= MIN_REQUESTS + _MIN_PROMINENCE * (fast - far):
+            return _Modes(floor_ns, ceiling_ns, below - fast, fast)
+    return None
 
 
 def _is_chance(durations: Durations, modes: _Modes, significance: float) -> bool:
