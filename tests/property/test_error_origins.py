@@ -27,8 +27,16 @@ QUERIES = st.tuples(
 """A host, a table, an outcome, and whether an internal span encloses the query."""
 
 
-def failed_request(queries, proxies):
-    """Yield the service and the span of each step of a request."""
+def raised(message):
+    event = Event(0, "exception", (("exception.message", message),))
+    return {"error": f"ShopError: {message}", "events": [event]}
+
+
+OUTCOMES = {"succeeds": {}, "fails": {"error": "broken"}, "raises": raised("lost")}
+
+
+def failed_request(queries, proxies, query_s, message):
+    """Yield the service and the span of each step of a request, which may raise `message`."""
     spans, request = Recording(), None
     for service in ("edge", "gateway")[:proxies]:
         for kind in (SpanKind.SERVER, SpanKind.CLIENT):
@@ -36,19 +44,21 @@ def failed_request(queries, proxies):
                 f"{service} GET", 0, 20, parent=request, kind=kind, error=""
             )
             yield service, request
-    request = spans.add("shop GET /", 0, 20, parent=request, error="")
+    failure = raised(message) if message else {"error": ""}
+    request = spans.add("shop GET /", 0, 20, parent=request, **failure)
     yield "shop", request
     for at_s, (host, table, outcome, is_enclosed) in enumerate(queries, 1):
         parent = request
         if is_enclosed:
             parent = spans.add(
-                "shop load", at_s, parent=request, kind=SpanKind.INTERNAL
+                "shop load", at_s, query_s, parent=request, kind=SpanKind.INTERNAL
             )
             yield "shop", parent
         statement = f"SELECT id FROM {table}"  # never executed
         query = spans.add(
             "shop SELECT",
             at_s,
+            query_s,
             parent=parent,
             kind=SpanKind.CLIENT,
             facts={
@@ -56,8 +66,7 @@ def failed_request(queries, proxies):
                 "server.address": host,
                 "db.statement": statement,
             },
-            error=None if outcome == "succeeds" else "broken",
-            events=[Event(0, "exception", ())] if outcome == "raises" else [],
+            **OUTCOMES[outcome],
         )
         yield "shop", query
 
@@ -92,12 +101,50 @@ def origin_of_error_group(spans):
     return keys_of([(rows[0].span.trace_id, found.span_id)]).item()
 
 
-@given(st.lists(QUERIES, max_size=8), st.integers(0, 2))
-@example([("a", "orders", "fails", True), ("a", "audit", "raises", False)], 1)
-@example([("a", "orders", "raises", False), ("a", "orders", "succeeds", True)], 0)
+@given(
+    st.lists(QUERIES, max_size=8),
+    st.integers(0, 2),
+    st.sampled_from([0.01, 1, 2.5]),
+    st.sampled_from(["", "no such key"]),
+)
+@example([("a", "orders", "fails", True), ("a", "audit", "raises", False)], 1, 0.01, "")
+@example(
+    [("a", "orders", "raises", False), ("a", "orders", "succeeds", True)], 0, 0.01, ""
+)
+@example(
+    [("a", "orders", "fails", False), ("a", "orders", "succeeds", False)], 0, 2.5, ""
+)
+@example(
+    [("a", "orders", "fails", False), ("b", "audit", "succeeds", False)],
+    1,
+    1,
+    "no such key",
+)
+@example(
+    [("a", "orders", "fails", False), ("b", "audit", "succeeds", False)],
+    1,
+    1,
+    "a is broken",
+)
+@example(
+    [
+        ("a", "orders", "fails", False),
+        ("a", "stock", "raises", False),
+        ("a", "audit", "succeeds", False),
+    ],
+    0,
+    1,
+    "no such key",
+)
 def test_origin_is_the_failure_that_incidents_charge_to_its_dependency(
-    queries, proxies
+    queries, proxies, query_s, message
 ):
-    spans = list(failed_request(queries, proxies))
+    spans = list(failed_request(queries, proxies, query_s, message))
+    _, request = spans[2 * proxies]
+    own = keys_of([(request.trace_id, request.span_id)]).item()
 
-    assert origin_of_error_group(spans) in origins_of_incidents(spans)
+    origin = origin_of_error_group(spans)
+    charged = origins_of_incidents(spans)
+
+    assert origin in charged
+    assert (origin == own) == (own in charged)

@@ -111,7 +111,10 @@ def error_origin(spans: Sequence[SpanOutcome]) -> int | None:
             or span.service != spans[origin].service
             or not spans[origin].has_exception
             # Below an exception, one without any failed span was probably handled.
-            or (span.has_exception and evidence[index].has_failure)
+            or any(
+                spans[at].has_exception and evidence[at].has_failure
+                for at in (index, last)
+            )
             or calls.explains(last, origin)
         ):
             origin = index

@@ -1,5 +1,6 @@
 """The division of each request's time and failures among the subsystems that it used."""
 
+import re
 from typing import Final
 
 import numpy as np
@@ -34,6 +35,12 @@ from zerostate.units import NS_PER_S
 
 _MAX_DETACHED_DEPTH: Final = 3
 _MAX_DEPTH: Final = 64
+
+_ROUNDING_S: Final = 1e-6
+"""The error of a time as a float."""
+
+_EXCEPTION: Final = re.compile(r"(?:\w+\.)*[A-Z]\w*: ")
+"""The start of a status message that reports an exception. Columns have no span events."""
 
 
 def charges_of(spans: Spans) -> Charges:
@@ -202,12 +209,11 @@ class _Forest:
             rows[signals == code] = self._rows(at[signals == code], signal)
         texts = encode((label.text for label in self.labels), {})
         _, steps = combine(self.request[at], rows["series"], texts[rows["label"]])
-        # Rows are in time order, so a step's last call shows whether retries succeeded.
-        has_failed = np.zeros(len(at), bool)
-        has_failed[steps] = failed[at]
-        is_failure = failed[at] & has_failed[steps]
+        is_failure = failed[at] & ~self._are_repaired(at, steps)
+        failures = at[is_failure]
+        causes = failures[is_propagated[failures] | ~self._are_superseded(failures)]
         has_failed_call = np.zeros(count, bool)
-        has_failed_call[self.request[at[is_failure]]] = True
+        has_failed_call[self.request[causes]] = True
         is_direct = self.is_served & failed & ~self.is_call[self.parent]
         has_failed_call[self.request[self.parent[is_direct]]] = True
         # A rejection that the caller handles, such as "not found", is a normal response.
@@ -233,6 +239,39 @@ class _Forest:
         rows["failed"] = np.bincount(groups, is_failure) > 0
         rows["has_error"] = np.bincount(groups, has_error) > 0
         return rows, has_failed_call
+
+    def _are_repaired(self, calls: Array, steps: Array) -> Array:
+        """Return whether the last attempt of each call's step followed it and succeeded."""
+        # Rows are in time order.
+        lasts = np.zeros(len(calls), int)
+        lasts[steps] = calls
+        retries = lasts[steps]
+        end_s = self.start_s[calls] + self.time_s[calls]
+        is_later = self.start_s[retries] >= end_s - _ROUNDING_S
+        return np.asarray(is_later & ~self.rows["failed"][retries])
+
+    def _are_superseded(self, failures: Array) -> Array:
+        """Return whether the request of each failed call continued, and raised another error."""
+        if not len(failures):
+            return np.zeros(0, bool)
+        end_s = self.start_s + self.time_s
+        is_success = (self.kind == Kind.CLIENT) & ~self.rows["failed"]
+        is_success &= self.start_s < end_s[self.request]
+        last_success_s = np.full(len(self.rows), -np.inf)
+        np.maximum.at(
+            last_success_s, self.request[is_success], self.start_s[is_success]
+        )
+        requests = self.request[failures]
+        has_continued = last_success_s[requests] >= end_s[failures] - _ROUNDING_S
+        outer = self.rows["shape"][requests]
+        inner = self.rows["shape"][failures]
+        examples, groups = combine(outer, inner)
+        shapes = self.spans.shapes
+        is_unrelated = [
+            _is_own_exception(shapes[outer[each]].error, shapes[inner[each]].error)
+            for each in examples
+        ]
+        return np.asarray(has_continued & np.array(is_unrelated)[groups])
 
     def _pass_on_failures(self) -> Array:
         """Return a mask of the spans below which a call or a request failed.
@@ -322,6 +361,13 @@ class _Forest:
         rows["series"] = encode(series, self.series)[groups]
         rows["label"] = encode(labels, self.labels)[groups]
         return rows
+
+
+def _is_own_exception(error: str, call_error: str) -> bool:
+    """Return whether a request has an exception that a failed call neither raised nor explains."""
+    if not _EXCEPTION.match(error) or _EXCEPTION.match(call_error):
+        return False
+    return not call_error or call_error.removeprefix("HTTP ") not in error
 
 
 def _label(text: str, step: Shape) -> Label:
