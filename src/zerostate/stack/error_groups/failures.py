@@ -14,6 +14,7 @@ from zerostate.trace_analysis.incidents.measure.arrays import (
 )
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
+from zerostate.units import NS_PER_S
 
 OCCURRENCE: Final = np.dtype(
     [
@@ -39,6 +40,9 @@ _MAX_ROWS: Final = 5_000
 """Beyond this, `Failures.condensed` combines the rows of frequent errors."""
 
 _STEPS: Final = 600
+
+_MAX_ECHO_NS: Final = 60 * NS_PER_S
+"""The longest time from the start of a failed span, which may time out, to its log record."""
 
 
 class Mark(IntFlag):
@@ -169,6 +173,33 @@ class Failures(NamedTuple):
         codes = (np.unique(e, return_inverse=True)[1] for e in (high, low, variants))
         ranks = rows["last_ns"], rows["cause"] != UNKNOWN, rows["span_count"]
         return self.where(largest_of(combine(*codes)[1], *ranks))
+
+    def without_echoes(self) -> Self:
+        """Count an exception once if it left its trace and was then logged, as in a crash.
+
+        Such a record has no trace id, and is the next occurrence in its group. It remains,
+        without weight, because it has the whole stack and shows that nothing handled the error.
+        """
+        rows = self.rows.copy()
+        at = np.flatnonzero(rows["cause"] >= 0)
+        keys = ((each.group_id, each.environment) for each in self.causes)
+        groups = encode(keys, {})[rows["cause"][at]]
+        is_logged = has_mark(rows, Mark.LOGGED)
+        order = np.lexsort((is_logged[at], rows["last_ns"][at], groups))
+        earlier = at[order[:-1]]
+        later = at[order[1:]]
+        is_echo = (
+            (np.diff(groups[order]) == 0)
+            & ~is_logged[earlier]
+            & is_logged[later]
+            & (rows["trace_id"][later] == np.void(bytes(16)))
+            & (rows["last_ns"][later] - rows["last_ns"][earlier] <= _MAX_ECHO_NS)
+        )
+        rows["weight"][later[is_echo]] = 0
+        # No range may select the record without its trace.
+        for name in ("first_ns", "last_ns"):
+            rows[name][later[is_echo]] = rows[name][earlier[is_echo]]
+        return self._replace(data=rows.tobytes())
 
     def condensed(self, *, keeps_diagnoses: bool = True) -> Self:
         """Replace the rows of a frequent error with the newest of each step, if there are many.

@@ -109,7 +109,7 @@ def _group_json(rows: Array, failures: Failures, window: Window) -> ErrorGroup:
     precision: Precision = "exact"
     if failures.is_truncated or has_mark(rows, Mark.UNDERCOUNTED).any():
         precision = "lower_bound"
-    elif has_mark(rows, Mark.ESTIMATED).any() or (weights != 1).any():
+    elif has_mark(rows, Mark.ESTIMATED).any() or not np.isin(weights, (0, 1)).all():
         precision = "estimated"
     totals = _totals(rows["cause"], weights)
     members, shares = [failures.causes[at] for at in totals], list(totals.values())

@@ -60,7 +60,9 @@ def consequence_of(
         if at in by_entry and by_entry[at].work is not Work.BACKGROUND
     ]
     top = spans[path[-1]]
-    if not entries or (len(spans) == 1 and top.kind == SpanKind.CLIENT):
+    if entries and len(spans) == 1 and top.kind == SpanKind.CLIENT:
+        return Consequence("job", _endpoint(top))
+    if not entries:
         # The jobs of a worker lack their parent while the span of its process is open.
         is_job = top.status == StatusCode.ERROR and top.kind != SpanKind.CLIENT
         return Consequence("job" if is_job else "background", _endpoint(top))

@@ -149,7 +149,8 @@ class FailureSearch:
                 draft.result, records, is_truncated=is_truncated
             )
             others = unlisted(extra), await self._search_logs(draft.part, logged)
-            found.append(await asyncio.to_thread(Failures.join, [traces, *others]))
+            joined = await asyncio.to_thread(Failures.join, [traces, *others])
+            found.append(await asyncio.to_thread(joined.without_echoes))
         return found
 
     def _diagnoser(self, window: Window) -> ErrorDiagnoser:
