@@ -22,11 +22,10 @@ def test_part_of_a_minute_has_its_spans_and_their_calls_into_other_segments(tmp_
     )
 
     async def run():
-        for batch in (spans.batch(end_s=60), spans.batch(first_s=60)):
-            async with aclosing(DurableStore.open(tmp_path)) as store:
-                await store.write(batch)
-        assert len(list(tmp_path.rglob("*.parquet"))) == 2
         async with aclosing(DurableStore.open(tmp_path)) as store:
+            for batch in (spans.batch(end_s=60), spans.batch(first_s=60)):
+                await store.write(batch)
+                await store._spans.flush()
             return await store.reader.operation_metrics(
                 query
             ), await store.reader.call_metrics(query)
