@@ -59,9 +59,11 @@ def test_failures_whose_error_changes_are_explained_again(every):
         text = "refused" if is_later else "deadlock"
         spans.query("web GET", at, error=text if fails else None)
 
-    [incident] = spans.incidents(3_000)
+    *earlier, incident = found = spans.incidents(3_000)
 
-    assert (incident["status"], incident["failedRequests"]) == ("ongoing", failures)
+    # Rare failures do not date an outage that has another error.
+    assert (incident["status"], len(earlier)) == ("ongoing", every == 1)
+    assert sum(each["failedRequests"] for each in found) == failures
     assert "failed with refused" in incident["summary"]
 
 
