@@ -16,8 +16,13 @@ from zerostate.trace_analysis.incidents.measure.scales import (
     WAIT,
     Scale,
 )
-from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.measure.summaries import Flag, Summary, has_flag
+from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
+from zerostate.trace_analysis.incidents.measure.summaries import (
+    Flag,
+    Summary,
+    concatenate,
+    has_flag,
+)
 from zerostate.trace_analysis.incidents.thresholds import STEP_S
 
 
@@ -177,23 +182,33 @@ class Observer:
     def of(self, track: Track) -> Array:
         """Return the observations of a track in time order.
 
-        Events outside of requests, such as log records, are set against the requests of
-        their service, which have level 0.
+        Events outside of requests, such as log records, are set against the work of
+        their service, which has level 0.
         """
         at = self._indexes(self.members.get(track, []))
         at = at[self._levels[at] >= 0]
-        levels = self._levels[at]
+        cells = self._summary.cells.take(at)
+        cells["level"] = self._levels[at]
         if self._effect in (Effect.HANGING, Effect.LOGGING):
-            requests = self._indexes(self._requests.get(track.series[:2], []))
-            requests = requests[
-                ~has_flag(self._summary.cells[requests], Flag.IS_ORPHAN)
-            ]
-            at = np.append(at, requests)
-            levels = np.append(levels, np.zeros(len(requests), int))
-        order = np.argsort(self._summary.cells["start_s"][at], kind="stable")
-        cells = self._summary.cells.take(at[order])
-        cells["level"] = levels[order]
-        return cells
+            work = self._work(track)
+            work["level"] = 0
+            cells = concatenate([cells, work])
+        return cells.take(np.argsort(cells["start_s"], kind="stable"))
+
+    def _work(self, track: Track) -> Array:
+        """Return the cells against which the events of a service are set."""
+        at = self._indexes(self._requests.get(track.series[:2], []))
+        cells = self._summary.cells.take(at)
+        if self._effect is Effect.HANGING:
+            return cells.compress(~has_flag(cells, Flag.IS_ORPHAN))
+        # The number of polls says nothing about the number of jobs, so background work
+        # counts once in each of the finest steps.
+        is_background = has_flag(cells, Flag.IS_ORPHAN | Flag.IS_BACKGROUND)
+        background = by_start(cells[is_background])
+        _, firsts = np.unique(background["start_s"] // STEP_S, return_index=True)
+        background = background.take(firsts)
+        background["count"] = background["weight"] = 1
+        return concatenate([cells[~is_background], background])
 
     def _indexes(self, codes: list[int]) -> Array:
         if self._by_series is None:
