@@ -29,8 +29,8 @@ NO_DATA: Final = "no-data"
 """The start of the ids of these alerts."""
 
 _SUMMARY: Final = (
-    "No requests are being recorded{}, after hours of steady traffic. Either the system or"
-    " the export of its telemetry is down."
+    "No requests are being recorded{}, and earlier pauses do not explain that. Either the"
+    " system or the export of its telemetry is down."
 )
 
 
@@ -48,18 +48,18 @@ async def no_data_alerts(
             )
             if last_s > stopped_s + 1:
                 close(tracked, "recovered", check)
-            elif now_ns - tracked.fired_ns > UNCONFIRMED_S * NS_PER_S:
+            elif now_ns - tracked.since_ns > UNCONFIRMED_S * NS_PER_S:
                 close(tracked, "no_data", check)
             else:
                 after[key] = tracked
-    for environment, last_s in (await finder.unusual_stops()).items():
+    for environment, (last_s, due_s) in (await finder.unusual_stops()).items():
         key = f"{NO_DATA}-{short_hash(environment, '')}" if environment else NO_DATA
         labels = {NAME_LABEL: INCIDENT, "id": key, "environment": environment}
         last_ns = int(last_s * NS_PER_S)
         path = page_path("/", last_ns - 3 * RECENT_NS, now_ns, environment=environment)
         text = announcer.annotations(_SUMMARY.format(in_environment(environment)), path)
         alert = pending(labels, text, now_ns, now_ns)
-        is_new = key not in after and now_ns - last_ns <= RECENT_NS
+        is_new = key not in after and now_ns - due_s * NS_PER_S <= RECENT_NS
         if is_new and announcer.admit(alert.labels, check):
             check.queue.append(Notification("firing", alert.labels, text, last_ns))
             after[key] = replace(alert, state=State.FIRING, fired_ns=last_ns)

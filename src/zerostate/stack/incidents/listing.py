@@ -2,10 +2,8 @@
 
 import asyncio
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, final
-
-import numpy as np
 
 from zerostate.errors import InvalidQueryError, ZeroStateError
 from zerostate.stack.comparison.log_changes import places_of
@@ -24,31 +22,27 @@ from zerostate.stack.incidents.encoding import (
     transitions_json,
 )
 from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.stopped_environments import (
+    NO_DATA_S,
+    Stopped,
+    stopped_environments,
+)
 from zerostate.stack.incidents.tracker import Results
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
 from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
-from zerostate.trace_analysis.incidents.holds import batch, spans_missing
+from zerostate.trace_analysis.incidents.holds import spans_missing
+from zerostate.trace_analysis.incidents.holds.situation import PAST_S
 from zerostate.trace_analysis.incidents.incident import Incident, short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
+from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import format_length, listed
 from zerostate.trace_analysis.service_names import denotes
 from zerostate.units import NS_PER_S
 
 MAX_INCIDENTS: Final = 200
-
-NO_DATA_S: Final = 120
-"""Without a request for this long, the absence of incidents says nothing about the present."""
-
-_BUSY_MINUTES: Final = 10
-_STEADY_MINUTES: Final = 6 * 60
-"""The traffic after which the stop of one environment gets a notice, and a notification."""
-
-_MAX_PAUSE_MINUTES: Final = 10
-"""An environment that paused for longer within a day may just be idle, as at night."""
 
 _ID: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})")
 
@@ -143,27 +137,36 @@ class IncidentListing:
             await self._acknowledgements.update(incident.id, by)
         return await self.incident(incident_id)
 
-    async def unusual_stops(self) -> dict[str, float]:
-        """Return the last request of each environment that stopped after hours without a pause.
-
-        Developers stop programs and close laptops, so a shorter history proves nothing.
-        """
+    async def unusual_stops(self) -> dict[str, Stopped]:
+        """Return the stopped environments that are due, unless an incident reports them."""
+        data, now_s = self.evaluator.data, self._now_s()
         # While the stack was down, exporters may have kept their spans.
-        if self.evaluator.data.started_s > (now_s := self._now_s()) - NO_DATA_S:
+        if data.started_s > now_s - NO_DATA_S:
             return {}
-        return await asyncio.to_thread(self._stops, now_s, _is_always_busy)
-
-    def _stops(
-        self, end_s: float, is_unusual: Callable[[Sequence[int]], bool]
-    ) -> dict[str, float]:
-        presence = self.evaluator.data.presence
+        found = await asyncio.to_thread(
+            stopped_environments, data.presence, now_s - PAST_S / 2, now_s
+        )
         return {
-            name: last_s
-            for name, last_s in presence.environments(end_s - DAY_S, end_s).items()
-            if last_s < end_s - NO_DATA_S
-            and name.lower() not in LOCAL_ENVIRONMENTS
-            and is_unusual(presence.active_minutes(name, last_s))
+            name: each
+            for name, each in found.items()
+            if each.due_s <= now_s and not self._has_silence(name, each.last_s)
         }
+
+    def _has_silence(self, environment: str, last_s: float) -> bool:
+        """Return whether an incident without a hold reports a stop at about this time."""
+        return any(
+            change.is_open
+            and change.track.effect is Effect.SILENT
+            and change.start_s > last_s - NO_DATA_S
+            for incident, _ in self.evaluator.results.incidents
+            if incident.main.environment == environment and not incident.hold
+            for change in incident.changes
+        )
+
+    def _stops(self, end_s: float) -> dict[str, float]:
+        presence = self.evaluator.data.presence
+        found = stopped_environments(presence, end_s - DAY_S, end_s)
+        return {name: each.last_s for name, each in found.items()}
 
     def encode(
         self, found: Sequence[tuple[Incident, Chart]], now_s: float
@@ -253,9 +256,7 @@ class IncidentListing:
             # An earlier range may simply reach beyond the end of a recording.
             is_present = end_s > now_s - MAX_IDLE_S
             stops = (
-                self._stops(min(end_s, now_s), _was_busy)
-                if is_present and not environment
-                else {}
+                self._stops(min(end_s, now_s)) if is_present and not environment else {}
             )
         except ZeroStateError as error:
             stops = {}
@@ -279,7 +280,6 @@ class IncidentListing:
             (change, hold)
             for change, hold in held
             if change.closed_s > min(end_s, now_s)
-            and (hold.rule != batch.RULE or change.start_s >= first_s)
         ]
         if end_s > now_s - MAX_IDLE_S and 0 < last_s < min(end_s, now_s) - NO_DATA_S:
             stops = {"": last_s}
@@ -340,20 +340,6 @@ class IncidentListing:
             "state": state,
             "lastRequestUnixNano": nanos(last_s) if last_s else None,
         }
-
-
-def _was_busy(minutes: Sequence[int], count: int = _BUSY_MINUTES) -> bool:
-    """Return whether the last of the minutes with requests had no gap like the present one."""
-    return (
-        len(minutes) >= count and int(np.diff(minutes[-count:]).max()) * 60 <= NO_DATA_S
-    )
-
-
-def _is_always_busy(minutes: Sequence[int]) -> bool:
-    return (
-        _was_busy(minutes, _STEADY_MINUTES)
-        and int(np.diff(minutes).max()) <= _MAX_PAUSE_MINUTES
-    )
 
 
 def _verdict(
@@ -423,11 +409,8 @@ def _reaches(hold: schemas.Hold, first_ns: int) -> bool:
 
 
 def _blind_spots(silences: Sequence[tuple[Change, Hold]], early_spans: int) -> str:
-    def services(rule: str) -> str:
-        own = (each.track.series for each, hold in silences if hold.rule == rule)
-        return ", ".join(sorted({each.service for each in own}))
-
-    if names := services(spans_missing.RULE):
+    own = (each for each, hold in silences if hold.rule == spans_missing.RULE)
+    if names := ", ".join(sorted({each.track.series.service for each in own})):
         return (
             f"No spans arrive from {names}, although calls to it succeed."
             " Only its callers can show an incident in it."
@@ -436,11 +419,6 @@ def _blind_spots(silences: Sequence[tuple[Change, Hold]], early_spans: int) -> s
         return (
             f"{early_spans:,} spans are dated in the future, and are not evaluated until then."
             " Check the clocks of their hosts."
-        )
-    if names := services(batch.RULE):
-        return (
-            f"The jobs of {names} have stopped. They had started recently, so this may be"
-            " the end of a batch, and is not reported as an incident."
         )
     return ""
 

@@ -121,7 +121,7 @@ class StoredHolds:
         self.current = {}
         for change in changes:
             lasted_s = max(_end_s(change), witnessed_s.get(change.key, 0))
-            hold = applicable(records[change.key].holds, lasted_s)
+            hold = applicable(records[change.key].holds, change.start_s, lasted_s)
             if not hold or hold.is_listed:
                 hold = delayed.get(change.key, hold)
             if hold:
@@ -164,12 +164,14 @@ class StoredHolds:
                     situation = past.situation(
                         change, new, earlier[track][:], outages[track][:]
                     )
+                    stored = old.holds if old else []
                     with CPU_LIMITER:
-                        new = new._replace(holds=holds_of(situation, self._problems))
+                        holds = holds_of(situation, stored, self._problems)
+                    new = new._replace(holds=holds)
             found[change.key] = new
             if change.progress.status is Status.RECOVERED:
                 earlier[track].append(change)
-                hold = applicable(new.holds, _end_s(change))
+                hold = applicable(new.holds, change.start_s, _end_s(change))
                 outages[track] += [change] * (not hold or hold.is_listed)
         return found
 

@@ -112,7 +112,7 @@ def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | N
                 usual_s = max(usual_s, length_s / seen)
     wait_s = max(
         _shortest_wait_s(usual_s, step_s),
-        thresholds.MIN_GAP_RATIO * _longest_usual_s(gaps_s[~is_silence], usual_s),
+        thresholds.MIN_GAP_RATIO * longest_usual_s(gaps_s[~is_silence], usual_s),
     )
     is_brief = step_s > STEP_S and presence_s < wait_s
     if is_brief or presence_s < thresholds.MIN_PRESENCE_STEPS * step_s:
@@ -132,7 +132,7 @@ def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | N
     return Gap(first_s, last_s, float(wait_s), float(usual_s))
 
 
-def _longest_usual_s(gaps_s: Array, usual_s: float) -> float:
+def longest_usual_s(gaps_s: Array, usual_s: float) -> float:
     """Return the longest gap, without one or two outages that were too early or short for an alarm."""
     is_outlier = gaps_s >= max(
         thresholds.MIN_GAP_S, thresholds.MIN_MISSED_SECONDS * usual_s

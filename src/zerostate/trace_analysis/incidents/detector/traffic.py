@@ -21,9 +21,22 @@ from zerostate.trace_analysis.incidents.tracks import Effect, Track
 
 _PROBE: Final = re.compile(conventions.PROBE_NAMES)
 
+_PARAMETER: Final = re.compile(r"[{<:]\w|\(\?P<")
+"""A route such as ``/ping/{code}`` belongs to the application, despite its name."""
+
+_PRODUCTION: Final = re.compile(
+    r"(?i)(?<!pre.)(?<!non.)(?<![a-z])(?:production|prod|prd|live)(?![a-z])"
+)
+"""Matches ``production`` and ``eu-prod-2``, but not ``pre-prod``."""
+
 
 def is_probe(series: Series) -> bool:
-    return bool(_PROBE.search(series.operation))
+    match = _PROBE.search(series.operation)
+    return bool(match and not _PARAMETER.match(series.operation, match.end()))
+
+
+def is_production(environment: str) -> bool:
+    return bool(_PRODUCTION.search(environment))
 
 
 def silence_track(series: Series, operation: str = "") -> Track:

@@ -6,6 +6,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.harm import Excuse
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
@@ -23,7 +24,7 @@ _MAX_LENGTH_S: Final = DAY_S / 2
 
 
 @rule
-def judge(situation: Situation) -> Hold | None:
+def judge(situation: Situation) -> Excuse | None:
     change, usual = situation.change, situation.baseline
     length_s = situation.now_s - change.start_s
     if length_s > _MAX_LENGTH_S or not len(cells := situation.abnormal):
@@ -35,18 +36,21 @@ def judge(situation: Situation) -> Hold | None:
     usual_share = np.average(usual["level"] >= lowest, weights=usual["weight"])
     # Hours follow the daily load, so one day suffices for them. A short fault needs two.
     days, lengths_s = 1 if change.step_s >= _SLACK_S else 2, []
+    weights = []
     for at_s in (change.start_s - (1 + each) * DAY_S for each in range(days)):
         earlier = situation.observations(at_s - _SLACK_S, at_s + length_s + _SLACK_S)
         is_high = earlier["level"] >= lowest
         excess = (earlier["weight"] * (is_high - usual_share)).sum()
-        if excess < cells["weight"].sum() / 2:
+        if excess <= 0:
             return None
+        weights.append(excess)
         lengths_s.append(_length_s(situation, at_s, lowest, float(usual_share)))
     limit_s = min(2 * min(lengths_s) + _SLACK_S, _MAX_LENGTH_S)
     # One earlier incident is no habit yet, so its repetition stays in the list.
     is_listed = _was_incident(situation, 1) and not _was_incident(situation, 2)
     reason = _REASON(days=days, length_s=limit_s)
-    return Hold("daily", reason, change.start_s + limit_s, is_listed=is_listed)
+    hold = Hold("daily", reason, change.start_s + limit_s, is_listed=is_listed)
+    return Excuse(hold, weight=2 * min(weights))
 
 
 def _was_incident(situation: Situation, days: int) -> bool:

@@ -47,8 +47,7 @@ def judge(situation: Situation) -> Hold | None:
     if is_witnessed and not (is_called or may_be_sampled):
         return None
     # A program that has run for only an hour may simply not be started again.
-    past = situation.requests(change.start_s - thresholds.DAY_S, change.start_s)
-    presence_s = len(np.unique(past["start_s"] // PAST_STEP_S)) * PAST_STEP_S
+    presence_s = min(situation.activity.active_s, thresholds.DAY_S)
     until_s = change.start_s + change.wait_s + max(_HOUR_S, presence_s)
     reason = _REASON(has_callers=is_called)
     for step_s, last_s in ((60, change.start_s + _HOUR_S), (PAST_STEP_S, until_s)):
@@ -68,10 +67,15 @@ def _return_s(
     if len(edges_s) <= 2 or not groups:  # noqa: PLR2004  # two halves
         return 0
     traffic, found = situation.traffic(step_s, edges_s[0], edges_s[-1]), []
+    # In production, any other requests show that an entry point should be running.
+    is_entry_point = not (around.calls or change.track.series.operation)
+    must_run = situation.is_in_production and is_entry_point
     for group in groups:
         usual = around.rates(group, of_successes=bool(around.calls))[0] * half_s
         cells = cells_of(traffic, group, of_successes=bool(around.calls))
-        is_back = totals(cells, edges_s) >= max(usual / 2, thresholds.MIN_AFFECTED)
-        found += edges_s[2:][is_back[:-1] & is_back[1:]].tolist()
+        needed = 1 if must_run else max(usual / 2, thresholds.MIN_AFFECTED)
+        is_back = totals(cells, edges_s) >= needed
+        is_back_twice = is_back[:-1] & is_back[1:]
+        found += edges_s[2:][is_back_twice].tolist()
     # The silence must outlast this time, so it lies just before the evidence is complete.
     return float(min(found) - half_s) if found else 0

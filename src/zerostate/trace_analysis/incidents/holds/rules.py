@@ -1,41 +1,37 @@
 """The list of holds, and the choice of the one that applies to a change."""
 
-from collections.abc import Callable, Collection, Sequence
-from typing import Final
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Final, TypeAlias
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import (
-    batch,
     daily,
     idle,
     pauses,
     renamed,
+    retired,
     sampled,
-    schedule,
-    short_lived,
     spans_missing,
     unused,
     waits,
 )
+from zerostate.trace_analysis.incidents.holds.harm import Excuse, limited
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.thresholds import ADOPTION_S
 from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
 from zerostate.trace_analysis.incidents.wording.facts import define
 
-RULES: Final[
-    Sequence[tuple[Callable[[Situation], Hold | None], Collection[Effect]]]
-] = (
+_Judge: TypeAlias = Callable[[Situation], Hold | Excuse | Iterator[Excuse] | None]
+
+RULES: Final[Sequence[tuple[_Judge, Collection[Effect]]]] = (
     (renamed.judge, [Effect.SILENT]),
-    (short_lived.judge, [Effect.SILENT]),
     (spans_missing.judge, [Effect.SILENT]),
     (sampled.judge, [Effect.SILENT]),
     (sampled.judge_job, [Effect.SILENT]),
     (idle.judge, [Effect.SILENT]),
     (unused.judge, [Effect.SILENT]),
-    (batch.judge, [Effect.SILENT]),
     (pauses.judge, [Effect.SILENT]),
-    (schedule.judge, [Effect.SILENT]),
-    (schedule.judge_day_off, [Effect.SILENT]),
     (waits.judge, [Effect.SLOW]),
     (daily.judge, [*DELAYS, Effect.LOGGING]),
 )
@@ -46,22 +42,35 @@ _EARLIER: Final = define(
 )
 
 
-def holds_of(situation: Situation, problems: Problems) -> list[Hold]:
-    """Return the holds of a change, up to the first that never lapses."""
-    change, found = situation.change, list[Hold]()
+def holds_of(
+    situation: Situation, stored: Sequence[Hold], problems: Problems
+) -> list[Hold]:
+    """Return the holds of a change, up to the first rule whose hold never lapses.
+
+    The `stored` holds of retired rules remain, so that an upgrade causes no notification.
+    """
+    change = situation.change
     if change.witness:
         return _as_judged(situation)
+    found = [each for each in stored if each.reason.kind in retired.REASONS]
     for judge, effects in RULES:
-        if change.track.effect in effects and not (found and found[-1].is_final):
+        if change.track.effect in effects and not any(e.is_final for e in found):
             # A rule that fails holds nothing.
             with problems.isolate("a rule against false alarms"):
-                found += filter(None, [judge(situation)])
+                found += _consult(judge, situation)
     return found
+
+
+def _consult(judge: _Judge, situation: Situation) -> list[Hold]:
+    result = judge(situation)
+    excuses = result if isinstance(result, Iterator) else [result]
+    holds = (limited(situation, each) for each in excuses if each)
+    return [each for each in holds if each]
 
 
 def _as_judged(situation: Situation) -> list[Hold]:
     """Keep the verdict of an earlier version, so that an upgrade changes no incident."""
-    rules = {"calls_succeed": spans_missing.RULE, "batch": batch.RULE}
+    rules = {"calls_succeed": spans_missing.RULE, "batch": "batch"}
     if not situation.signs.of_environment:
         rules["needed"] = "idle"
     rule = rules.get(situation.change.witness)
@@ -69,7 +78,11 @@ def _as_judged(situation: Situation) -> list[Hold]:
     return [Hold(rule, _EARLIER(), until_s, is_final=True)] if rule else []
 
 
-def applicable(holds: Sequence[Hold], lasted_s: float) -> Hold | None:
+def applicable(holds: Sequence[Hold], start_s: float, lasted_s: float) -> Hold | None:
     """Return the hold of a change that is known to have lasted until a time, if it has one."""
     valid = (each for each in holds if each.is_final or lasted_s <= each.until_s)
-    return min(valid, key=lambda each: each.is_listed, default=None)
+    hold = min(valid, key=lambda e: (e.is_listed, not e.is_final), default=None)
+    if hold and hold.is_final:
+        # It stays active, and so visible, until the change has become normal.
+        return hold._replace(until_s=max(hold.until_s, start_s + ADOPTION_S))
+    return hold

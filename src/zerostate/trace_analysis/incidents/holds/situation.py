@@ -1,5 +1,6 @@
 """The facts about a change from which its holds are decided."""
 
+import math
 from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -7,16 +8,29 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.detector.gaps import RECENT_STEPS
 from zerostate.trace_analysis.incidents.detector.records import Change
-from zerostate.trace_analysis.incidents.detector.traffic import Traffic
+from zerostate.trace_analysis.incidents.detector.traffic import (
+    Traffic,
+    is_production,
+    totals,
+)
+from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Activity, Interval
 from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings, cells_of
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.measure.summaries import CELL, concatenate
+from zerostate.trace_analysis.incidents.measure.summaries import (
+    CELL,
+    Flag,
+    concatenate,
+    has_flag,
+    last_starts_s,
+)
 from zerostate.trace_analysis.incidents.thresholds import (
     BASELINE_STEPS,
     DAY_S,
     MIN_AFFECTED,
+    MIN_GAP_RATIO,
     RESOLUTIONS_S,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect, Observer
@@ -26,6 +40,12 @@ PAST_STEP_S: Final = 600
 
 PAST_S: Final = 8 * DAY_S
 """No hold depends on telemetry from longer before its change."""
+
+LULL_S: Final = 180
+"""Any service may lack users for this long, provided that it serves its health checks."""
+
+_STRAY_SHARE: Final = 0.05
+"""Up to this share of the usual requests does not end a pause."""
 
 
 class Signs(NamedTuple):
@@ -105,10 +125,63 @@ class Situation:
         )
 
     @cached_property
+    def activity(self) -> Activity:
+        """The earlier periods in which the track had clearly more requests than now."""
+        change = self.change
+        cells = self._busy(self.requests(change.start_s - PAST_S, change.start_s))
+        starts_s = np.append(cells["start_s"], change.start_s)
+        ends_s = np.append(last_starts_s(cells), change.start_s)
+        # Any shorter gap is usual at its rate, or between the runs of a periodic job.
+        ratio = 1 if change.track.series.operation else MIN_GAP_RATIO
+        min_pause_s = max(PAST_STEP_S, change.wait_s / ratio)
+        earlier = [Interval(each.start_s, each.progress.end_s) for each in self.earlier]
+        brief = [each for each in earlier if each.length_s < min_pause_s]
+        ends_s = np.minimum(ends_s, change.start_s)
+        return Activity.of(starts_s, ends_s, min_pause_s, brief)
+
+    def _busy(self, cells: Array) -> Array:
+        """Drop the steps whose rate is closer to the present one than to the usual one."""
+        change = self.change
+        _, steps = np.unique(cells["start_s"] // PAST_STEP_S, return_inverse=True)
+        weights = np.bincount(steps, cells["weight"])[steps]
+        usual = PAST_STEP_S / change.usual_gap_s
+        # A surge may precede an outage, and must not turn all earlier days into pauses.
+        if (is_old := cells["start_s"] < change.start_s - LONG_S).any():
+            usual = min(usual, weights[is_old].max())
+        share = max(_STRAY_SHARE, math.sqrt(1 - change.share))
+        return np.asarray(cells[weights >= share * usual])
+
+    @property
+    def is_in_production(self) -> bool:
+        return is_production(self.change.track.series.environment)
+
+    @cached_property
+    def is_worker(self) -> bool:
+        """Whether the track had only jobs and background work before it stopped."""
+        change = self.change
+        cells = self.surroundings.traffic.requests(change.track)
+        ages_s = change.start_s - cells["start_s"]
+        last = cells[(ages_s >= 0) & (ages_s < RECENT_STEPS * change.step_s)]
+        return bool(has_flag(last, Flag.IS_JOB | Flag.IS_ORPHAN).all())
+
+    @cached_property
+    def serves_probes(self) -> bool:
+        """Whether at least half of the usual health checks succeed after the stop."""
+        change, around = self.change, self.surroundings
+        if not around.probes:
+            return False
+        first_s = (change.start_s // change.step_s + 1) * change.step_s
+        end_s = min(self.now_s, change.start_s + max(LULL_S, change.wait_s))
+        traffic = self.traffic(change.step_s, first_s, end_s)
+        cells = cells_of(traffic, around.probes, of_successes=True)
+        [served] = totals(cells, np.array([first_s, end_s]))
+        expected = around.rates(around.probes)[0] * (end_s - first_s)
+        return bool(served >= max(1, expected // 2))
+
+    @property
     def is_alive(self) -> bool:
         """Whether the health checks, metrics or logs of the service continue."""
-        around = self.surroundings
-        return self.signs.of_service or bool(around.rates(around.probes)[2])
+        return self.signs.of_service or self.serves_probes
 
     @cached_property
     def has_lost_probes(self) -> bool:

@@ -1,12 +1,12 @@
 """The holds for requests that wait by design, although their attributes do not show it."""
 
+from collections.abc import Iterator
 from typing import Final
-
-import numpy as np
 
 from zerostate.trace_analysis.incidents import thresholds
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.harm import Excuse
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.wording.facts import define
 _POLL: Final = define(
     "held_as_long_poll",
     "Requests often took up to {time_s:time} before, like long polls. It becomes an"
-    " incident if they take more than {limit_s:time}.",
+    " incident if they take more than {limit_s:time}, or far more of them wait.",
 )
 _STREAM: Final = define(
     "held_as_stream",
@@ -27,18 +27,21 @@ _STREAM: Final = define(
 _PLATEAU_SHARE: Final = 0.02
 """If this share of the usual requests lasts as long as the longest, that is their timeout."""
 
+_MAX_SHARE_RATIO: Final = 5
+"""Polls wait more often when there is no news, but rare waits that become the rule are timeouts."""
+
 _TIMEOUT_RATIO: Final = 1.5
 _MAX_STREAM_S: Final = 1_800
 
 
 @rule
-def judge(situation: Situation) -> Hold | None:
+def judge(situation: Situation) -> Iterator[Excuse]:
     change, usual = situation.change, situation.baseline
     times_s, weights = usual["time_s"], usual["weight"]
     longest_s = float(times_s.max(initial=0))
     is_queue = change.track.series.signal is Signal.QUEUE
     if is_queue or longest_s < thresholds.LONG_WAIT_S:
-        return None
+        return
     median_s, high_s = quantile(times_s, weights), quantile(times_s, weights, 0.9)
     is_at_top = usual["level"] >= usual["level"].max() - 1
     has_timeout = (
@@ -47,24 +50,18 @@ def judge(situation: Situation) -> Hold | None:
     )
     is_varied = high_s >= max(thresholds.LONG_WAIT_S, 2 * median_s)
     limit_s = _TIMEOUT_RATIO * longest_s
-    if (has_timeout or is_varied) and _worst_s(situation) <= limit_s:
+    if has_timeout or is_varied:
         until_s = change.start_s + thresholds.ADOPTION_S
         reason = _POLL(time_s=longest_s, limit_s=limit_s)
-        return Hold("long_poll", reason, until_s, is_final=True)
+        hold = Hold("long_poll", reason, until_s, is_final=True)
+        long_share = weights[times_s >= thresholds.LONG_WAIT_S].sum() / weights.sum()
+        cells = situation.observations(change.start_s, situation.now_s)
+        weight = _MAX_SHARE_RATIO * long_share * cells["weight"].sum()
+        yield Excuse(hold, time_s=limit_s, weight=weight)
     # A client decides how long a stream lasts, but not how long a job does.
     is_stream = is_varied and median_s >= thresholds.LONG_WAIT_S
     limit_s = thresholds.HEAVY_TAIL_RATIO * high_s
-    if not is_stream or has_flag(usual, Flag.IS_JOB).any():
-        return None
-    reason = _STREAM(limit_s=limit_s, length_s=_MAX_STREAM_S)
-    hold = Hold("stream", reason, change.start_s + _MAX_STREAM_S)
-    return hold if _worst_s(situation) <= limit_s else None
-
-
-def _worst_s(situation: Situation) -> float:
-    """Return the highest median of the slow requests in five steps, so that none is diluted."""
-    cells = situation.abnormal
-    blocks = cells["start_s"] // (thresholds.MIN_BASELINE_STEPS * situation.step_s)
-    parts = np.split(cells, np.flatnonzero(np.diff(blocks)) + 1)
-    parts = [e for e in parts if e["count"].sum() >= thresholds.MIN_AFFECTED]
-    return max(quantile(each["time_s"], each["weight"]) for each in (cells, *parts))
+    if is_stream and not has_flag(usual, Flag.IS_JOB).any():
+        reason = _STREAM(limit_s=limit_s, length_s=_MAX_STREAM_S)
+        hold = Hold("stream", reason, change.start_s + _MAX_STREAM_S)
+        yield Excuse(hold, time_s=limit_s)

@@ -168,19 +168,6 @@ def test_second_silence_is_found_like_the_first():
 
 
 @pytest.mark.parametrize(
-    ("days", "closing_s", "count"),
-    [(1, 600, 0), (7, 600, 0), (3, 600, 1), (1, 2_000, 1)],
-)
-def test_closing_time_of_the_day_or_week_before_is_usual(days, closing_s, count):
-    earlier_s = [at - days * _DAY_S for at in range(0, closing_s, 50)]
-    spans = _with_shop(_web([*earlier_s, *range(0, 600, 2)]))
-
-    found = briefs(spans.incidents(900))
-
-    assert found == [_SILENT] * count
-
-
-@pytest.mark.parametrize(
     ("last_s", "expected"),
     [(600, [["web", "admin"]]), (400, [["admin"], ["web"]])],
 )

@@ -119,5 +119,5 @@ def test_daily_drop_is_held_from_the_second_day():
 
     assert ["hold" in each for each in body["incidents"]] == [True, False]
     assert [(e["rule"], e["symptom"]) for e in body["holds"] if e["active"]] == [
-        ("schedule", "traffic_loss")
+        ("usual_pause", "traffic_loss")
     ]

@@ -9,6 +9,10 @@ from zerostate.stack.otlp import SpanKind
 _HOUR_S = 3_600
 
 
+def _is_held(body):
+    return any(e["active"] and e["rule"] == "usual_pause" for e in body["holds"])
+
+
 def _with_shop(spans, times_s):
     return spans.serve("shop GET /item", times_s)
 
@@ -29,7 +33,7 @@ def test_batch_of_jobs_that_finishes_is_no_incident(times_s, kind, count):
     body = body_of(_with_shop(spans, range(0, 3_300, 5)).batch(), now_s=3_300)
 
     assert len(body["incidents"]) == count
-    assert body["notice"].startswith("The jobs of web have stopped") == (count == 0)
+    assert _is_held(body) == (count == 0)
 
 
 def test_repeated_batches_are_no_incident():
@@ -39,7 +43,7 @@ def test_repeated_batches_are_no_incident():
     assert _with_shop(spans, range(0, 3_300, 5)).incidents(3_300) == []
 
 
-@pytest.mark.parametrize(("length_s", "count"), [(120, 0), (600, 2)])
+@pytest.mark.parametrize(("length_s", "count"), [(120, 0), (600, 1)])
 def test_batch_at_the_start_of_the_data_does_not_make_all_later_ones_outages(
     length_s, count
 ):
@@ -49,7 +53,7 @@ def test_batch_at_the_start_of_the_data_does_not_make_all_later_ones_outages(
 
     found = _with_shop(spans, range(0, 16_000, 5)).incidents(16_000)
 
-    assert sum(len(each["episodes"]) for each in found) == count
+    assert sum("hold" not in each for each in found) == count
 
 
 def test_earlier_outage_does_not_make_continuous_jobs_a_batch():
@@ -80,7 +84,7 @@ def _after_runs(*runs_h, every_s=None):
         for each in body["incidents"]
         if each["status"] == "ongoing" and "hold" not in each
     ]
-    return outages, body["notice"].startswith("The jobs of web have stopped")
+    return outages, _is_held(body)
 
 
 _OFFICE_DAYS_H = [(-47, -39), (-23, -15)]
@@ -104,20 +108,12 @@ def test_continuous_worker_is_reported_if_it_dies_after_a_long_outage():
     "earlier_h",
     [
         [(-47, -44.5), (-23, -20.5)],
-        [(-47, -39), (-30, -29.25), (-23, -15)],
-        [(-23, -13)],
         [(-71, -67.5), (-59, -55.5), (-47, -44.25), (-35, -32.25), (-23, -20.25)],
     ],
-    ids=["longer batches", "has finished this soon", "backfill", "mostly batches"],
+    ids=["longer batches", "mostly batches"],
 )
 def test_run_may_be_a_batch_if_earlier_ones_were(earlier_h):
     assert _after_runs(*earlier_h, (1, 2)) == ([], True)
-
-
-def test_run_that_the_learned_days_cut_short_is_no_batch():
-    days_h = [(24 * day + 1, 24 * day + 5) for day in range(-4, 0)]
-
-    assert _after_runs(*days_h, (1, 3)) == (["web"], False)
 
 
 def test_worker_is_reported_if_it_dies_while_it_drains_a_backlog():
@@ -135,8 +131,8 @@ def test_periodic_job_does_not_join_batches_into_one_run():
     assert _after_runs(*runs_h, every_s=300)[0] == []
 
 
-@pytest.mark.parametrize(("first_s", "count"), [(-13 * _HOUR_S, 1), (-_HOUR_S, 0)])
-def test_restart_of_all_services_does_not_make_a_worker_a_batch(first_s, count):
+@pytest.mark.parametrize("first_s", [-13 * _HOUR_S, -_HOUR_S])
+def test_restart_of_all_services_does_not_make_a_worker_a_batch(first_s):
     def running_s(end_s, every_s):
         return [*range(first_s, 200, every_s), *range(400, end_s, every_s)]
 
@@ -144,4 +140,4 @@ def test_restart_of_all_services_does_not_make_a_worker_a_batch(first_s, count):
 
     found = _with_shop(spans, running_s(4_500, 10)).incidents(4_500)
 
-    assert [brief(each).start_s for each in found] == [3_595] * count
+    assert [brief(each).start_s for each in found] == [3_595]

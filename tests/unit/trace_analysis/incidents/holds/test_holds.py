@@ -80,7 +80,7 @@ def test_nightly_pause_is_held_until_the_usual_time_of_return(hour, is_held):
     body = _body(_office([0, 1, 2], now_s), now_s)
 
     assert _ongoing(body) == ["web"] * (not is_held)
-    assert _active(body) == [("web", "schedule")] * is_held
+    assert _active(body) == [("web", "usual_pause")] * is_held
     for hold in (each for each in body["holds"] if each["active"]):
         assert (
             33
@@ -104,7 +104,7 @@ def test_second_night_is_listed_because_the_first_may_have_been_an_outage(days):
 
     first, second = by_start(_body(_office(days, now_s), now_s))
 
-    assert ("hold" in first, second["hold"]["rule"]) == (False, "schedule")
+    assert ("hold" in first, second["hold"]["rule"]) == (False, "usual_pause")
 
 
 def test_service_that_crashes_soon_after_opening_is_no_finished_program():
@@ -148,15 +148,16 @@ def test_outage_does_not_become_usual_by_recurring_daily():
     assert ["hold" in each for each in found] == [False] * 3
 
 
-@pytest.mark.parametrize(("count", "limit_s"), [(2, 2 * _HOUR_S), (4, 4 * _HOUR_S)])
-def test_long_pauses_do_not_excuse_an_unlimited_one(count, limit_s):
+@pytest.mark.parametrize("count", [2, 4])
+def test_long_pauses_do_not_excuse_an_unlimited_one(count):
     starts_s = [10_000 * n + 900 * (n % 2) for n in range(count)]
     web_s = [first + at for first in starts_s for at in range(0, 3_000, 10)]
     now_s = web_s[-1] + 1_200
 
     holds = _body(_beside_shop(web_s, 0, now_s, 60), now_s)["holds"]
 
-    assert seconds(holds[0]["untilUnixNano"]) == web_s[-1] + limit_s
+    longest_s = starts_s[1] - 2_990
+    assert seconds(holds[0]["untilUnixNano"]) == web_s[-1] + longest_s + 4 * _HOUR_S
 
 
 def _sessions(count, idle_s, probed_s=None):
@@ -176,7 +177,7 @@ def _sessions(count, idle_s, probed_s=None):
 def test_first_pause_of_a_new_service_that_still_runs_is_only_listed():
     [incident] = _sessions(1, 600, 600)["incidents"]
 
-    assert incident["hold"]["reason"].startswith("It is still running, and so new")
+    assert incident["hold"]["reason"].startswith("It is still running")
 
 
 @pytest.mark.parametrize(("probed_s", "is_held"), [(600, True), (0, False)])

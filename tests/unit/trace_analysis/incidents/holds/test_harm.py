@@ -1,0 +1,117 @@
+"""Tests that no hold hides harm, and that a held change stays visible."""
+
+import asyncio
+
+import pytest
+
+from kit.stack.incidents import body_of, briefs, causes, watched
+from kit.stack.recording import Recording
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds import retired, rules
+from zerostate.trace_analysis.incidents.tracks import Effect
+
+
+def _shop(end_s, environment="production"):
+    spans = Recording({"deployment.environment.name": environment})
+    return spans.serve("shop GET /item", range(0, end_s, 10))
+
+
+def _notified(incidents):
+    return [
+        causes(each)[0]
+        for each in incidents
+        if each["status"] == "ongoing" and "hold" not in each
+    ]
+
+
+@pytest.mark.parametrize("kind", [SpanKind.SERVER, SpanKind.INTERNAL])
+@pytest.mark.parametrize(
+    ("environment", "is_held"),
+    [("production", False), ("eu-prod", False), ("pre-prod", True)],
+)
+def test_new_service_that_stops_is_reported_in_production_and_visible_elsewhere(
+    environment, is_held, kind
+):
+    spans = _shop(2_400, environment)
+    spans.serve("web work", range(900, 1_500, 2), kind=kind)
+
+    body = body_of(spans.batch(), now_s=2_400)
+
+    assert _notified(body["incidents"]) == ["web"] * (not is_held)
+    assert [each["active"] for each in body["holds"]] == [True] * is_held
+
+
+def test_few_other_requests_witness_a_stop_in_production():
+    spans = _shop(600).serve("web GET /cart", range(0, 600, 2))
+    spans.serve("shop GET /item", range(600, 1_500, 40))
+
+    assert _notified(spans.incidents(1_500)) == ["web"]
+
+
+@pytest.mark.parametrize(("every", "count"), [(25, 1), (4, 0)])
+def test_constant_waits_are_an_incident_if_they_were_rare(every, count):
+    spans = Recording()
+    for at in range(1_200):
+        spans.add("web GET", at, 10 if at >= 900 or at % every == 0 else 0.05)
+
+    assert len(spans.incidents(1_200)) == count
+
+
+def test_lasting_loss_of_traffic_is_reported_despite_earlier_pauses():
+    sessions_s = [3_000 * n + at for n in range(5) for at in range(0, 1_800, 5)]
+    later_s = [*range(15_000, 21_000, 2), *range(21_000, 27_000, 12)]
+    spans = _shop(27_000).serve("web GET /cart", sessions_s + later_s)
+
+    assert _notified(spans.incidents(27_000)) == ["web"]
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "probed_from_s", "kind", "count"),
+    [
+        (75, 600, SpanKind.SERVER, 0),
+        (75, 670, SpanKind.SERVER, 1),
+        (75, 600, SpanKind.INTERNAL, 1),
+        (240, 600, SpanKind.SERVER, 1),
+    ],
+    ids=["lull", "restart", "worker", "long"],
+)
+def test_brief_lack_of_users_is_not_listed_while_health_checks_are_served(
+    pause_s, probed_from_s, kind, count
+):
+    spans = _shop(1_000)
+    spans.serve("web work", [*range(600), *range(600 + pause_s, 1_000)], kind=kind)
+    probes_s = [*range(0, 600, 15), *range(probed_from_s, 1_000, 15)]
+
+    assert len(spans.serve("web GET /health", probes_s).incidents(1_000)) == count
+
+
+@pytest.mark.parametrize("route", ["/ping/{code}", "ping/<uuid:code>", "/metrics/:id"])
+def test_service_is_not_silent_while_it_serves_a_route_that_resembles_a_probe(route):
+    spans = _shop(1_000).serve("web GET /cart", range(0, 600, 2))
+
+    assert spans.serve(f"web GET {route}", range(0, 1_000, 2)).incidents(1_000) == []
+
+
+def test_stored_hold_of_a_retired_rule_survives_an_upgrade(monkeypatch):
+    spans = _shop(2_400).serve("web GET /cart", range(900, 1_500, 2))
+    reason = retired.REASONS["held_as_short_lived"](length_s=600)
+
+    def judge(situation):
+        return Hold("short_lived", reason, situation.change.alarm_s, is_final=True)
+
+    async def run():
+        async with watched(spans.batch(end_s=1_800)) as stack:
+            with monkeypatch.context() as patch:
+                patch.setattr(rules, "RULES", [(judge, [Effect.SILENT])])
+                await stack.body(1_800)
+            stack.restart()
+            await stack.store.write(spans.batch(1_800))
+            return await stack.body(2_400)
+
+    body = asyncio.run(run())
+
+    [hold] = body["holds"]
+    assert briefs(body["incidents"]) == []
+    assert (hold["rule"], hold["active"]) == ("short_lived", True)
+    assert hold["reason"].startswith("It had been running for only 10 min")
