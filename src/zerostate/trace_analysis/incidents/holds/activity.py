@@ -1,7 +1,7 @@
 """The model of pauses: those that a service has shown, and how long the present one may last.
 
 A service that works in short runs, such as sessions or batches, may pause at any time. Any
-other service may pause only at a time of day at which it has paused before.
+other service may pause for long only at a time of day at which it has paused before.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,11 @@ from typing import Final, NamedTuple, Self
 import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.thresholds import DAY_S, MIN_GAP_RATIO
+from zerostate.trace_analysis.incidents.thresholds import (
+    DAY_S,
+    MIN_AFFECTED,
+    MIN_GAP_RATIO,
+)
 
 LONG_S: Final = 4 * 3_600
 """A longer run is continuous operation, and a longer pause is a night or a day off."""
@@ -137,6 +141,28 @@ class Activity:
             until_s += self.days_off_s(until_s + LONG_S)
         until_s += max(_SLACK_S, longest_s / 8)
         return Forecast(until_s, precedents, is_daily=True)
+
+    def chance_gap_s(self, wait_s: float, outages: Sequence[Interval]) -> float:
+        """Return how long a service with few visitors may lack them at this hour, or 0.
+
+        Visitors send bursts of requests, so the rate before a gap, from which the alarm's
+        `wait_s` follows, understates how long it can be.
+        """
+        gaps = [
+            gap
+            for gap in _pauses_between(self.runs)
+            if MIN_GAP_RATIO * gap.length_s < LONG_S
+            and not any(
+                e.start_s < gap.end_s and gap.start_s < e.end_s for e in outages
+            )
+        ]
+        if len(gaps) < MIN_AFFECTED:
+            return 0
+        earliest_s = self.period.end_s - LONG_S / 2
+        nearby_s = [
+            e.length_s for e in gaps if (e.start_s - earliest_s) % DAY_S < LONG_S
+        ]
+        return MIN_GAP_RATIO * max([wait_s, *nearby_s])
 
     def days_off_s(self, time_s: float) -> float:
         """Return the length of the weekend days from a date on, unless they have had runs."""

@@ -5,7 +5,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Forecast
+from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Forecast, Interval
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import (
     LULL_S,
@@ -24,7 +24,7 @@ _RULE: Final = "usual_pause"
 
 _USUAL: Final = define(
     "held_like_earlier_pauses",
-    "It has paused {is_daily:?at this time of day}{is_daily:^between short runs} before."
+    "It has paused {is_daily:?at this time of day }before."
     " It is reported if this pause is clearly longer.",
 )
 _RUNNING: Final = define(
@@ -47,21 +47,32 @@ def judge(situation: Situation) -> Iterator[Excuse]:
             yield Excuse(hold, stop=Stop.IN_PRODUCTION)
     if change.track.series.operation or change.share < 1:
         return
-    if situation.serves_probes and not situation.is_worker:
-        yield Excuse(Hold(_RULE, _RUNNING(), change.start_s + LULL_S))
-        if activity.period.length_s < LONG_S:
-            # It is too new to have shown its pauses.
-            until_s = change.start_s + LONG_S
-            yield Excuse(Hold(_RULE, _RUNNING(), until_s, is_listed=True))
-    if activity.is_intermittent and situation.is_alive and not situation.is_worker:
-        # An entire working day may pass without a session.
-        until_s = change.start_s
-        for _ in range(2):
-            until_s += DAY_S + activity.days_off_s(until_s + DAY_S)
-        hold = Hold(_RULE, _RUNNING(), until_s + 2 * LONG_S, is_listed=True)
+    outages = [Interval(e.start_s, e.progress.end_s) for e in situation.outages]
+    if gap_s := activity.chance_gap_s(change.wait_s, outages):
+        hold = Hold(_RULE, _USUAL(), change.start_s + gap_s)
         yield Excuse(hold, stop=Stop.IN_PRODUCTION)
+    if situation.is_alive and not situation.is_worker:
+        yield from _without_users(situation)
     if _may_have_finished(situation):
         yield Excuse(Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True))
+
+
+def _without_users(situation: Situation) -> Iterator[Excuse]:
+    """Yield the excuses of a server that is still running."""
+    start_s, activity = situation.change.start_s, situation.activity
+    if situation.serves_probes:
+        yield Excuse(Hold(_RULE, _RUNNING(), start_s + LULL_S))
+    if activity.is_intermittent:
+        working_days = 2  # An entire day may pass without a session.
+    elif situation.serves_probes and activity.period.length_s < LONG_S:
+        working_days = 1  # This may have been its first session.
+    else:
+        return
+    until_s = start_s
+    for _ in range(working_days):
+        until_s += DAY_S + activity.days_off_s(until_s + DAY_S)
+    hold = Hold(_RULE, _RUNNING(), until_s + 2 * LONG_S, is_listed=True)
+    yield Excuse(hold, stop=Stop.IN_PRODUCTION)
 
 
 def _as_forecast(situation: Situation, forecast: Forecast) -> Hold | None:

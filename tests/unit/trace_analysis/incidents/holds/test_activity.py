@@ -58,3 +58,15 @@ def test_stray_visit_does_not_shorten_a_night():
 
 def test_daily_batch_may_finish_early_and_skip_the_weekend():
     assert _until((2, 15, 17), (3, 15, 17), (4, 15, 16)) == (7, 18)
+
+
+@pytest.mark.parametrize(
+    ("hour", "outages", "gap_s"),
+    [(25, [], 3_600), (38, [], 300), (25, [Interval(600, 1_800)], 0)],
+    ids=["night", "afternoon", "after outages"],
+)
+def test_gaps_of_quiet_hours_excuse_a_long_one_only_then(hour, outages, gap_s):
+    visits = [Interval(at_s, at_s + 600) for at_s in (0, 1_800, 3_600)]
+    activity = Activity([*visits, Interval(5_400, hour * 3_600)])
+
+    assert activity.chance_gap_s(100, outages) == gap_s
