@@ -127,6 +127,9 @@ OVERLOAD_STATUSES: Final = ("HTTP 499", "gRPC status 8")
 
 NOT_FOUND_STATUSES: Final = ("HTTP 404", "gRPC status 5")
 
+DENIED_STATUSES: Final = ("HTTP 401", "HTTP 403", "gRPC status 7", "gRPC status 16")
+"""The server does not accept the credentials of its client."""
+
 JSON_RPC_REJECTIONS: Final = frozenset(("-32700", "-32600", "-32601", "-32602"))
 """The codes for invalid JSON, an invalid request, an unknown method and invalid parameters."""
 

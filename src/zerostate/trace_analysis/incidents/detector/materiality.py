@@ -13,6 +13,7 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     rate_evidence,
 )
 from zerostate.trace_analysis.incidents.measure.summaries import (
+    DENIED,
     Flag,
     has_flag,
     last_starts_s,
@@ -56,7 +57,7 @@ def is_material(suspicion: Suspicion) -> bool:
     if effect is Effect.LOGGING:
         return _is_new_record(suspicion)
     if effect is Effect.REJECTING:
-        return _displaces_successes(suspicion)
+        return _is_lockout(suspicion) or _displaces_successes(suspicion)
     if effect is Effect.HANGING:
         # Long requests are unfinished for several steps.
         longest_s = suspicion.baseline["request_time_s"].max()
@@ -122,6 +123,26 @@ def _is_new_record(suspicion: Suspicion) -> bool:
         counts[0] >= _MIN_LOGGED
         and rate >= _MIN_LOGGED * usual
         and rate_evidence(counts, lengths_s) >= thresholds.MIN_PERIOD_EVIDENCE
+    )
+
+
+def _is_lockout(suspicion: Suspicion) -> bool:
+    """Return whether operations that rarely denied access now keep denying it.
+
+    One client among many hardly lowers the rate of successes. A login form and the paths
+    that a scanner tries do not qualify, because they often deny access or are new.
+    """
+    cells, baseline = suspicion.abnormal, suspicion.baseline
+    cells = cells[cells["calls_level"] == DENIED]
+    if suspicion.track.is_pooled:
+        working = baseline["series"][baseline["level"] == 0]
+        cells = cells[np.isin(cells["series"], working)]
+    usual = baseline["weight"][baseline["calls_level"] == DENIED].sum()
+    if usual >= thresholds.MIN_SHARE * baseline["weight"][baseline["level"] == 0].sum():
+        return False
+    return bool(
+        cells["count"].sum() >= thresholds.MIN_BASELINE
+        and last_starts_s(cells).max() - cells["start_s"][0] >= thresholds.QUIET_S
     )
 
 

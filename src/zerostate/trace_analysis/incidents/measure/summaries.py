@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, Self
 
 import numpy as np
 
+from zerostate.trace_analysis.conventions import DENIED_STATUSES
 from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import CALLS, TIME
@@ -49,6 +50,12 @@ CELL: Final = np.dtype(
 ``start_s`` is the start of the first and ``length_s`` the time until the start of the last.
 ``count`` is their number and ``weight`` their sampling weight. ``time_s``,
 ``request_time_s`` and ``calls`` are means. ``level`` is the histogram bucket of the time.
+"""
+
+DENIED: Final = 255
+"""The ``calls_level`` of a cell of `Signal.OWN` whose requests were denied access.
+
+That signal has no use for the field, and all bits of ``flags`` are taken.
 """
 
 MESSAGE: Final = np.dtype(
@@ -222,7 +229,12 @@ def summarise(charges: Charges) -> Summary:
     keys = orphans["trace_low"] ^ (orphans["trace_high"] + minutes)
     orphans = orphans.take(np.unique(keys, return_index=True)[1])
     orphans = renamed(orphans, signal=Signal.UNFINISHED, operation="")
-    cells = concatenate([cells_of(e) for e in (rows[~is_message], requests, orphans)])
+    steps = rows[~is_message]
+    cells = cells_of(steps)
+    is_denial = np.array([e.error in DENIED_STATUSES for e in charges.labels], bool)
+    rejected = np.flatnonzero(steps["rejected"])
+    cells["calls_level"][rejected[is_denial[steps["label"][rejected]]]] = DENIED
+    cells = concatenate([cells, cells_of(requests), cells_of(orphans)])
     messages = np.zeros(np.count_nonzero(is_message), MESSAGE)
     for name in ("span", "request", "start_s", "request_time_s", "weight", "series"):
         messages[name] = rows[name][is_message]

@@ -202,7 +202,7 @@ def test_duration_of_a_websocket_is_not_latency(status, count):
 @pytest.mark.parametrize(("time_s", "count"), [(30, 0), (100, 1)])
 def test_long_polls_may_all_reach_their_usual_timeout(time_s, count):
     def time_of(at):
-        return time_s if at >= 600 else 0.2 if at % 40 else 30
+        return time_s if at >= 600 else 0.2 if at % 8 else 30
 
     assert len(_requests(range(0, 720, 2), time_of).incidents(830)) == count
 
