@@ -67,7 +67,7 @@ class IncidentListing:
         *,
         waits: bool = True,
     ) -> schemas.Incidents:
-        """Return the incidents that overlap a range: ongoing ones first, then the newest.
+        """Return the incidents that overlap a range: ongoing ones, then the newest; minor ones last.
 
         `service` selects those that it causes or suffers from. Without `waits`, this and
         the other methods return the results of the last round.
@@ -247,7 +247,12 @@ class IncidentListing:
                 not service or any(_is_named(name, service) for name in incident.names)
             )
         ]
-        found.sort(key=lambda each: each[0].status(now_s) is not Status.ONGOING)
+        found.sort(
+            key=lambda each: (
+                each[0].is_minor,
+                each[0].status(now_s) is not Status.ONGOING,
+            )
+        )
         presence = self.evaluator.data.presence
         try:
             services, deployments = presence.survey(first_s, end_s)

@@ -308,7 +308,8 @@ def _followed(
         for each in ending
         if each.start_s >= start_s - AFTERMATH_S or each.track.effect not in DELAYS
     ]
-    return sorted({each.key for each in new or ending})
+    has_own = any(each.track.effect is not Effect.SILENT for each in new)
+    return sorted({each.key for each in (new if has_own else ending)})
 
 
 def _abnormal_weights(own: Sequence[Symptom]) -> tuple[float, float]:

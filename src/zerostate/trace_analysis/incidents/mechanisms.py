@@ -19,6 +19,7 @@ from zerostate.trace_analysis.incidents.sentences import describe, typical
 from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.thresholds import (
     BASELINE_S,
+    MIN_AFFECTED,
     MIN_BASELINE,
     QUIET_S,
 )
@@ -216,21 +217,23 @@ def describe_silence(main: Symptom, *, has_strays: bool = False) -> Fact:
 
 def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     changes = [each.change for each in group.symptoms if each.change]
+    strays = timeline.served({main.series.service}, main.start_s + 1, main.last_s - 1)
+    strays = strays[~strays["is_background"]]
     if all(each.track.series.operation for each in changes):
         name, period_s = (
             changes[0].track.series.operation,
             round(changes[0].usual_gap_s),
         )
         symptom = fact("no_runs", operation=name, period_s=period_s)
+        state = "missing a periodic job" if len(strays) else "silent"
     else:
-        strays = timeline.served(
-            {main.series.service}, main.start_s + 1, main.last_s - 1
-        )
         is_stray = [
             not re.search(PROBE_NAMES, timeline.series[code].operation)
             for code in strays["series"].tolist()
         ]
-        symptom = describe_silence(main, has_strays=any(is_stray))
+        symptom, state = describe_silence(main, has_strays=any(is_stray)), "silent"
+        if len(strays) >= MIN_AFFECTED and not any(is_stray):
+            symptom, state = fact("only_probes"), "without traffic"
     others = sorted(
         e.server for e in group.with_explained()[1:] if e.loss.effect is Effect.SILENT
     )
@@ -239,7 +242,7 @@ def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
         fact("detail", symptom=symptom, stopped=tuple(others)),
     )
     return Explanation(
-        main, subject, "silent", detail, Mechanism.STOPPED, fact("by_silence")
+        main, subject, state, detail, Mechanism.STOPPED, fact("by_silence")
     )
 
 

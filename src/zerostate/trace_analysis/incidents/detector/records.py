@@ -50,7 +50,7 @@ class Hold(NamedTuple):
 
     Attributes:
         until_s: The change becomes an incident if it lasts longer.
-        is_final: Whether it becomes normal at that time instead, if the rule still applies.
+        is_final: Whether it becomes normal instead, if the rule still applies. It is shown for a day.
         is_listed: Whether it is listed as an incident meanwhile, without a notification.
     """
 

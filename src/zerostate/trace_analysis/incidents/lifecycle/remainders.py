@@ -185,7 +185,23 @@ def unexplained(
                 yield change
             continue
         periods_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
+        if change.track.effect is Effect.LOGGING:
+            periods_s += _failures_with_onset(change, incidents)
         yield from _remainders(change, sorted(periods_s), history)
+
+
+def _failures_with_onset(
+    change: Change, incidents: Iterable[Incident]
+) -> Iterator[tuple[float, float]]:
+    """Yield the outages with which a change began. Their other victims may only log errors."""
+    for each in incidents:
+        if (
+            abs(each.start_s - change.start_s) <= thresholds.ONSET_S
+            and each.main.environment == change.track.series.environment
+            and each.main.effect is Effect.FAILING
+            and each.causes[0].kind == "dependency"
+        ):
+            yield each.start_s, each.end_s
 
 
 @rule

@@ -60,6 +60,7 @@ _SYMPTOMS: Final = {
     "affected_services": "it affected {names:names}",
     "no_work": "it did {has_strays:?almost }no background work",
     "no_requests": "it served {has_strays:?almost }no requests",
+    "only_probes": "it served only health checks",
     "no_runs": "{operation} has stopped running every {period_s:time}",
     "nothing_consumed": "it consumed nothing from the queue {name}",
     "backlog": "messages waited up to {time_s:time} for {consumers:and}",

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kit.stack.incidents import brief, briefs, causes, mechanism
+from kit.stack.incidents import body_of, brief, briefs, causes, mechanism
 from kit.stack.reasons import call, thrown
 from kit.stack.recording import MYSQL, Recording
 
@@ -179,3 +179,31 @@ def test_exception_of_a_driver_blames_its_database(path, cause):
     [incident] = spans.incidents(340)
 
     assert causes(incident)[0] == cause
+
+
+def test_service_that_serves_health_checks_is_not_called_silent():
+    spans = Recording().serve("web GET /cart", range(600))
+    spans.serve("web GET /healthz", range(0, 1_200, 10))
+
+    [incident] = spans.incidents(1_200)
+
+    assert incident["title"] == "web is without traffic"
+    assert incident["summary"].endswith("it served only health checks.")
+
+
+def test_minor_incidents_are_listed_last():
+    spans = Recording()
+    for at in range(0, 700, 2):
+        spans.query(
+            "web GET",
+            at,
+            0.24 if at >= 500 else 0.08,
+            error="refused" if 200 <= at < 260 else None,
+        )
+
+    listed = body_of(spans.batch(), now_s=700)["incidents"]
+
+    assert [(e["minor"], e["status"]) for e in listed] == [
+        (False, "recovered"),
+        (True, "ongoing"),
+    ]
