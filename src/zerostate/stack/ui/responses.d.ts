@@ -517,6 +517,7 @@ export interface Incident {
   startTimeUnixNano: string;
   endTimeUnixNano: string | null;
   status: string;
+  minor?: boolean;
   acknowledgement?: Acknowledgement;
   hold?: Hold;
   effect: string;

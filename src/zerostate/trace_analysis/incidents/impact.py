@@ -23,12 +23,15 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     rate_evidence,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.symptoms import Symptom, label_of
+from zerostate.trace_analysis.incidents.symptoms import (
+    Symptom,
+    failure_costs_s,
+    label_of,
+)
 from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
     EXPLAINED_REQUESTS,
-    LONG_WAIT_S,
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_PERIOD_EVIDENCE,
@@ -78,8 +81,9 @@ class Loss:
     @property
     def impact(self) -> float:
         """The sum of `Symptom.impact`, for symptoms of one effect."""
-        failures = 0 if self.is_delay else float(self.rows["weight"].sum())
-        return self.lost_s + LONG_WAIT_S * failures
+        if self.is_delay:
+            return self.lost_s
+        return self.lost_s + float(failure_costs_s(self.rows) @ self.rows["weight"])
 
     @cached_property
     def delay_s(self) -> float:

@@ -25,6 +25,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     MIN_AFFECTED,
     MIN_REQUEST_SLOWDOWN,
     ONSET_S,
+    STALL_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect, scale_of
 
@@ -132,9 +133,18 @@ class Symptom:
 
     @cached_property
     def impact(self) -> float:
-        """The seconds that were lost. A request that gets no result counts as a long wait."""
-        costs = self.delays_s + LONG_WAIT_S * (self.effect not in DELAYS)
+        """The seconds that were lost, with the costs of failures."""
+        costs = self.delays_s + (
+            0 if self.effect in DELAYS else failure_costs_s(self.rows)
+        )
         return float((costs * self.rows["weight"]).sum())
+
+
+def failure_costs_s(rows: Array) -> Array:
+    """Count a failure as a long wait, or as a short one if its request got a result anyway."""
+    return np.where(
+        rows["request_failed"] | rows["request_rejected"], LONG_WAIT_S, STALL_S
+    )
 
 
 def label_of(

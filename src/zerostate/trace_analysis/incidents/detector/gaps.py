@@ -160,8 +160,11 @@ def missed_runs(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | 
         return None
     intervals_s = np.diff(runs_s)[~follows_silence[1:]]
     wait_s = thresholds.MISSED_PERIODS * float(intervals_s[-1])
-    oldest_s = lasts_s[-1] + wait_s - (LOOKBACK_STEPS - 2) * step_s
     is_job = has_flag(cells[-1:], Flag.IS_JOB).all()
+    if not is_job:
+        # A client that polls may skip some rounds without any harm.
+        wait_s = max(wait_s, thresholds.MAX_IDLE_S)
+    oldest_s = lasts_s[-1] + wait_s - (LOOKBACK_STEPS - 2) * step_s
     count, tolerance = _JOB_REGULARITY if is_job else _REQUEST_REGULARITY
     is_recent = (runs_s[:-1] >= oldest_s)[~follows_silence[1:]]
     intervals_s = intervals_s[is_recent]

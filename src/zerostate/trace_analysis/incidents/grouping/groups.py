@@ -64,7 +64,8 @@ def _group_of(loss: Loss, blame: Blame, period: int) -> Group:
 def _is_fluctuation(loss: Loss, blame: Blame) -> bool:
     """Return whether everything in a service was moderately slower, as on any busy host."""
     usual_s = median(loss.main.baseline["request_time_s"])
-    return blame.mechanism is Mechanism.STALLED_CALLER and loss.delay_s < min(
+    is_general = blame.mechanism in (Mechanism.STALLED_CALLER, Mechanism.SATURATION)
+    return is_general and loss.delay_s < min(
         STALL_S, max(MIN_HARM_S, MINOR_RATIO * usual_s)
     )
 

@@ -19,6 +19,7 @@ from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import median, quantile
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.saturation import STALLING
+from zerostate.trace_analysis.incidents.search.places import place_of_caller
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.symptoms import (
     Symptom,
@@ -84,7 +85,7 @@ def saturation(scene: Scene, loss: Loss) -> Blame | None:
     )
     # A callee on the same host may be what saturates that.
     if any(e.meter.resource in STALLING and not e.meter.is_of_host for e in found):
-        return _caller(loss, Mechanism.SATURATION)
+        return place_of_caller(scene, loss) or _caller(loss, Mechanism.SATURATION)
     return None
 
 

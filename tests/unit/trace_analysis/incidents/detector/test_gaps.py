@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 
+from kit.stack.recording import Recording
 from zerostate.trace_analysis.incidents.detector.gaps import steady_gap
 
 
@@ -24,3 +25,13 @@ def test_long_gaps_are_usual_from_the_third_on(count, wait_s):
     intervals_s = [*[1] * 100, 45] * count + [1] * 200
 
     assert _gap_after(intervals_s, 10).wait_s == pytest.approx(wait_s)
+
+
+@pytest.mark.parametrize(
+    ("resumed_s", "titles"), [(720, []), (1_100, ["web was missing a periodic job"])]
+)
+def test_client_may_skip_some_polls_of_a_serving_service(resumed_s, titles):
+    spans = Recording().serve("web GET /item", range(1_300))
+    spans.serve("web POST /sync", [*range(0, 600, 20), *range(resumed_s, 1_300, 20)])
+
+    assert [each["title"] for each in spans.incidents(1_300)] == titles
