@@ -1,0 +1,26 @@
+"""Tests of the total with which a summary compares the harmed requests."""
+
+from kit.stack.recording import MYSQL, Recording
+from zerostate.stack.otlp import SpanKind
+
+
+def _failing(times_s):
+    spans = Recording()
+    for at in range(0, 600, 2):
+        spans.query("web GET", at, error="refused" if at in times_s else None)
+    return spans
+
+
+def test_total_excludes_background_work():
+    spans = _failing(range(300, 340))
+    spans.serve("web SELECT", range(1, 600, 2), kind=SpanKind.CLIENT, facts=MYSQL)
+
+    [incident] = spans.incidents(600)
+
+    assert incident["summary"].startswith("20 of 20 requests failed.")
+
+
+def test_total_is_omitted_for_several_episodes():
+    [incident] = _failing([*range(300, 340), *range(460, 500)]).incidents(600)
+
+    assert incident["summary"].startswith("40 requests failed.")
