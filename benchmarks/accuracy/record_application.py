@@ -29,9 +29,18 @@ def main() -> None:
     parser.add_argument("directory", type=Path)
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--faults", type=int, default=10)
+    parser.add_argument(
+        "--neighbour",
+        type=float,
+        default=0,
+        metavar="RATIO",
+        help="add a noisy neighbour with this average share of all cores, such as 0.1",
+    )
     parser.add_argument("--build-dir", type=Path, default=BUILD_DIR)
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    if not 0 <= arguments.neighbour <= 1:
+        parser.error("--neighbour must be between 0 and 1")
     name, seed = arguments.application, arguments.seed
     module = importlib.import_module(
         f"benchmarks.accuracy.real_applications.{name}.definition"
@@ -49,6 +58,7 @@ def main() -> None:
         application,
         plan(application.faults, arguments.faults, seed),
         seed=seed,
+        neighbour_cpu_ratio=arguments.neighbour,
         build_dir=build_dir,
         prefix=arguments.directory.resolve() / f"{name}-{seed}",
     )

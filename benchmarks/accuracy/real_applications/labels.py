@@ -3,9 +3,11 @@
 import math
 import statistics
 from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from benchmarks.accuracy.real_applications.faults import Label
+from benchmarks.accuracy.real_applications.neighbour import Burst
 from benchmarks.accuracy.real_applications.traffic import Result
 
 SLOW_RATIO = 3
@@ -28,11 +30,14 @@ class Event:
         return self.start_s <= result.start_s <= self.end_s
 
 
-def label_events(events: list[Event], results: list[Result]) -> dict[str, list[dict]]:
+def label_events(
+    events: list[Event], results: list[Result], bursts: Sequence[Burst] = ()
+) -> dict[str, list[dict]]:
     """Return the `incidents` and the `benign` events of a labels file.
 
     Faults without a measurable effect, and disturbances without a fault, are benign and
-    "accidental": a report of them is neither required nor wrong.
+    "accidental": a report of them is neither required nor wrong. The `bursts` of a noisy
+    neighbour and the delays during them are not accidental, so a report of them is wrong.
     """
     faults = [event for event in events if event.label.cause]
     healthy = [each for each in results if not any(f.covers(each) for f in faults)]
@@ -58,7 +63,22 @@ def label_events(events: list[Event], results: list[Result]) -> dict[str, list[d
             "slow": len(slow.intersection(during)),
         }
         incidents.append(_incident(event, evidence, affected) | {"effect": effect})
-    return {"incidents": incidents, "benign": benign + _accidents(affected, incidents)}
+
+    benign += [_period(each.start_s, each.end_s, each.description) for each in bursts]
+    unexplained = [
+        result
+        for result in affected
+        if result.is_failed or not _overlaps(result, bursts)
+    ]
+    benign += _accidents(unexplained, incidents)
+    return {"incidents": incidents, "benign": benign}
+
+
+def _overlaps(result: Result, bursts: Sequence[Burst]) -> bool:
+    return any(
+        burst.start_s <= _end_s(result) and result.start_s <= burst.end_s
+        for burst in bursts
+    )
 
 
 def _slow_results(results: list[Result], healthy: list[Result]) -> set[Result]:

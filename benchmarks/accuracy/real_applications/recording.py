@@ -1,6 +1,7 @@
 """One run of the laboratory, from an empty database to the labels file."""
 
 import json
+import os
 import tempfile
 import time
 from collections.abc import Iterator
@@ -12,6 +13,11 @@ from benchmarks.accuracy.real_applications.application import Application
 from benchmarks.accuracy.real_applications.deployment import Deployment
 from benchmarks.accuracy.real_applications.faults import FAULTS, HARMLESS_EVENTS
 from benchmarks.accuracy.real_applications.labels import Event, label_events
+from benchmarks.accuracy.real_applications.neighbour import (
+    Burst,
+    Neighbour,
+    plan_bursts,
+)
 from benchmarks.accuracy.real_applications.receiver import (
     Export,
     receiving,
@@ -29,11 +35,17 @@ def record(
     steps: list[Step],
     *,
     seed: int,
+    neighbour_cpu_ratio: float,
     build_dir: Path,
     prefix: Path,
 ) -> None:
     """Write the files `PREFIX-*`. An interrupted run saves its completed events."""
     log_dir = Path(f"{prefix}-output")
+    total_s = (
+        max((step.offset_s + step.duration_s for step in steps), default=0) + GAP_S
+    )
+    cores = len(os.sched_getaffinity(0))
+    neighbour = Neighbour(plan_bursts(total_s, neighbour_cpu_ratio, cores, seed))
     with (
         receiving() as exports,
         deployed(application, build_dir, log_dir) as deployment,
@@ -45,13 +57,15 @@ def record(
         events, origin_s = [], time.monotonic()
         print(f"{time.strftime('%X')} The baseline starts.", flush=True)
         try:
-            with traffic.running():
+            with traffic.running(), neighbour.running():
                 for step in steps:
                     time.sleep(max(0, origin_s + step.offset_s - time.monotonic()))
                     events.append(_perform(step, deployment, traffic))
                 time.sleep(GAP_S)
         finally:
-            _save(prefix, list(exports), events, list(traffic.results))
+            _save(
+                prefix, list(exports), events, list(traffic.results), neighbour.bursts
+            )
 
 
 @contextmanager
@@ -78,13 +92,18 @@ def _perform(step: Step, deployment: Deployment, traffic: Traffic) -> Event:
 
 
 def _save(
-    prefix: Path, exports: list[Export], events: list[Event], results: list[Result]
+    prefix: Path,
+    exports: list[Export],
+    events: list[Event],
+    results: list[Result],
+    bursts: list[Burst],
 ) -> None:
     journal = {
         "events": [asdict(event) for event in events],
         "results": [asdict(result) for result in results],
+        "bursts": [asdict(burst) for burst in bursts],
     }
     Path(f"{prefix}-journal.json").write_text(json.dumps(journal))
-    labels = write_exports(exports, prefix) | label_events(events, results)
+    labels = write_exports(exports, prefix) | label_events(events, results, bursts)
     Path(f"{prefix}-labels.json").write_text(json.dumps(labels, indent=1))
     print(f"{len(labels['incidents'])} faults had an effect: {prefix}-labels.json")
