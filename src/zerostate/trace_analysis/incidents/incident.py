@@ -109,8 +109,15 @@ class Incident:
 
     @cached_property
     def _largest(self) -> Episode:
+        # The times of a nested change are relative to a slowdown that the incident includes.
+        nested = {each.key for each in self.changes if each.is_nested}
+        outer = [
+            e
+            for e in self._present
+            if not (e.is_minor or (e.changes and nested.issuperset(e.changes)))
+        ]
         return max(
-            self._present,
+            outer or self._present,
             key=lambda e: (
                 not e.is_minor,
                 e.failed_requests,

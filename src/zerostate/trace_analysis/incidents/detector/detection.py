@@ -204,8 +204,7 @@ class _Detector:
         self, cells: Array, last: Change | None, outer: Sequence[Change]
     ) -> Change | None:
         for each in outer:
-            # The spans that explain a change already show the periods of its first minutes.
-            first_s = each.start_s + thresholds.EXPLAINED_S / 2
+            first_s = each.start_s
             is_inside = (cells["start_s"] >= first_s) & (
                 cells["start_s"] < each.closed_s
             )
@@ -242,7 +241,9 @@ class _Detector:
             failure = checks.first_failure(track, cells, self._checks[track], since_s)
         test = self._test(track, since_s)
         if is_nested:
-            test = test._replace(scale=test.scale._replace(ratio=thresholds.HARM_RATIO))
+            test = test._replace(
+                scale=test.scale._replace(ratio=thresholds.LASTING_SLOWDOWN_RATIO)
+            )
         for alarm in alarms(np.zeros(len(cells), np.int64), steps, cells, test):
             window, baseline = cells[alarm.window], cells[alarm.baseline]
             if failure and failure.window["start_s"][-1] <= window["start_s"][-1]:

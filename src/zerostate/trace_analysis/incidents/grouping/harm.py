@@ -17,7 +17,6 @@ from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.thresholds import (
     CERTAIN_SHARE,
     HARM_RATIO,
-    LONG_WAIT_S,
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_HARM_S,
@@ -25,6 +24,9 @@ from zerostate.trace_analysis.incidents.thresholds import (
     NOTICEABLE_S,
     STALL_S,
 )
+
+_ALWAYS_NOTICED_S: Final = 3
+"""This delay harms a request, however long that usually takes."""
 
 _REQUEST: Final = np.dtype(
     [
@@ -133,7 +135,7 @@ class Harm:
         is_general = harm_s >= (HARM_RATIO - 1) * alike["usual_s"] @ alike["weight"]
         # A fault of one instance or tenant leaves the other requests healthy.
         is_general |= len(harmed) >= max(MIN_BASELINE, len(alike) / HARM_RATIO)
-        far_s = np.minimum((MINOR_RATIO - 1) * harmed["usual_s"], LONG_WAIT_S)
+        far_s = np.minimum((MINOR_RATIO - 1) * harmed["usual_s"], _ALWAYS_NOTICED_S)
         is_far_slower = median(harmed["added_s"] - far_s) >= 0
         is_bulk = harm_s >= CERTAIN_SHARE * alike["added_s"] @ alike["weight"]
         return not (is_bulk and (is_general or is_far_slower))
@@ -158,7 +160,7 @@ def _usual_times_s(timeline: Timeline, symptoms: Sequence[Symptom]) -> Array:
 def _noticed_s(usual_s: Array) -> Array:
     """Return the delay from which a person notices that a request is slow."""
     floor_s = np.clip((MINOR_RATIO - 1) * usual_s, NOTICEABLE_S, MIN_HARM_S)
-    return np.asarray(np.clip((HARM_RATIO - 1) * usual_s, floor_s, LONG_WAIT_S))
+    return np.asarray(np.clip((HARM_RATIO - 1) * usual_s, floor_s, _ALWAYS_NOTICED_S))
 
 
 def _error_codes(timeline: Timeline, rows: Array) -> Array:

@@ -44,7 +44,13 @@ def judge(situation: Situation) -> Iterator[Excuse]:
     change, activity = situation.change, situation.activity
     for forecast in activity.forecasts():
         if hold := _as_forecast(situation, forecast):
-            yield Excuse(hold, stop=Stop.IN_PRODUCTION)
+            # One or two earlier outages of a server do not excuse the next.
+            is_doubted = hold.is_listed and not (
+                forecast.is_daily or situation.is_worker or situation.is_alive
+            )
+            yield Excuse(
+                hold, stop=Stop.AMBIGUOUS if is_doubted else Stop.IN_PRODUCTION
+            )
     if change.track.series.operation or change.share < 1:
         return
     outages = [Interval(e.start_s, e.progress.end_s) for e in situation.outages]

@@ -46,6 +46,7 @@ def assemble(
         for each in records
         if each.marks and each.state not in (Kind.MERGED, Kind.WITHDRAWN)
     }
+    distinct = _distinct(episodes)
     by_change = {key: each for each in latest for key in each.changes}
 
     def incident_of(own: Sequence[Episode]) -> Incident:
@@ -55,13 +56,18 @@ def assemble(
             own,
             [changes[key] for key in dict.fromkeys(keys)],
             seen_s,
-            latest={key: by_change[key] for key in keys if key in by_change},
+            latest={
+                key: by_change[key]
+                for key in keys
+                if key in by_change
+                and not (own[0].is_minor and _is_reported(by_change[key], distinct))
+            },
         )
 
     # The episodes of each fault, and their end. An intermittent one may have thousands.
     by_subsystem: defaultdict[tuple[str, str], list[tuple[list[Episode], float]]]
     by_subsystem = defaultdict(list)
-    for episode in _distinct(episodes):
+    for episode in distinct:
         earlier = by_subsystem[episode.environment, episode.subsystem]
         own, end_s, alone = list[Episode](), 0.0, incident_of([episode])
         for at in range(len(earlier) - 1, max(-1, len(earlier) - MAX_CAUSES), -1):
@@ -97,6 +103,18 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
             positions[key] = len(found)
             found.append(episode)
     return found
+
+
+def _is_reported(latest: Episode, episodes: Iterable[Episode]) -> bool:
+    """Return whether the harm in the last minutes of a minor change has an episode of its own."""
+    return not latest.is_minor and any(
+        (each.environment, each.subsystem, each.effect)
+        == (latest.environment, latest.subsystem, latest.effect)
+        and not each.is_minor
+        and each.start_s <= latest.end_s
+        and each.end_s >= min(latest.start_s, each.known_s - QUIET_S)
+        for each in episodes
+    )
 
 
 def _are_twins(first: Episode, second: Episode) -> bool:

@@ -27,7 +27,11 @@ from zerostate.trace_analysis.incidents.symptoms import (
     fails_with,
     makes_more_calls,
 )
-from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, MIN_BASELINE
+from zerostate.trace_analysis.incidents.thresholds import (
+    MIN_AFFECTED,
+    MIN_BASELINE,
+    MINOR_RATIO,
+)
 from zerostate.trace_analysis.incidents.tracks import Effect
 
 _MAX_DELAY_RATIO: Final = 3
@@ -145,13 +149,19 @@ def stall(scene: Scene, loss: Loss) -> Blame | None:
     }
     # A delay in the network leaves the service's own code as fast as it was.
     spared = parts.keys() - slow - {service}
-    is_stalled = bool(slow) and len(slow) >= len(spared)
+    # A few milliseconds elsewhere do not clear a callee that took nearly all the time.
+    is_material = (
+        server == service
+        or MINOR_RATIO * sum(parts[e].added_s for e in slow) >= main.added_s
+    )
+    is_stalled = bool(slow) and len(slow) >= len(spared) and is_material
     return _caller(loss, Mechanism.STALLED_CALLER) if is_stalled else None
 
 
 class _Slowdown(NamedTuple):
-    """The median time that a part of the requests lost, per usual time and per call."""
+    """The median time that a part of the requests lost: in all, per usual time and per call."""
 
+    added_s: float
     ratio: float
     per_call_s: float
 
@@ -181,12 +191,14 @@ def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
             calls = (
                 np.inf if series.signal is Signal.OWN else np.maximum(rows["calls"], 1)
             )
-            parts[series.server].append(np.stack([added_s / usual_s, added_s / calls]))
+            parts[series.server].append(
+                np.stack([added_s, added_s / usual_s, added_s / calls])
+            )
     joined = {name: np.hstack(own) for name, own in parts.items()}
     return {
-        name: _Slowdown(median(ratios), median(times_s))
-        for name, (ratios, times_s) in joined.items()
-        if len(ratios) >= MIN_AFFECTED
+        name: _Slowdown(*map(median, columns))
+        for name, columns in joined.items()
+        if len(columns[0]) >= MIN_AFFECTED
     }
 
 

@@ -115,3 +115,11 @@ def test_stored_hold_of_a_retired_rule_survives_an_upgrade(monkeypatch):
     assert briefs(body["incidents"]) == []
     assert (hold["rule"], hold["active"]) == ("short_lived", True)
     assert hold["reason"].startswith("It had been running for only 10 min")
+
+
+def test_one_outage_does_not_excuse_the_next_in_production():
+    spans = Recording({"deployment.environment.name": "production"})
+    spans.serve("shop GET /item", range(0, 9_000, 10))
+    spans.serve("web GET /cart", [*range(0, 1_800, 4), *range(3_600, 6_000, 4)])
+
+    assert ["hold" in each for each in spans.incidents(9_000)] == [False, False]

@@ -1,0 +1,50 @@
+"""Tests of slowdowns whose level changes after the minutes that first explain them."""
+
+import pytest
+
+from kit.stack.incidents import briefs, causes
+from kit.stack.reasons import call
+from kit.stack.recording import MYSQL, Recording
+
+
+def _notified(times_s, end_s):
+    """Return the incidents without a hold, given the duration of a query from each time on."""
+    spans = Recording()
+    for at in range(0, end_s, 2):
+        spans.query("web GET", at, times_s[max(e for e in times_s if e <= at)])
+    return [each for each in spans.incidents(end_s) if "hold" not in each]
+
+
+def test_second_tripling_is_an_incident_of_its_own():
+    found = _notified({0: 0.5, 300: 1.5, 1_200: 5, 1_500: 1.5}, 2_000)
+
+    assert [each.start_s for each in briefs(found)] == [1_200]
+
+
+@pytest.mark.parametrize(("start_s", "now_s"), [(620, 1_500), (800, 1_200)])
+def test_long_fault_ends_although_a_mild_slowdown_goes_on(start_s, now_s):
+    [found] = briefs(_notified({0: 0.08, 300: 0.24, start_s: 3, 1_100: 0.24}, now_s))
+
+    assert (found.status, found.affected) == ("recovered", (1_100 - start_s) / 2)
+
+
+def test_delay_of_several_seconds_is_harm_whatever_the_ratio():
+    assert len(_notified({0: 2, 300: 6.5}, 600)) == 1
+
+
+def test_later_peak_does_not_replace_the_healthy_baseline():
+    [incident] = _notified({0: 0.08, 300: 1, 1_500: 6, 1_700: 1, 1_900: 0.08}, 2_200)
+
+    assert "instead of 80 ms" in incident["summary"]
+
+
+def test_milliseconds_of_own_code_do_not_clear_a_slow_database():
+    spans = Recording()
+    for at in range(0, 500, 2):
+        query_s, own_s = (0.9, 0.008) if at >= 300 else (0.1, 0.002)
+        top = spans.add("web GET", at, query_s + own_s)
+        call(spans, top, "web SELECT", query_s, facts=MYSQL)
+
+    [incident] = spans.incidents(500)
+
+    assert (causes(incident)[0], incident["minor"]) == ("mysql", False)
