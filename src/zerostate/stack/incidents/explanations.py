@@ -19,6 +19,7 @@ from zerostate.stack.incidents.episode_builder import EpisodeBuilder, EpisodeQue
 from zerostate.stack.incidents.error_logs import log_episode
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.summariser import Summariser
+from zerostate.stack.incidents.volumes import Volumes
 from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes import Episode
@@ -108,6 +109,7 @@ class StoredExplanations:
         self._problems = problems
         self._evidence = EvidenceReader(sources.analysis, sources.logs, sources.metrics)
         self._builder = EpisodeBuilder(self._evidence, problems)
+        self._volumes = Volumes(self._evidence, sources.journals)
         self._arrivals: object = None
         self._earlier_arrivals: object = None
         self._awaits_signals = False
@@ -196,6 +198,8 @@ class StoredExplanations:
                 latest += last
             if parts:
                 incidents = assemble(episodes, found, witnessed_s, latest, records)
+        if not self._awaits_signals:
+            self._volumes = Volumes(self._evidence, self._sources.journals)
         incidents = [with_bypass(each, changes) for each in incidents]
         counts = self._summariser.counts
         self.backlog = sum(counts.get(each, 1) for each in self._deferred)
@@ -338,7 +342,7 @@ class StoredExplanations:
         if old is not None and not (is_recent and has_arrivals):
             return old.volume
         try:
-            return await self._evidence.volume(*new.window_s)
+            return await self._volumes.count(new.window_s)
         except ZeroStateError:
             return old.volume if old else (0, 0)
 
