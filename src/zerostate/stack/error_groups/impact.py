@@ -8,7 +8,7 @@ from zerostate.stack.error_groups.schemas import Impact
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.model.outlines import SpanOutline
-from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
+from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS, TimedSpan
 from zerostate.trace_analysis.requests.model import (
     AnalysedSpan,
     Outcome,
@@ -28,14 +28,18 @@ class Consequence(NamedTuple):
     note: str = ""
 
 
-def requests_of(spans: Sequence[SpanOutline], rows: Sequence[StoredSpan]) -> Requests:
+def requests_of(
+    spans: Sequence[SpanOutline],
+    timings: Sequence[TimedSpan],
+    rows: Sequence[StoredSpan],
+) -> Requests:
     """Divide a trace into requests. Only the spans among `rows` have attributes."""
     stored = {(row.span.span_id, row.span.kind): row for row in rows}
 
-    def analysed(span: SpanOutline) -> AnalysedSpan:
+    def analysed(span: SpanOutline, timed: TimedSpan) -> AnalysedSpan:
         row = stored.get((span.stored_id, span.kind))
         return AnalysedSpan(
-            span.timed,
+            timed,
             span.service,
             span.name,
             dict(row.span.attributes) if row else {},
@@ -44,7 +48,7 @@ def requests_of(spans: Sequence[SpanOutline], rows: Sequence[StoredSpan]) -> Req
             scope=row.origin.scope.name if row else "",
         )
 
-    return Requests(list(map(analysed, spans)))
+    return Requests(list(map(analysed, spans, timings)))
 
 
 def consequence_of(

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import starmap
 from typing import NamedTuple
 
 from zerostate.stack.error_groups.impact import Consequence, consequence_of, requests_of
@@ -61,7 +62,7 @@ def locate(
         ]
         if (index := error_origin(outcomes)) is None:
             return None
-        requests = requests_of(spans, rows)
+        requests = requests_of(spans, [each.timed for each in outcomes], rows)
         coarse = Location(
             spans, spans[index], logs[index], consequence_of(index, spans, requests)
         )
@@ -102,8 +103,11 @@ def _ancestors(origin: SpanOutline, spans: Sequence[SpanOutline]) -> Iterator[in
 
 
 def _with_display_names(spans: Sequence[SpanOutline]) -> list[SpanOutline]:
+    distinct = dict.fromkeys((span.service, span.namespace) for span in spans)
+    names = display_names(starmap(Service, distinct))
+    if all(service.name == name for service, name in names.items()):
+        return list(spans)
     services = [Service(span.service, span.namespace) for span in spans]
-    names = display_names(services)
     return [
         span
         if names[service] == span.service

@@ -37,7 +37,7 @@ from zerostate.stack.store import (
     Trace,
 )
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
-from zerostate.stack.store.model.outlines import outline_of
+from zerostate.stack.store.model.outlines import outlines_of
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
@@ -123,17 +123,11 @@ class ErrorDiagnoser:
         self, trace: Trace, *, reads_logs: bool = True
     ) -> TraceError | None:
         """Like `diagnose`, but omit the log query if a leaf span with an exception failed."""
-        outlines = [
-            outline_of(row, "true" if exception_events(row.span) else "false")
-            for row in trace.spans
-        ]
-        found = await asyncio.to_thread(locate, outlines, {}, {})
-        is_conclusive = (
-            found is not None
-            and found.origin.value == "true"
-            and all(span.parent_id != found.origin.span_id for span in found.spans)
-        )
-        logs = self._logs if reads_logs and not is_conclusive else None
+        labels = ("true" if exception_events(e.span) else "false" for e in trace.spans)
+        outlines = outlines_of(trace.spans, labels)
+        logs = self._logs if reads_logs else None
+        if logs is not None and await asyncio.to_thread(_is_conclusive, outlines):
+            logs = None
         return await self._diagnose(trace.trace_id, outlines, logs, trace.spans)
 
     async def _outlines(self, trace_id: bytes, of: Expression) -> Sequence[SpanOutline]:
@@ -324,6 +318,16 @@ class ErrorDiagnoser:
         if name := await self.addresses.resolve(attributes, call.start_ns):
             return name
         return min(orphaned) if len(orphaned) == 1 else None
+
+
+def _is_conclusive(outlines: Sequence[SpanOutline]) -> bool:
+    """Return whether the origin is a leaf span with an exception. Blocks."""
+    found = locate(outlines, {}, {})
+    return (
+        found is not None
+        and found.origin.value == "true"
+        and all(span.parent_id != found.origin.span_id for span in found.spans)
+    )
 
 
 async def _logged_exceptions(

@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 
-from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp import Resource, SpanKind, StatusCode
 from zerostate.stack.store.model.dedup import completeness, copy_groups, correction_ns
 from zerostate.stack.store.model.records import Label, StoredSpan
 from zerostate.stack.store.model.service_identity import Service
@@ -131,8 +131,40 @@ class SpanLabels(NamedTuple):
         return cls(bytes(ids), [span.value for span in spans])
 
 
+class _ResourceFields(NamedTuple):
+    host: str
+    key: str
+    namespace: str
+    correction_ns: int
+
+    @classmethod
+    def of(cls, resource: Resource) -> "_ResourceFields":
+        return cls(
+            host_of(dict(resource.attributes)) or "",
+            repr(resource.attributes),
+            Service.of(resource).namespace,
+            correction_ns(resource),
+        )
+
+
 def outline_of(row: StoredSpan, value: Label) -> SpanOutline:
-    span, resource = row.span, row.origin.resource
+    return _outline(row, value, _ResourceFields.of(row.origin.resource))
+
+
+def outlines_of(
+    rows: Sequence[StoredSpan], labels: Iterable[Label]
+) -> list[SpanOutline]:
+    """Like `outline_of` for each span, but read a shared resource only once."""
+    resources = {id(row.origin): row.origin.resource for row in rows}
+    fields = {key: _ResourceFields.of(each) for key, each in resources.items()}
+    return [
+        _outline(row, label, fields[id(row.origin)])
+        for row, label in zip(rows, labels, strict=True)
+    ]
+
+
+def _outline(row: StoredSpan, value: Label, resource: _ResourceFields) -> SpanOutline:
+    span = row.span
     return SpanOutline(
         span.span_id,
         span.span_id,
@@ -143,11 +175,11 @@ def outline_of(row: StoredSpan, value: Label) -> SpanOutline:
         span.status.code,
         row.origin.service_name,
         span.name,
-        host_of(dict(resource.attributes)) or "",
-        repr(resource.attributes),
+        resource.host,
+        resource.key,
         value,
-        Service.of(resource).namespace,
-        correction_ns(resource),
+        resource.namespace,
+        resource.correction_ns,
     )
 
 
