@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from zerostate.stack.error_groups.logged_errors import LoggedErrors
 from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
 from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.selection.trace_sample import sample_traces
@@ -40,8 +41,10 @@ async def summarise_failures(
     sample = [ids[index * len(ids) // size] for index in range(size)]
     diagnoser = ErrorDiagnoser(logs, reader)
     groups: defaultdict[tuple[str, bool], list[TraceError]] = defaultdict(list)
+    unlogged = await LoggedErrors(logs).unlogged(sample)
     for trace in await sample_traces(adapt_reader(reader).analysis, sample):
-        if cause := await diagnoser.diagnose_loaded(trace):
+        reads_logs = trace.trace_id not in unlogged
+        if cause := await diagnoser.diagnose_loaded(trace, reads_logs=reads_logs):
             groups[cause.origin["service"], bool(cause.caller)].append(cause)
     total = sum(map(len, groups.values()))
     ranked = sorted(groups.values(), key=len, reverse=True)[:_MAX_CAUSES]

@@ -54,7 +54,7 @@ class ExceptionShapes(Protocol):
 
 @runtime_checkable
 class ExceptionLookup(Protocol):
-    """The part of a remote `LogReader` that saves a round trip for each trace."""
+    """The part of a `LogReader` that saves a query for each trace."""
 
     async def traces_with_exceptions(self, trace_ids: Sequence[bytes]) -> set[bytes]:
         """Return those of at most 5,000 traces that have a logged exception."""

@@ -54,6 +54,9 @@ KEY_COLUMNS: Final = (
     *("service", "operation", "kind", "status"),
 )
 
+_SMALL_DICTIONARY_BYTES: Final = 8_000
+"""Up to this size, unused values cost less than their removal."""
+
 
 def id_columns(column: pa.ChunkedArray, size_bytes: int) -> Array:
     """Return ids as one array per 64 bits. A missing or malformed id is 0."""
@@ -196,6 +199,17 @@ def _ranks(keys: pa.Table, steps: Array) -> Array:
 
 def dictionary_of(column: pa.ChunkedArray) -> pa.DictionaryArray:
     return column.dictionary_encode().unify_dictionaries().combine_chunks()
+
+
+def without_unused_values(values: pa.DictionaryArray) -> pa.DictionaryArray:
+    """Shrink a large dictionary, which a selection of rows shares with its whole table."""
+    if values.dictionary.nbytes <= _SMALL_DICTIONARY_BYTES:
+        return values
+    used = values.indices.unique().drop_null().sort()
+    if len(used) == len(values.dictionary):
+        return values
+    indices = pc.index_in(values.indices, used).cast(values.indices.type)
+    return pa.DictionaryArray.from_arrays(indices, values.dictionary.take(used))
 
 
 def recoded(values: pa.DictionaryArray, codes: Array) -> Array:

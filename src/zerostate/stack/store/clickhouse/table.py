@@ -165,6 +165,9 @@ class ClickHouseBackend:
         """Summarise without caching, because other writers may extend a trace at any time."""
         return summarise(trace_ids)
 
+    def prefetch(self, _trace_ids: Sequence[bytes], /) -> None:
+        """Do nothing, because other writers may extend a trace at any time."""
+
     def sizes(
         self, trace_ids: Sequence[bytes], measure: Measure
     ) -> dict[bytes, TraceSize]:

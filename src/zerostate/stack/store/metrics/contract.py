@@ -74,6 +74,7 @@ class Selection(NamedTuple):
             `NEIGHBOURS` on each side are selected. That limit applies per series, and per
             start time of a cumulative one.
         series: If not empty, the ids of the only series to select.
+        needs_exemplars: If false, a backend may omit the exemplars.
     """
 
     services: tuple[str, ...]
@@ -84,6 +85,7 @@ class Selection(NamedTuple):
     step_ns: int
     around: tuple[int, int] | None = None
     series: tuple[int, ...] = ()
+    needs_exemplars: bool = True
 
 
 POINTS: Final = pa.schema(

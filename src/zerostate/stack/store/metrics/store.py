@@ -137,7 +137,13 @@ class MetricStore:
         """Return each series of a metric of several services. Raises like `chart`."""
         length_ns = end_ns - start_ns + 1
         selection = Selection(
-            tuple(services), name, start_ns, end_ns, start_ns, length_ns
+            tuple(services),
+            name,
+            start_ns,
+            end_ns,
+            start_ns,
+            length_ns,
+            needs_exemplars=False,
         )
         async with self._chart_slots:
             samples = await self._backend.samples(selection)

@@ -51,6 +51,7 @@ _Result = TypeVar("_Result")
 _SIZES: Final = (
     select("trace_id", "count(*)", "sum(duration_ns)").from_(SPANS).group_by("trace_id")
 )
+_ANY_SPAN: Final = select("status").from_(SPANS).limit(1)
 _HISTOGRAMS: Final = f"""
     SELECT is_met, floor(ln(lasted + 1) / ln(2) * {BUCKETS_PER_OCTAVE}) AS bucket,
         start_ns - start_ns % {{step_ns}} AS step, sum(span_weight), sum(span_weight * lasted),
@@ -97,7 +98,7 @@ class SqlAnalysis:
     async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         if not trace_ids:
             return {}
-        return await self._run(lambda snapshot: snapshot.traces(trace_ids))
+        return await self._run(partial(_traces, trace_ids))
 
     async def failed_traces(
         self, spans: SpanRange, limit: int, timeout_s: float
@@ -132,6 +133,13 @@ def _newest_traces(query: TraceQuery, snapshot: BackendSnapshot) -> list[bytes]:
     return list(newest)
 
 
+def _traces(
+    trace_ids: Sequence[bytes], snapshot: BackendSnapshot
+) -> dict[bytes, Trace]:
+    snapshot.prefetch(trace_ids)
+    return snapshot.traces(trace_ids)
+
+
 def _sizes(
     snapshot: BackendSnapshot, trace_ids: Sequence[bytes]
 ) -> dict[bytes, TraceSize]:
@@ -145,6 +153,9 @@ def _failed_traces(
     snapshot = snapshot.with_deadline(monotonic() + timeout_s)
 
     def shapes(part: BackendSelection) -> pa.Table:
+        # DuckDB takes far longer to plan the statement than to look for one span.
+        if snapshot.dialect == "duckdb" and not part.rows(_ANY_SPAN):
+            return SCHEMA.empty_table()
         query = partial(failed_traces_query, snapshot.dialect, MAX_FAILED_TRACES + 1)
         with suppress(TooManySpansError):
             return part.table(*query(grouped=True), SCHEMA)

@@ -228,6 +228,9 @@ class BackendSnapshot(Protocol):
     ) -> dict[bytes, Trace]:
         """Return trace summaries, calling `summarise` for those that are not cached."""
 
+    def prefetch(self, trace_ids: Sequence[bytes], /) -> None:
+        """Prepare for several reads of these traces. It changes no result."""
+
     def sizes(
         self, trace_ids: Sequence[bytes], measure: Measure
     ) -> dict[bytes, TraceSize]:

@@ -187,6 +187,9 @@ class _SeriesEvaluator:
             chosen_column(compare),
             query.sample_spans,
         )
+        if compare is measure:
+            # The search for causes reads the traces of these spans too.
+            snapshot.prefetch([key.trace_id for key in keys])
         points = (
             compare_keys(snapshot, keys, compare, query) if compare is measure else []
         )

@@ -19,6 +19,7 @@ from zerostate.stack.store.capabilities.period_sample import (
     dictionary_of,
     id_columns,
     recoded,
+    without_unused_values,
 )
 from zerostate.stack.store.capabilities.span_samples import (
     BUCKETS,
@@ -323,7 +324,7 @@ def _distinct(
     for name, column in columns.items():
         if column.null_count == len(column):
             continue
-        encoded = dictionary_of(column)
+        encoded = without_unused_values(dictionary_of(column))
         distinct = encoded.dictionary
         if name in keys.STATEMENT:
             distinct = without_values(distinct)

@@ -5,6 +5,7 @@ import time
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
+from itertools import count
 from types import MappingProxyType
 from typing import Any, Final, final
 
@@ -50,6 +51,8 @@ _TYPES: Final = {
 """SQL types of attribute columns, by type suffix."""
 
 _NO_COLUMNS: Final[Mapping[str, exp.Expr]] = MappingProxyType({})
+
+_TABLE_NUMBERS: Final = count()
 
 _MEMORY_LIMIT: Final = "200MB"
 """DuckDB's memory limit, above which queries spill to disk."""
@@ -400,7 +403,10 @@ class Engine:
                     else f"NULL::{kind} AS {_quoted(name)}"
                     for name, kind in types.items()
                 )
-                parts.append(f"SELECT {names} FROM {self._source(cursor, segment)}")
+                # DuckDB binds every column of a table, whether or not it is read.
+                read = [name for name in columns if name in present] or [min(present)]
+                source = _register(cursor, segment.table.select(read))
+                parts.append(f"SELECT {names} FROM {source}")
         return " UNION ALL ".join(parts)
 
     def _source(self, cursor: Cursor, segment: Segment) -> str:
@@ -408,9 +414,13 @@ class Engine:
             path = _literal(str(self.files.path(segment.number)))
             # Otherwise a directory named "a=b" is a column.
             return f"read_parquet({path},hive_partitioning=false)"
-        name = f"memory_{id(segment.table)}"
-        cursor.register(name, segment.table)
-        return name
+        return _register(cursor, segment.table)
+
+
+def _register(cursor: Cursor, table: pa.Table) -> str:
+    name = f"memory_{next(_TABLE_NUMBERS)}"
+    cursor.register(name, table)
+    return name
 
 
 def _in_scan_order(segments: Sequence[Segment]) -> list[Segment]:

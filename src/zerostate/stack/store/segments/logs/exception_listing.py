@@ -1,5 +1,6 @@
 """The shapes of the exceptions in log segments."""
 
+from collections.abc import Sequence
 from time import monotonic
 from typing import Final
 
@@ -15,12 +16,13 @@ from zerostate.stack.store.queries.failed_spans import (
     json_member,
     json_text,
 )
-from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.log_search import (
     SEVERITY,
     LogConditions,
     LogSnapshot,
 )
+from zerostate.stack.store.segments.read.span_lookup import trace_id_in
 
 CACHE_BYTES: Final = 16 * 10**6
 """Enough for 130,000 records."""
@@ -53,6 +55,29 @@ def list_exceptions(
         )
         count += len(parts[-1])
     return pa.concat_tables(parts).sort_by([("time_ns", "descending")])[: query.limit]
+
+
+def traces_with_exceptions(
+    snapshot: LogSnapshot, trace_ids: Sequence[bytes]
+) -> set[bytes]:
+    """Implement `ExceptionLookup`."""
+    query = LogQuery(has_exception=True)
+    conditions = LogConditions(query)
+    traces = trace_fingerprints(trace_ids)
+    segments = [
+        segment
+        for segment in filter(conditions.may_match, snapshot.segments)
+        if segment.may_share_traces(traces)
+    ]
+    if not segments:
+        return set()
+    rows = snapshot.engine.rows(
+        segments,
+        exp.and_(trace_id_in(trace_ids), conditions.over(segments)),
+        select("trace_id").distinct().from_(SPANS),
+        monotonic() + query.timeout_s,
+    )
+    return {trace_id for (trace_id,) in rows}
 
 
 def _attribute(key: str) -> str:

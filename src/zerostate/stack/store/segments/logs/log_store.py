@@ -1,5 +1,6 @@
 """The log record store: a second segment store in a subdirectory."""
 
+from collections.abc import Sequence
 from functools import cached_property
 from typing import final
 
@@ -11,6 +12,7 @@ from zerostate.stack.store.model.logs import LogPage, LogQuery, LogVolume
 from zerostate.stack.store.segments.logs.exception_listing import (
     CACHE_BYTES,
     list_exceptions,
+    traces_with_exceptions,
 )
 from zerostate.stack.store.segments.logs.log_search import LogSearch, LogSnapshot
 from zerostate.stack.store.segments.logs.log_volume import log_volume
@@ -40,6 +42,13 @@ class LogStore(Substore):
             LogSnapshot,
             lambda snapshot: list_exceptions(snapshot, query, cache),
             SCHEMA.empty_table(),
+        )
+
+    async def traces_with_exceptions(self, trace_ids: Sequence[bytes]) -> set[bytes]:
+        return await self.run_query(
+            LogSnapshot,
+            lambda snapshot: traces_with_exceptions(snapshot, trace_ids),
+            set(),
         )
 
     @cached_property

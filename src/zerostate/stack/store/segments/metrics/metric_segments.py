@@ -185,8 +185,10 @@ def _samples(selection: Selection, snapshot: _Snapshot) -> Samples:
         for name in POINTS.names
     )
     points = snapshot.table(selection, f"SELECT {columns} FROM {SPANS}")  # noqa: S608  # constants
-    exemplars = snapshot.table(selection, _exemplars_query(selection))
     assert points is not None  # noqa: S101  # the series are from the same segments
+    if not selection.needs_exemplars:
+        return Samples(series, points.cast(POINTS, safe=False))
+    exemplars = snapshot.table(selection, _exemplars_query(selection))
     assert exemplars is not None  # noqa: S101  # likewise
     return Samples(
         series,

@@ -21,6 +21,7 @@ from zerostate.stack.store.segments.engine import UnreadableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.read.table_rows import per_table
+from zerostate.stack.store.segments.read.trace_rows import TraceRows
 
 MAX_CACHED_BYTES: Final = 96 * 10**6
 """About 400,000 spans with 25 attributes."""
@@ -56,6 +57,8 @@ class SegmentCache(Cache):
         self._tables: WeakKeyDictionary[Segment, pa.Table] = WeakKeyDictionary()
         self._sizes_bytes: WeakKeyDictionary[Segment, int] = WeakKeyDictionary()
         """Estimated until the segment has been decoded."""
+        self.trace_rows: Final = TraceRows()
+        """Parts of the segments that are not admitted."""
         self._lock = Lock()
         super().__init__()
 
@@ -133,7 +136,8 @@ def segment_columns(
 ) -> pa.Table:
     """Return those of the columns `names` that a segment has, or raise `UnreadableError`."""
     if (table := segment.table) is not None:
-        return table.select([n for n in names if n in table.schema.names])
+        stored = set(table.schema.names)
+        return table.select([n for n in names if n in stored])
     try:
         file = pq.ParquetFile(pa.BufferReader(files.read(segment)))
         stored = set(file.schema_arrow.names)

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import takewhile
 from typing import Final, Self
+from weakref import ref
 
 import numpy as np
 import pyarrow as pa
@@ -29,6 +30,7 @@ from zerostate.stack.store.aggregates.span_metrics import (
     OperationMetrics,
 )
 from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize
+from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.evaluation.matching import overlapping
 from zerostate.stack.store.model.records import Operation, Trace, TraceQuery
 from zerostate.stack.store.queries.backend import (
@@ -48,7 +50,11 @@ from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.minute_spans import MinuteSpans
 from zerostate.stack.store.segments.read.newest_traces import SimpleFilter
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
-from zerostate.stack.store.segments.read.segment_cache import SegmentCache
+from zerostate.stack.store.segments.read.segment_cache import (
+    SegmentCache,
+    matching_indices,
+    segment_columns,
+)
 from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.read.span_lookup import (
@@ -57,6 +63,7 @@ from zerostate.stack.store.segments.read.span_lookup import (
     trace_id_in,
 )
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
+from zerostate.stack.store.segments.read.trace_rows import MAX_PREFETCHED_BYTES
 from zerostate.stack.store.segments.read.trace_sizes import trace_sizes
 from zerostate.stack.store.segments.rollups.rollup import metrics_of
 from zerostate.stack.store.segments.rollups.service_graph import edge_parts_of
@@ -172,14 +179,32 @@ class Snapshot:
             is_outlined=outlined,
         )
         first_ns, last_ns = starts_ns or (0, math.inf)
-        return lookup.read(
-            {
-                segment: self.decoded(segment)
-                for segment in self._segments_containing(trace_ids)
-                if segment.first_start_ns <= last_ns
-                and segment.last_start_ns >= first_ns
-            }
-        )
+        tables = {
+            segment: self.decoded_traces(trace_ids, segment)
+            for segment in self._segments_containing(trace_ids)
+            if segment.first_start_ns <= last_ns and segment.last_start_ns >= first_ns
+        }
+        files = [segment for segment, table in tables.items() if table is None]
+        if span_id is not None and len(trace_ids) == 1 and len(files) > 1:
+            for segment in files:
+                if span_id not in self._span_ids(trace_ids[0], segment):
+                    del tables[segment]
+        return lookup.read(tables)
+
+    def _span_ids(self, trace_id: bytes, segment: Segment) -> bytes:
+        """Return the concatenated ids of a trace's spans in a file.
+
+        The spans of a long trace are looked up singly, and each is in one of its many files.
+        """
+        check_deadline(self.deadline_s)
+        key = "span ids", trace_id, ref(segment)
+        if entry := self.rollups.partials.get(key):
+            return bytes(entry[1])
+        table = segment_columns(segment, self.engine.files, ("trace_id", "span_id"))
+        rows = matching_indices(table, [trace_id], None)
+        ids = b"".join(table["span_id"].take(rows).to_pylist())
+        self.rollups.partials.put(key, [segment], ids, len(ids))
+        return ids
 
     def entry_spans(self, trace_ids: Sequence[bytes]) -> Iterator[EntryRow]:
         lookup = SpanLookup(self.engine, trace_ids, None, self.deadline_s)
@@ -188,6 +213,23 @@ class Snapshot:
 
     def decoded(self, segment: Segment) -> pa.Table | None:
         return self.segment_cache.table(segment, self.segments, self.engine.files)
+
+    def decoded_traces(
+        self, trace_ids: Sequence[bytes], segment: Segment
+    ) -> pa.Table | None:
+        """Like `decoded`, but the table may lack the spans of other traces."""
+        if (table := self.decoded(segment)) is not None:
+            return table
+        return self.segment_cache.trace_rows.get(segment, trace_fingerprints(trace_ids))
+
+    def prefetch(self, trace_ids: Sequence[bytes]) -> None:
+        traces = trace_fingerprints(trace_ids)
+        cache = self.segment_cache.trace_rows
+        loaded_bytes = 0
+        for segment in self._segments_containing(trace_ids):
+            check_deadline(self.deadline_s)
+            if loaded_bytes < MAX_PREFETCHED_BYTES and self.decoded(segment) is None:
+                loaded_bytes += cache.load(segment, traces, self.engine.files)
 
     def summaries(
         self, trace_ids: Sequence[bytes], summarise: Summarise
@@ -199,7 +241,8 @@ class Snapshot:
     def sizes(
         self, trace_ids: Sequence[bytes], measure: Measure
     ) -> dict[bytes, TraceSize]:
-        measure = partial(trace_sizes, self._segments_containing, self.decoded, measure)
+        decoded = partial(self.decoded_traces, trace_ids)
+        measure = partial(trace_sizes, self._segments_containing, decoded, measure)
         return self.rollups.partials.of_traces(trace_ids, self.segments, measure)
 
     def partial_results(

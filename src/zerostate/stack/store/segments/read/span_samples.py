@@ -51,7 +51,7 @@ from zerostate.stack.store.segments.format.json_text import (
     scope_from_text,
     value_from_text,
 )
-from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.read.minute_counts import MinuteCounts
 from zerostate.stack.store.segments.read.segment_cache import (
     matching_indices,
@@ -160,7 +160,7 @@ class SegmentSamples(SqlSamples):
         selection = snapshot.of_traces(trace_ids)
         tables = (
             table.take(matching_indices(table, trace_ids, None))
-            for table in _tables(selection, BUCKETS)
+            for table in _tables(selection, BUCKETS, trace_ids)
         )
         return _spans_in(tables, _segments(selection).segments)
 
@@ -263,12 +263,15 @@ def _segments(selection: BackendSelection) -> SegmentSpans:
     return cast("SegmentSpans", selection)
 
 
-def _tables(selection: BackendSelection, buckets: int) -> Iterator[pa.Table]:
+def _tables(
+    selection: BackendSelection, buckets: int, trace_ids: Sequence[bytes] = ()
+) -> Iterator[pa.Table]:
     """Yield the columns that each segment has, for the traces in the first `buckets`.
 
-    Those in memory come as one table.
+    Those in memory come as one table. With `trace_ids`, other traces may be missing.
     """
-    stored, in_memory = _segments(selection).stored, []
+    stored, in_memory = cast("Snapshot", _segments(selection).stored), []
+    prefetched, traces = stored.segment_cache.trace_rows, trace_fingerprints(trace_ids)
     live_ns = (
         max((each.last_start_ns for each in stored.segments), default=0) - _LIVE_NS
     )
@@ -277,6 +280,9 @@ def _tables(selection: BackendSelection, buckets: int) -> Iterator[pa.Table]:
         key = "sample", buckets, ref(segment)
         if entry := stored.rollups.partials.get(key):
             table = entry[1]
+        elif trace_ids and (rows := prefetched.get(segment, traces)) is not None:
+            present = set(rows.schema.names)
+            table = rows.select([name for name in _READ if name in present])
         else:
             table = segment_columns(segment, stored.engine.files, _READ)
             if buckets < BUCKETS:

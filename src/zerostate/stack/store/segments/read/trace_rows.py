@@ -1,0 +1,103 @@
+"""A cache of the decoded rows of sampled traces, from segments that are not cached entirely.
+
+An analysis reads its sample several times: for sizes, attributes, timing and errors. Each
+lookup in a file would decode all its columns again.
+"""
+
+from typing import Final, final
+from weakref import ref
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from zerostate.errors import StoreCorruptError
+from zerostate.stack.store.capabilities.period_sample import (
+    id_columns,
+    without_unused_values,
+)
+from zerostate.stack.store.segments.engine import UnreadableError
+from zerostate.stack.store.segments.format.segment import Segment, TraceFingerprints
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
+from zerostate.stack.store.segments.read.partial_cache import PartialCache
+
+MAX_CACHED_BYTES: Final = 16 * 10**6
+"""About 40,000 spans, which is twice the sample of a comparison."""
+
+MAX_PREFETCHED_BYTES: Final = MAX_CACHED_BYTES * 2 // 3
+"""Beyond this size, the rest of a sample could displace its start before that is read."""
+
+_MIN_ROWS: Final = 200
+"""DuckDB reads fewer rows faster, because it skips the values of the others."""
+
+_MAX_ROWS: Final = 30_000
+"""More rows of one segment would not fit into the cache."""
+
+_MAX_FILE_BYTES: Final = 24 * 10**6
+"""The uncompressed size above which a file is left to DuckDB, which limits its memory."""
+
+
+@final
+class TraceRows:
+    """The latest sample of each segment. Thread-safe.
+
+    Deletion and redaction replace a segment, so its rows are never outdated.
+    """
+
+    def __init__(self) -> None:
+        self._cache = PartialCache(MAX_CACHED_BYTES)
+
+    def get(self, segment: Segment, traces: TraceFingerprints) -> pa.Table | None:
+        """Return a table with at least the segment's spans of `traces`, if one is cached."""
+        if (entry := self._cache.get(ref(segment))) is None:
+            return None
+        cached, table = entry[1]
+        wanted = traces[segment.may_contain_traces(traces)]
+        return table if np.isin(wanted, cached).all() else None
+
+    def load(
+        self, segment: Segment, traces: TraceFingerprints, files: SegmentFiles
+    ) -> int:
+        """Cache a file's spans of `traces` if that is worthwhile, and return their bytes.
+
+        Raises:
+            UnreadableError: The file is corrupt.
+        """
+        if (table := self.get(segment, traces)) is not None:
+            return int(table.nbytes)
+        wanted = traces[segment.may_contain_traces(traces)]
+        expected_rows = segment.span_count * len(wanted) / len(segment.traces)
+        if expected_rows < _MIN_ROWS:
+            return 0
+        try:
+            table = _decode(files.read(segment), wanted)
+        except (StoreCorruptError, OSError, pa.ArrowException) as error:
+            raise UnreadableError(str(error), [segment]) from error
+        if table is None:
+            return 0
+        size_bytes: int = table.nbytes + wanted.nbytes
+        self._cache.put(ref(segment), [segment], (wanted, table), size_bytes)
+        return size_bytes
+
+
+def _decode(contents: bytes, traces: TraceFingerprints) -> pa.Table | None:
+    """Return the rows of `traces`, or None if they or the file are too large."""
+    file = pq.ParquetFile(pa.BufferReader(contents))
+    groups = map(file.metadata.row_group, range(file.num_row_groups))
+    if sum(group.total_byte_size for group in groups) > _MAX_FILE_BYTES:
+        return None
+    trace_ids = file.read(["trace_id"], use_threads=False)[0]
+    fingerprints = id_columns(trace_ids, 16)[1].astype(np.uint32)
+    rows = pa.array(np.flatnonzero(np.isin(fingerprints, traces)))
+    if len(rows) > _MAX_ROWS:
+        return None
+    columns = {}
+    # One column at a time, so that only the wanted rows accumulate.
+    for name in file.schema_arrow.names:
+        is_read = name == "trace_id"
+        column = trace_ids if is_read else file.read([name], use_threads=False)[0]
+        values = column.take(rows).combine_chunks()
+        if pa.types.is_dictionary(values.type):
+            values = without_unused_values(values)
+        columns[name] = values
+    return pa.table(columns)
