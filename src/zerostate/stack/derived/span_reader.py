@@ -186,6 +186,15 @@ class SpanReader:
         """Return the charges of a range of entire minutes, which must be summarised."""
         minutes = [each for each in range(first_s // 60, end_s // 60) if each in counts]
         cached = {minute: self._cache.get(minute) for minute in minutes}
+        for minute in minutes:
+            known = self._open.get(minute)
+            if cached[minute] is None and known and known[1] == math.inf:
+                # The minute is unchanged since it was read for its summary.
+                charges = await asyncio.to_thread(
+                    with_shared_operations, known[0].charges
+                )
+                self._cache.put(minute, charges, _size_bytes(charges))
+                cached[minute] = charges
         parts = [each for each in cached.values() if each is not None]
         missing = [minute for minute, each in cached.items() if each is None]
         for batch in batches(missing, counts):

@@ -1,0 +1,35 @@
+"""An explanation reuses the minutes that were read for their summaries."""
+
+import asyncio
+from contextlib import aclosing
+from unittest.mock import AsyncMock
+
+from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.derived.span_reader import SpanReader
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.units import NS_PER_S
+
+T0_S = T0_NS // NS_PER_S
+MINUTE = T0_S // 60
+
+
+def test_window_does_not_read_a_summarised_minute_again(tmp_path):
+    async def run():
+        async with aclosing(DurableStore.open(tmp_path, StoreBounds())) as store:
+            samples = store.reader.samples
+            samples.of_period = AsyncMock(wraps=samples.of_period)
+            reader = SpanReader(samples, Problems(), extends=True)
+            for count in (1, 2):
+                request = span(count, 1, start_ms=count * 25_000, kind=SpanKind.SERVER)
+                await store.write(batch(of_service("shop", request)))
+                reader.outdate(MINUTE, request.start_ns / NS_PER_S)
+                await reader.read([MINUTE], {MINUTE: count})
+
+                [charges] = await reader.window(T0_S, T0_S + 60, {MINUTE: count}, T0_S)
+
+                assert len(set(charges.rows["trace_low"])) == count
+                assert samples.of_period.call_count == count
+
+    asyncio.run(run())
