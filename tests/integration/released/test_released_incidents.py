@@ -1,6 +1,6 @@
 """The current stack keeps a release's incident links, notifications and triage state.
 
-Detection may change, so these tests compare no summaries, times or counts of incidents.
+Summaries and titles are compared only from release 0.5.0 on.
 """
 
 import json
@@ -185,3 +185,21 @@ def test_reported_incident_is_resolved_without_being_reported_again(
     (resolved,) = (each for each in alerts if each["labels"]["service"] != "bakery")
     for key in ("labels", "fingerprint", "startsAt"):
         assert resolved[key] == firing[key]
+
+
+@pytest.mark.parametrize(
+    "release",
+    [each for each in RELEASES if each.name == "7c9f78f5"],
+    ids=lambda each: each.name,
+)
+def test_ended_incidents_keep_their_ids_and_texts(released, recorded):
+    path, listing = recorded_response(recorded, INCIDENTS)
+
+    def texts(body):
+        ended = (each for each in body["incidents"] if each["status"] == "recovered")
+        return {each["id"]: (each["title"], each["summary"]) for each in ended}
+
+    with released.incident_stack(recorded["stopped_unix_s"]) as stack:
+        after = poll(stack, path, lambda body: body["complete"])
+
+    assert texts(after) == texts(listing) != {}

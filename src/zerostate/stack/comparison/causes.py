@@ -21,12 +21,15 @@ from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Filter, is_span_level
-from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
+from zerostate.trace_analysis.incidents.attribution import (
+    Attribution,
+    attribute,
+    cause_shown_by,
+)
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.log_templates import Log
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Spans, keys_of
-from zerostate.trace_analysis.incidents.revisions import causes_named_by
 from zerostate.trace_analysis.incidents.saturation import Periods
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import seconds
@@ -77,9 +80,9 @@ async def find_causes(
     evidence = EvidenceReader(adapt_reader(reader).analysis, *stores)
     with suppress(StoreUnavailableError, QueryDeadlineError):
         reasons = await _reasons(evidence, worse[0], sets)
-        for named in causes_named_by(reasons)[:1]:
-            others = [each for each in causes if each["name"] != named.name]
-            causes = [_json(worse[0]._replace(cause=named)), *others]
+        if named := cause_shown_by(reasons, worse[0]):
+            worse[0] = worse[0]._replace(cause=named)
+            causes = [_json(worse[0]), *(e for e in causes if e["name"] != named.name)]
         causes[0]["reasons"] = list(map(reason_json, reasons))
     return Causes(causes, _regression(_exact(worse[0], pairs)))
 

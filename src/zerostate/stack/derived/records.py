@@ -264,6 +264,7 @@ class _HoldRecord(_Array):
     version: tuple[float, int]
     signs: _Signs
     holds: list[_Hold]
+    is_inherited: bool = True
 
 
 class _Severity(_Array):

@@ -23,6 +23,7 @@ from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.revisions import merge_releases, with_reasons
 from zerostate.trace_analysis.incidents.saturation import Meters, Periods
 from zerostate.trace_analysis.incidents.symptoms import Symptom, symptoms
+from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S
 from zerostate.trace_analysis.incidents.tracks import Effect
 
 _MAX_CASES: Final = 10
@@ -107,7 +108,10 @@ class EpisodeBuilder:
                     episode.start_s,
                 )
                 read_reasons = partial(self._reader.reasons, case)
-                reasons = await self._evidence(key, query, case.symptoms, read_reasons)
+                # The telemetry that its window gains later says nothing about a finished period.
+                is_finished = episode.end_s < now_s - AFTERMATH_S
+                own = query._replace(volume=(0, 0)) if is_finished else query
+                reasons = await self._evidence(key, own, case.symptoms, read_reasons)
                 if reasons and self._has_grown(key, case.symptoms):
                     reasons = list(map(_as_partial, reasons))
             if query.healthy_s:

@@ -33,8 +33,8 @@ from zerostate.trace_analysis.incidents.detector.progress import with_acceptance
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Replay
 from zerostate.trace_analysis.incidents.isolation import Problems
-from zerostate.trace_analysis.incidents.lifecycle.windows import clusters
 from zerostate.trace_analysis.incidents.thresholds import MAX_IDLE_S
+from zerostate.trace_analysis.incidents.windows import clusters
 
 _UPKEEP_INTERVAL_S: Final = 60
 

@@ -38,12 +38,12 @@ from zerostate.trace_analysis.incidents.lifecycle.remainders import (
     with_bypass,
 )
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
-from zerostate.trace_analysis.incidents.lifecycle.windows import clusters, window_s
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.outlines import chart_of, chart_step_s, outline
 from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, EXPORT_DELAY_S
 from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.windows import clusters, window_s
 
 _LATEST: Final = "+latest"
 """The suffix of the key under which the last minutes of a cluster are stored."""
@@ -295,7 +295,10 @@ class StoredExplanations:
         new = _Explained((first_s, end_s), version, inputs, is_settled, [])
         old = self._explained.get(key)
         # Once spans have expired, they cannot improve an explanation.
-        if old is not None and self._archive.version(*old.window_s) < old.version:
+        if old is not None and (
+            self._archive.version(*old.window_s) < old.version
+            or self._is_inherited(old, cluster)
+        ):
             return old
         is_same = old is not None and old[:4] == new[:4]
         is_live = now_s < end_s + RECENT_S if query.healthy_s else not is_settled
@@ -327,6 +330,15 @@ class StoredExplanations:
             # Otherwise the next round would find the same inputs, and not retry.
             new = new._replace(inputs=[])
         return new._replace(episodes=episodes, is_settled=is_settled and is_complete)
+
+    def _is_inherited(self, old: _Explained, cluster: Sequence[Change]) -> bool:
+        """Return whether an earlier release has explained these changes from the same spans."""
+        return (
+            old.is_settled
+            and any(not each.is_period for each in old.episodes)
+            and {each.key for each in cluster} <= {each[0] for each in old.inputs}
+            and self._archive.version(*old.window_s) == old.version
+        )
 
     async def _volume(
         self, new: _Explained, old: _Explained | None, now_s: float

@@ -26,7 +26,7 @@ from zerostate.trace_analysis.incidents.holds.situation import (
     Situation,
 )
 from zerostate.trace_analysis.incidents.isolation import Problems
-from zerostate.trace_analysis.incidents.thresholds import DAY_S, STEP_S
+from zerostate.trace_analysis.incidents.thresholds import DAY_S, EXPLAINED_S, STEP_S
 from zerostate.trace_analysis.incidents.tracks import Effect, Observer, Track
 
 _MAX_JUDGED_S: Final = 3 * DAY_S
@@ -41,12 +41,14 @@ class HoldRecord(NamedTuple):
     Attributes:
         period_s: The part of the change that was known.
         version: When the minutes on which it depends were last summarised, and their spans.
+        is_inherited: Whether release 0.5.0 or an earlier one decided them.
     """
 
     period_s: tuple[float, float]
     version: tuple[float, int]
     signs: Signs
     holds: list[Hold]
+    is_inherited: bool = False
 
 
 @final
@@ -153,7 +155,7 @@ class StoredHolds:
                 [],
             )
             is_same = old and (old.period_s, old.signs) == (new.period_s, new.signs)
-            if old and is_same and not is_stale:
+            if old and ((is_same and not is_stale) or _is_past_verdict(old, new)):
                 new = old
             else:
                 new = new._replace(version=past.version(*new.period_s))
@@ -221,6 +223,13 @@ class _Past:
             outages=outages,
             signs=record.signs,
         )
+
+
+def _is_past_verdict(old: HoldRecord, new: HoldRecord) -> bool:
+    """Return whether an earlier release had finished judging a change, so that its incidents stay."""
+    start_s, known_s = old.period_s
+    is_finished = old.period_s == new.period_s or known_s - start_s > EXPLAINED_S
+    return old.is_inherited and is_finished
 
 
 def _end_s(change: Change) -> float:

@@ -7,7 +7,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.blame import Blame, periods_of
+from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes import Cause, Example, kind_of
 from zerostate.trace_analysis.incidents.impact import Loss, by_subsystem
 from zerostate.trace_analysis.incidents.log_templates import (
@@ -23,10 +25,16 @@ from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, find,
 from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.revisions import causes_named_by
 from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.search.cover import search
 from zerostate.trace_analysis.incidents.sentences import describe
-from zerostate.trace_analysis.incidents.symptoms import Symptom, label_of, measured
+from zerostate.trace_analysis.incidents.symptoms import (
+    Symptom,
+    fails_with,
+    label_of,
+    measured,
+)
 from zerostate.trace_analysis.incidents.thresholds import (
     LONG_WAIT_S,
     MIN_HARM_S,
@@ -120,6 +128,20 @@ def attribute(
         key=lambda e: (-harms[e.cause.name] * min(e.evidence, _CERTAINTY), e.cause.name)
     )
     return ranked[:MAX_CAUSES]
+
+
+def cause_shown_by(reasons: Sequence[Reason], found: Attribution) -> Cause | None:
+    """Return the other subsystem that the reasons of a cause show to be at fault, if any.
+
+    Two distant ranges often differ in version, so a release is blamed only for invalid calls.
+    """
+    case = found.case
+    if not (
+        case and fails_with(case.timeline, case.main, conventions.INVALID_CALL_ERRORS)
+    ):
+        reasons = [each for each in reasons if each.kind != "version"]
+    named = next(iter(causes_named_by(reasons)), None)
+    return named and named._replace(symptom=found.cause.symptom)
 
 
 def _harm(each: Attribution) -> float:

@@ -20,13 +20,13 @@ from zerostate.trace_analysis.incidents.detector.records import (
 from zerostate.trace_analysis.incidents.developments import differs, subject_of
 from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Cause, Episode
 from zerostate.trace_analysis.incidents.grouping.affected import Impact
-from zerostate.trace_analysis.incidents.lifecycle.windows import reach_s
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     QUIET_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect
+from zerostate.trace_analysis.incidents.windows import reach_s
 from zerostate.trace_analysis.incidents.wording.facts import Fact
 
 IDLE_GAPS: Final = 10

@@ -4,6 +4,7 @@ import asyncio
 
 from kit.stack.incidents import watched
 from kit.stack.reasons import FAULT, logged, requests, slow, slowdown
+from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.incidents import concurrent_changes
 
 
@@ -40,3 +41,22 @@ def test_survey_that_timed_out_is_computed_again(monkeypatch):
 
     assert (first["complete"], second["complete"]) == (False, True)
     assert [each["example"] for each in second["logs"]] == ["queue full"]
+
+
+def test_evidence_of_a_finished_period_is_not_read_again_for_later_logs(monkeypatch):
+    reads, read = [], EvidenceReader.reasons
+    monkeypatch.setattr(
+        EvidenceReader, "reasons", lambda *args: reads.append(1) or read(*args)
+    )
+
+    async def run():
+        async with watched(slowdown().batch()) as stack:
+            for now_s in (210, 230, 250):
+                await stack.store.logs.write_protobuf(
+                    logged("idle", range(now_s - 20, now_s))
+                )
+                assert len(await stack.incidents(now_s)) == 1
+
+    asyncio.run(run())
+
+    assert len(reads) == 1

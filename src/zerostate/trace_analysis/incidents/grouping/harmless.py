@@ -79,6 +79,8 @@ def _are_strays(
     def is_minor(symptom: Symptom) -> bool:
         change = symptom.change
         parts = [(e, group) for group in groups for e in group if e.change is change]
+        if symptom.is_minor and len(parts) == 1:
+            return True
         # If requests are rare, each one of a slowdown may be a group of its own.
         scattered = sum(e.rows["weight"].sum() for e, group in parts if _are_few(group))
         is_brief_slowdown = (

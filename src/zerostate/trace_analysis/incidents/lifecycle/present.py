@@ -94,7 +94,7 @@ def up_to_date(
             for key in each.changes
             if changes.get(key) in later
         }
-        yield from map(outline, silences)
+        yield from (replace(outline(e), is_period=episode.is_period) for e in silences)
         kept = [key for key in episode.changes if key not in split]
         unowned.difference_update(kept)
         yield replace(episode, changes=kept) if split else episode

@@ -97,7 +97,9 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
         )
         key = episode.environment, episode.subsystem, kind, message_key(episode.error)
         if key in positions and _are_twins(twin := found[positions[key]], episode):
-            other, main = sorted((twin, episode), key=lambda e: (e.known_s, e.requests))
+            other, main = sorted(
+                (twin, episode), key=lambda e: (not e.is_period, e.known_s, e.requests)
+            )
             found[positions[key]] = combined(main, other)
         else:
             positions[key] = len(found)
@@ -118,10 +120,11 @@ def _is_reported(latest: Episode, episodes: Iterable[Episode]) -> bool:
 
 
 def _are_twins(first: Episode, second: Episode) -> bool:
-    is_concurrent = second.start_s <= min(
-        first.start_s + AFTERMATH_S, first.end_s - ONSET_S
-    )
-    return is_concurrent and all(e.is_period and e.operations for e in (first, second))
+    # An episode of an earlier release may start long before its period.
+    is_together = second.start_s <= first.start_s + AFTERMATH_S or not first.is_period
+    is_concurrent = is_together and second.start_s <= first.end_s - ONSET_S
+    is_new = first.is_period or second.is_period
+    return is_concurrent and is_new and bool(first.operations and second.operations)
 
 
 def _as_recorded(

@@ -108,6 +108,8 @@ def _of_logs(case: Case) -> Reason | None:
         count=len(traces),
         hits=hits,
         usual=sum(each.usual for each in own),
+        # Earlier records are counted by their outer exception, which may wrap any cause.
+        lacks_usual=any(e.usual and root_cause(*e.exception).wrappers for e in own),
         is_minimum=own[0].is_partial[0],
         is_recent=own[0].is_partial[1],
     )

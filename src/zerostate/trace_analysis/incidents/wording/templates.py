@@ -194,7 +194,7 @@ _PROOFS: Final = {
     "{usual_s:^, and in no sample of the healthy ones}",
     "at_onset": "{lead_s:?{lead_s} s before}{lead_s:^at} the start, and not earlier",
     "records": "{is_minimum:?at least }{count:,} record{count:s}"
-    "{hits:?, {hits:,} of them in affected traces}, and {usual:,} {is_recent:?shortly }before",
+    "{hits:?, {hits:,} of them in affected traces}{lacks_usual:^, and {usual:,} {is_recent:?shortly }before}",
     "increase": "{metric} rose by {count:.0f}",
     "level": "{label} {value}{usual:?, instead of {usual}}",
     "in_share": "{value:share}",
