@@ -120,7 +120,7 @@ def stack(request, tmp_path_factory):
 
 def native(stack, route, start_ms, end_ms, environment, **params):
     """Return a response in steps of three minutes, and the events that it covers."""
-    times = {"start": T0_MS + start_ms, "end": T0_MS + end_ms - 1, "step": "3m"}
+    times = {"start": T0_MS + start_ms, "end": T0_MS + end_ms, "step": "3m"}
     body = stack.send(f"/api/zs/{route}", environment=environment, **times, **params)
     events = started(stack.events, start_ms, end_ms)
     return body, [event for event in events if environment in ("", event.environment)]

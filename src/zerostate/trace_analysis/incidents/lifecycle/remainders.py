@@ -186,22 +186,30 @@ def unexplained(
             continue
         periods_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
         if change.track.effect is Effect.LOGGING:
-            periods_s += _failures_with_onset(change, incidents)
+            periods_s += _outages_of_callees(change, incidents, history)
         yield from _remainders(change, sorted(periods_s), history)
 
 
-def _failures_with_onset(
-    change: Change, incidents: Iterable[Incident]
+def _outages_of_callees(
+    change: Change, incidents: Iterable[Incident], history: History
 ) -> Iterator[tuple[float, float]]:
-    """Yield the outages with which a change began. Their other victims may only log errors."""
+    """Yield the outages of its service's callees with which a change of logged errors began."""
+    own = change.track.series
     for each in incidents:
-        if (
-            abs(each.start_s - change.start_s) <= thresholds.ONSET_S
-            and each.main.environment == change.track.series.environment
-            and each.main.effect is Effect.FAILING
-            and each.causes[0].kind == "dependency"
-        ):
-            yield each.start_s, each.end_s
+        if abs(each.start_s - change.start_s) <= thresholds.ONSET_S and (
+            each.main.environment,
+            each.main.effect,
+        ) == (own.environment, Effect.FAILING):
+            before = history.summary(
+                thresholds.RESOLUTIONS_S[1],
+                each.start_s - thresholds.BASELINE_S,
+                each.start_s,
+            )
+            callees = {
+                series.server for series in before.series if series[:2] == own[:2]
+            }
+            if each.main.subsystem in callees:
+                yield each.start_s, each.end_s
 
 
 @rule

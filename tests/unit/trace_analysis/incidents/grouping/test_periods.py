@@ -6,7 +6,7 @@ import pytest
 
 from kit.stack.incidents import body_of, brief, briefs, causes, mechanism
 from kit.stack.reasons import call, thrown
-from kit.stack.recording import MYSQL, Recording
+from kit.stack.recording import MYSQL, Recording, records
 
 
 def _queries(fields_at, end_s, every_s=1):
@@ -207,3 +207,14 @@ def test_minor_incidents_are_listed_last():
         (False, "recovered"),
         (True, "ongoing"),
     ]
+
+
+def test_errors_that_a_worker_logs_belong_to_the_outage_of_its_database():
+    spans = Recording()
+    for at in range(0, 600, 2):
+        is_down = 300 <= at < 400
+        spans.query("web GET", at, error="refused" if is_down else None)
+        (spans.add if is_down else spans.query)("worker job", at)
+    logs = [records("cannot connect", range(300, 400, 2), "worker")]
+
+    assert [causes(each)[0] for each in spans.incidents(600, logs=logs)] == ["mysql"]
