@@ -93,7 +93,8 @@ def _is_recovery(cause: Group, group: Group) -> bool:
     """Return whether a subsystem was merely slow around a worse fault of its own."""
     if cause.is_silence:
         return group.loss.is_delay and group.start_s > cause.start_s + ONSET_S
-    return group.loss.is_delay and (group.loss.is_minor or not cause.loss.is_delay)
+    follows_failures = not (cause.loss.is_delay or group.is_beside(cause))
+    return group.loss.is_delay and (group.loss.is_minor or follows_failures)
 
 
 @rule

@@ -11,7 +11,13 @@ from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.symptoms import Symptom, makes_more_calls
-from zerostate.trace_analysis.incidents.thresholds import MIN_BASELINE, ONSET_S, STALL_S
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    MIN_BASELINE,
+    ONSET_S,
+    QUIET_S,
+    STALL_S,
+)
 from zerostate.trace_analysis.incidents.tracks import Effect
 
 _TRIGGERS: Final = (Mechanism.DEPLOYMENT, Mechanism.CACHE_MISSES)
@@ -104,6 +110,13 @@ class Group:
     @property
     def is_silence(self) -> bool:
         return all(each.effect is Effect.SILENT for each in self.symptoms)
+
+    def is_beside(self, other: "Group") -> bool:
+        """Return whether it affects other operations of the same services, from another time on."""
+        own, others = ({e.series[1:3] for e in each.symptoms} for each in (self, other))
+        is_same_service = {name for name, _ in own} == {name for name, _ in others}
+        is_amid = other.start_s + AFTERMATH_S < self.start_s < other.end_s - QUIET_S
+        return is_same_service and is_amid and own.isdisjoint(others)
 
     def is_within(self, cause: "Group") -> bool:
         """Return whether it lasts no longer than a cause and the recovery from that."""

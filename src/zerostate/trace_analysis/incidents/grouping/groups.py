@@ -107,6 +107,8 @@ def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
     is_alike = (
         group.is_silence is new.is_silence and group.loss.is_minor is new.loss.is_minor
     )
+    if first.loss.is_delay is not second.loss.is_delay and second.is_beside(first):
+        is_alike = False
     if not (is_one_period or (is_alike and second.start_s <= first.end_s + QUIET_S)):
         return False
     if is_of_network(timeline, new.loss.main):

@@ -170,7 +170,10 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     """Return whether two episodes of one subsystem have the same reason."""
     is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
     if episode.effect is not last.effect:
-        return pause_s <= QUIET_S and not is_deployment and _leads_to(last, episode)
+        is_separate = is_deployment or (
+            pause_s < -QUIET_S and _is_beside(last, episode)
+        )
+        return pause_s <= QUIET_S and not is_separate and _leads_to(last, episode)
     # A release cannot have caused what preceded it.
     is_same_release = last.mechanism is Mechanism.DEPLOYMENT and (
         _has_subject_of(episode, last) or episode.track == last.track
@@ -198,6 +201,17 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     )
     is_same_signal = episode.chart.series.signal is last.chart.series.signal
     return is_alike and is_same_signal and (bool(shared) or episode.track == last.track)
+
+
+def _is_beside(last: Episode, episode: Episode) -> bool:
+    """Return whether a later episode affects only other operations of the same service."""
+    service = episode.chart.series.service
+    earlier, later = (
+        {e.operation for e in each.operations if e.service == service}
+        for each in (last, episode)
+    )
+    is_later = episode.start_s > last.start_s + thresholds.AFTERMATH_S
+    return is_later and bool(earlier and later) and earlier.isdisjoint(later)
 
 
 def _leads_to(last: Episode, episode: Episode) -> bool:

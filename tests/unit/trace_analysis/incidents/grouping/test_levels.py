@@ -48,3 +48,19 @@ def test_milliseconds_of_own_code_do_not_clear_a_slow_database():
     [incident] = spans.incidents(500)
 
     assert (causes(incident)[0], incident["minor"]) == ("mysql", False)
+
+
+@pytest.mark.parametrize("later_s", [720, 1_300])
+@pytest.mark.parametrize("fails_first", [True, False])
+def test_failures_and_delays_of_different_routes_are_two_incidents(
+    later_s, fails_first
+):
+    failing_s, slow_s = (300, later_s) if fails_first else (later_s, 300)
+    spans = Recording()
+    for at in range(0, later_s + 120, 2):
+        spans.add("web GET /search", at, error="boom" if at >= failing_s else None)
+        spans.add("web POST /login", at, 4 if at >= slow_s else 0.08)
+
+    found = briefs(spans.incidents(later_s + 120))
+
+    assert [each[1:3] for each in found] == [("ongoing", 300), ("ongoing", later_s)]
