@@ -232,7 +232,9 @@ def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
             for code in strays["series"].tolist()
         ]
         symptom, state = describe_silence(main, has_strays=any(is_stray)), "silent"
-        if len(strays) >= MIN_AFFECTED and not any(is_stray):
+        if any(is_stray):
+            state = "almost without traffic"
+        elif len(strays) >= MIN_AFFECTED:
             symptom, state = fact("only_probes"), "without traffic"
     others = sorted(
         e.server for e in group.with_explained()[1:] if e.loss.effect is Effect.SILENT

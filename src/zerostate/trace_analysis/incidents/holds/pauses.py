@@ -44,9 +44,14 @@ def judge(situation: Situation) -> Iterator[Excuse]:
     change, activity = situation.change, situation.activity
     for forecast in activity.forecasts():
         if hold := _as_forecast(situation, forecast):
-            # One or two earlier outages of a server do not excuse the next.
-            is_doubted = hold.is_listed and not (
-                forecast.is_daily or situation.is_worker or situation.is_alive
+            # One or two earlier outages of a steady server do not excuse the next.
+            is_steady = all(
+                each.length_s >= _MAX_SCRIPT_S for each in activity.runs[:-1]
+            )
+            is_doubted = (
+                is_steady
+                and hold.is_listed
+                and not (forecast.is_daily or situation.is_worker or situation.is_alive)
             )
             yield Excuse(
                 hold, stop=Stop.AMBIGUOUS if is_doubted else Stop.IN_PRODUCTION
