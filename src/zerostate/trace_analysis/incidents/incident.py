@@ -303,22 +303,24 @@ class Incident:
         if not self.outlasts_spans:
             return 1, 1
         factors: list[float] = []
-        outer = {each.track for each in self.changes if not each.is_nested}
+        keys = {key for each in self.counted for key in each.changes}
+        changes = [each for each in self.changes if each.key in keys]
+        outer = {each.track for each in changes if not each.is_nested}
         for at, is_failure in enumerate((True, False)):
             # A pool counts the same observations as its series.
             totals: defaultdict[object, list[float]] = defaultdict(lambda: [0, 0])
-            for change in self.changes:
+            for change in changes:
                 series, effect, is_pooled, _ = change.track
                 is_repeated = change.is_nested and change.track in outer
                 if (effect in FAILURES) is is_failure and not is_repeated:
                     totals[series.signal, series.server, effect, change.step_s][
                         is_pooled
                     ] += change.progress.weight
-            seen = sum(each.abnormal[at] for each in self.episodes)
+            seen = sum(each.abnormal[at] for each in self.counted)
             factor = sum(map(max, totals.values())) / seen if seen else 0
             # Only the spans of several episodes can overlap, and count an observation twice.
             factors.append(
-                max(1, factor) if seen and len(self.episodes) == 1 else factor
+                max(1, factor) if seen and len(self.counted) == 1 else factor
             )
         return factors[0] or factors[1] or 1, factors[1] or factors[0] or 1
 

@@ -19,7 +19,7 @@ from zerostate.trace_analysis.incidents.sentences import (
     released_summary_of,
     summary_of,
 )
-from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S
+from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S, STEP_S
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect
 from zerostate.trace_analysis.incidents.wording.facts import (
     Fact,
@@ -81,10 +81,13 @@ def _lead(incident: Incident, status: Status) -> Fact:
             first_s = max(first_s, resumed_s)
         else:
             has_paused = bool(resumed_s)
-        if first_s - start_s > QUIET_S:
+        lead_s, lag_s = (
+            (STEP_S, STEP_S) if main.is_period and delays else (QUIET_S, AFTERMATH_S)
+        )
+        if first_s - start_s > lead_s:
             start_s, slow_s = first_s, first_s - start_s
         last_s = max((each.progress.end_s for each in failures), default=end_s)
-        if status is not Status.ONGOING and end_s - last_s > AFTERMATH_S:
+        if status is not Status.ONGOING and end_s - last_s > lag_s:
             end_s, slow_s = last_s, (incident.end_s - incident.start_s) * bool(delays)
     before_s, after_s = incident.failures_around_s
     if before_s or after_s:

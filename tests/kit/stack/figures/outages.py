@@ -55,8 +55,8 @@ def failures_amid_delays(random):
 
 
 def delays_between_failures(random):
-    first, slow, last = range(200, 250), range(250, 350), range(350, 400)
-    spans, requests = _slow_and_failing(random, slow, {*first, *last}, slow_s=6)
+    first, slow, last = range(160, 200), range(200, 360), range(360, 400)
+    spans, requests = _slow_and_failing(random, slow, {*first, *last}, slow_s=3)
     delayed = during(requests, slow)
     slow_until_s = max(map(end_s, delayed))
     failing_s = end_s(during(requests, last)[-1]) - slow_until_s
@@ -98,7 +98,7 @@ def two_exceptions(random):
 
 def slowdown_with_some_failures(random):
     slow = range(200, 280)
-    spans, requests = _slow_and_failing(random, slow, range(220, 240), slow_s=2)
+    spans, requests = _slow_and_failing(random, slow, range(220, 240), slow_s=4)
     affected = during(requests, slow)
     failed = [each for each in affected if each.status.message]
     succeeded = [each for each in requests if not each.status.message]

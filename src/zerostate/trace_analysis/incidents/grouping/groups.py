@@ -33,6 +33,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     QUIET_S,
     STALL_S,
 )
+from zerostate.trace_analysis.incidents.tracks import DELAYS
 
 
 def groups_of(
@@ -135,4 +136,4 @@ def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
         first.loss.may_cause(second.loss)
         and first.main.mechanism is not Mechanism.STALLED_CALLER
     )
-    return is_escalation if first.loss.is_delay else has_same_error
+    return is_escalation if first.loss.effect in DELAYS else has_same_error

@@ -63,3 +63,11 @@ def test_exception_reason_names_a_frequent_second_exception(every, proof):
         )
 
     assert examine(requests(fields)).reasons["exception"].endswith(proof)
+
+
+def test_brief_failures_do_not_get_the_duration_of_the_delays_around_them():
+    delays = {*range(300, 320), *range(350, 380)}
+
+    summary = _incident(delays, range(320, 350), 700)["summary"]
+
+    assert "web was failing for 29 s, amid 81 s of delays" in summary
