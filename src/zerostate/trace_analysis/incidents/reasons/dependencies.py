@@ -42,7 +42,10 @@ def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
         [server] = named
         name = min(subsystems[server]) if len(subsystems[server]) == 1 else server
         claim = fact(kind, name=name)
-        yield error._replace(kind="dependency", claim=claim, is_stated=True, cause=name)
+        # An address is part of the error, which the summary quotes.
+        yield error._replace(
+            kind="dependency", claim=claim, is_stated=kind != "driver", cause=name
+        )
 
 
 def _has_address(words: set[str], server: str) -> bool:

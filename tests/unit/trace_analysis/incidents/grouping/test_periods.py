@@ -179,6 +179,7 @@ def test_exception_of_a_driver_blames_its_database(path, cause):
     [incident] = spans.incidents(340)
 
     assert causes(incident)[0] == cause
+    assert cause in incident["summary"]
 
 
 def test_service_that_serves_health_checks_is_not_called_silent():

@@ -88,7 +88,7 @@ export function show(page) {
       return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
     if (!shown.length)
       return [
-        notice("empty", "No errors in this time range", h("p", {}, "Try a wider range.")),
+        notice("empty", "No error groups in this time range", h("p", {}, "Try a wider range.")),
         ...incompleteNotice(result),
       ];
     const isEstimated = shown.some(({ precision }) => precision === "estimated");

@@ -109,7 +109,7 @@ export function drawErrorSummary(result, range) {
       h(
         "p",
         { class: "nothing" },
-        `No ${result.groups.length ? "unresolved " : ""}errors in this time range.`,
+        `No ${result.groups.length ? "unresolved " : ""}error groups in this time range.`,
       ),
       ...incompleteNotice(result),
     ];
