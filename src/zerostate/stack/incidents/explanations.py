@@ -295,11 +295,10 @@ class StoredExplanations:
         new = _Explained((first_s, end_s), version, inputs, is_settled, [])
         old = self._explained.get(key)
         # Once spans have expired, they cannot improve an explanation.
-        if old is not None and (
-            self._archive.version(*old.window_s) < old.version
-            or self._is_inherited(old, cluster)
-        ):
+        if old is not None and self._archive.version(*old.window_s) < old.version:
             return old
+        if old is not None and self._is_inherited(old, cluster):
+            return old._replace(is_settled=True)
         is_same = old is not None and old[:4] == new[:4]
         is_live = now_s < end_s + RECENT_S if query.healthy_s else not is_settled
         is_due = is_live or monotonic() < self._deadline_s
@@ -334,7 +333,7 @@ class StoredExplanations:
     def _is_inherited(self, old: _Explained, cluster: Sequence[Change]) -> bool:
         """Return whether an earlier release has explained these changes from the same spans."""
         return (
-            old.is_settled
+            (old.is_settled or not any(each.is_open for each in cluster))
             and any(not each.is_period for each in old.episodes)
             and {each.key for each in cluster} <= {each[0] for each in old.inputs}
             and self._archive.version(*old.window_s) == old.version

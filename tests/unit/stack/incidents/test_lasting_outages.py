@@ -46,7 +46,12 @@ def test_rejections_do_not_end_failures_unless_they_were_usual(usual, later, sta
     spans.serve("web GET", range(300, 7_000, 5), facts=http(500), error="boom")
     spans.serve("web GET", range(7_000, 7_600, 5), facts=http(later))
 
-    assert [each["status"] for each in spans.incidents(7_600)] == [status]
+    outage, *others = spans.incidents(7_600)
+
+    assert outage["status"] == status
+    # New denials are a lockout, which has an incident of its own.
+    is_lockout = (usual, later) == (200, 401)
+    assert [each["symptom"] for each in others] == ["rejecting"] * is_lockout
 
 
 @pytest.mark.parametrize("every", [1, 8])
