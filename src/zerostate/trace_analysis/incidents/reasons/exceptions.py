@@ -108,8 +108,7 @@ def _of_logs(case: Case) -> Reason | None:
         count=len(traces),
         hits=hits,
         usual=sum(each.usual for each in own),
-        # Earlier records are counted by their outer exception, which may wrap any cause.
-        lacks_usual=any(e.usual and root_cause(*e.exception).wrappers for e in own),
+        lacks_usual=any(each.usual and _is_ambiguous(each.exception) for each in own),
         is_minimum=own[0].is_partial[0],
         is_recent=own[0].is_partial[1],
     )
@@ -117,6 +116,12 @@ def _of_logs(case: Case) -> Reason | None:
     return Reason(
         "exception", claim, proof, case.log_query(own[0]._replace(words=words))
     )
+
+
+def _is_ambiguous(fields: Sequence[str]) -> bool:
+    """Return whether records with the same outer type and template may have another root cause."""
+    root = root_cause(*fields)
+    return bool(root.wrappers) or any(map(str.isdigit, root.message))
 
 
 def _exceptions(span: SpanDetail) -> Iterator[list[str]]:
