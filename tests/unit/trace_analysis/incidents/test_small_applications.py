@@ -160,6 +160,41 @@ def test_exception_blames_the_dependency_whose_address_it_has(port, cause, is_lo
     assert (found.records if is_logged else found.traces)("exception") == list(FAULT)
 
 
+def _wrapped(root):
+    message = "Connection to db:5432 refused."
+    stack = (
+        f"org.example.PoolException: {message}\n\tat org.example.Pool.get(Pool.java:1)\n"
+        f"Caused by: {root}\n\tat java.base/sun.nio.ch.Net.connect(Net.java:2)"
+    )
+    return thrown("org.example.PoolException", message, stack).attributes
+
+
+def test_logged_root_exception_is_placed_but_not_counted_by_its_wrapper():
+    spans, traces = Recording(), {}
+    for at in TIMES:
+        if at in FAULT:
+            traces[at] = spans.add("web GET", at, error="", facts=http(500)).trace_id
+        else:
+            spans.query("web GET", at, facts=_query())
+    logs = [
+        logged(
+            "failed", [FAULT[0] - 60], facts=_wrapped("java.io.EOFException: closed")
+        ),
+        logged(
+            "failed",
+            FAULT,
+            traces=traces,
+            facts=_wrapped("java.net.ConnectException: refused"),
+        ),
+    ]
+
+    found = examine(spans, logs=logs)
+
+    assert found.cause == _DATABASE
+    assert f"names the address of {_DATABASE}" in found.incident["summary"]
+    assert "before" not in found.incident["summary"]
+
+
 def test_warning_does_not_precede_an_error():
     spans = requests(lambda at: {"error": "disk full" if at in FAULT else None})
 

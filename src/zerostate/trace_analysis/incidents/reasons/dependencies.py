@@ -2,15 +2,19 @@
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
+from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.error_groups.stack_traces import parse_stack_trace
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.reasons.exceptions import nearest_exception
+from zerostate.trace_analysis.incidents.reasons.exceptions import (
+    exception_text,
+    nearest_exception,
+)
 from zerostate.trace_analysis.incidents.saturation import host_of
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
@@ -26,42 +30,66 @@ def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
     )
     if case.blame.mechanism or not (case.is_failure and is_unknown):
         return
-    words = set(_WORD.findall(error.value("error") or error.value("message")))
+    quoted = error.value("error") or error.value("message")
+    exceptions = _exceptions_of_spans(case)
+    logged = [
+        each.exception for each in case.logs if each.traces and any(each.exception)
+    ]
+    text = " ".join([quoted, *_wrappers(quoted, [*exceptions, *logged])])
     subsystems = defaultdict(set)
     for series in case.timeline.series:
         if series.service == own.service and series.signal is Signal.CALL:
             subsystems[series.server].add(series.subsystem)
     kind, named = (
         "dependency",
-        [each for each in subsystems if _has_address(words, each)],
+        [each for each in subsystems if _has_address(text, each)],
     )
     if not named:
-        kind, raiser = "driver", _raiser(case)
+        kind, raiser = "driver", _raiser(exceptions)
         named = [each for each in subsystems if _is_driver(raiser, each)]
     if len(named) == 1:
         [server] = named
         name = min(subsystems[server]) if len(subsystems[server]) == 1 else server
         claim = fact(kind, name=name)
-        # An address is part of the error, which the summary quotes.
+        # The summary quotes the error, so it may show the address already.
         yield error._replace(
-            kind="dependency", claim=claim, is_stated=kind != "driver", cause=name
+            kind="dependency",
+            claim=claim,
+            is_stated=_has_address(quoted, server),
+            cause=name,
         )
 
 
-def _has_address(words: set[str], server: str) -> bool:
+def _has_address(text: str, server: str) -> bool:
     port = server.rpartition(":")[2]
-    return port.isdigit() and {host_of(server), port} <= words
+    return port.isdigit() and {host_of(server), port} <= set(_WORD.findall(text))
 
 
-def _raiser(case: Case) -> str:
+def _exceptions_of_spans(case: Case) -> list[Sequence[str]]:
+    """Return the exception of each failure whose spans were read, or empty fields."""
+    rows = case.sample.affected
+    return [
+        nearest_exception(spans, key) or ("", "", "")
+        for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True)
+        if spans
+    ]
+
+
+def _wrappers(error: str, exceptions: Sequence[Sequence[str]]) -> set[str]:
+    """Return the messages around a root exception. That of a socket rarely has an address."""
+    own = (
+        each for each in set(map(tuple, exceptions)) if exception_text(each) == error
+    )
+    return {wrapper for each in own for wrapper in root_cause(*each).wrappers}
+
+
+def _raiser(exceptions: Sequence[Sequence[str]]) -> str:
     """Return the innermost frame that most of the failures have, or an empty string."""
-    rows, frames = case.sample.affected, Counter[str]()
-    for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True):
-        fields = nearest_exception(spans, key)
-        chain = parse_stack_trace(fields[2]) if fields else []
+    frames = Counter[str]()
+    for *_, stack_trace in exceptions:
+        chain = parse_stack_trace(stack_trace)
         innermost = next((each.frames[0] for each in chain if each.frames), None)
-        if spans:
-            frames[f"{innermost.path} {innermost.function}" if innermost else ""] += 1
+        frames[f"{innermost.path} {innermost.function}" if innermost else ""] += 1
     return next((e for e, count in frames.items() if 2 * count > frames.total()), "")
 
 
