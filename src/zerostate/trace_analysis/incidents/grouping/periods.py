@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
+from typing import NamedTuple
 
 import numpy as np
 
@@ -121,10 +122,25 @@ def _chances(requests: Array, hits: Array) -> Array:
     return np.asarray(shares[operations])
 
 
+class _Edge(NamedTuple):
+    """The boundary between a peak and milder harm. `hits` are the indexes of the peak's worst."""
+
+    evidence: float
+    at: int
+    peak: slice
+    valley: slice
+    hits: Array
+
+
 def _levels(harm: Harm) -> list[Harm]:
     """Cut a stretch wherever its harm abruptly becomes several times larger or smaller."""
-    _, at = max(_steps(harm), default=(0, 0))
-    return [*_levels(harm[:at]), *_levels(harm[at:])] if at else [harm]
+    for _, at, peak, valley, hits in sorted(
+        _edges(harm), key=lambda e: e[:2], reverse=True
+    ):
+        chances = _chances(harm.requests, hits)
+        if _is_step(harm[peak], harm[valley], chances[peak], chances[valley]):
+            return [*_levels(harm[:at]), *_levels(harm[at:])]
+    return [harm]
 
 
 def _worst_requests(harm: Harm) -> Iterator[Array]:
@@ -139,8 +155,7 @@ def _worst_requests(harm: Harm) -> Iterator[Array]:
     yield from (delays_s >= 2**octave for octave in octaves)
 
 
-def _steps(harm: Harm) -> Iterator[tuple[float, int]]:
-    """Yield the evidence and the index of each edge between a peak and milder harm."""
+def _edges(harm: Harm) -> Iterator[_Edge]:
     for is_hit in _worst_requests(harm):
         runs = (_densest(harm, is_hit, each) for each in _runs(harm, is_hit))
         peaks = [each for each in runs if is_hit[each].sum() >= MIN_AFFECTED]
@@ -148,16 +163,15 @@ def _steps(harm: Harm) -> Iterator[tuple[float, int]]:
         valleys = [slice(one.stop, other.start) for one, other in pairwise(padded)]
         for peak, (before, after) in zip(peaks, pairwise(valleys), strict=True):
             hits = peak.start + np.flatnonzero(is_hit[peak])
-            chances = _chances(harm.requests, hits)
-            for valley, edge in ((before, peak.start), (after, peak.stop)):
-                if _is_step(harm[peak], harm[valley], chances[peak], chances[valley]):
+            for valley, at in ((before, peak.start), (after, peak.stop)):
+                if size := valley.stop - valley.start:
                     counts = (
                         len(hits),
-                        len(harm[peak]),
+                        peak.stop - peak.start,
                         is_hit[valley].sum(),
-                        len(harm[valley]),
+                        size,
                     )
-                    yield float(evidence(*counts)), edge
+                    yield _Edge(float(evidence(*counts)), at, peak, valley, hits)
 
 
 def _densest(harm: Harm, is_hit: Array, run: slice) -> slice:
@@ -194,9 +208,11 @@ def _is_step(
         peak, valley[distances_s <= max(QUIET_S, peak.length_s)]
     ):
         return False
-    is_far_milder = peak.level_s > MINOR_RATIO * valley.level_s
     if valley_chances.sum() < MAX_SPARED:
-        return is_far_milder
+        # The few requests that the fault could have hit are no strays if it did hit them.
+        hits = np.count_nonzero(valley.requests["delay_s"] >= peak.level_s / 2)
+        is_spared = hits <= valley_chances.sum() / 2
+        return bool(is_spared and peak.level_s > MINOR_RATIO * valley.level_s)
     # Over equally many requests on both sides, a steady rise reaches a ratio of at most 3.
     peak, valley = peak[peak_chances > 0], valley[valley_chances > 0]
     count = min(len(peak), len(valley))
