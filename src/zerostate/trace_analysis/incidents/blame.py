@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents.contrast import Confinement
+from zerostate.trace_analysis.incidents.impact import Demand
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.saturation import Meters, Periods, Saturation
@@ -47,6 +48,7 @@ class Blame(NamedTuple):
     mechanism: Mechanism | None = None
     values: tuple[str, ...] = ()
     proof: Confinement | None = None
+    demand: Demand | None = None
 
     @property
     def value(self) -> str:

@@ -127,7 +127,7 @@ def _of_mechanism(
     timeline: Timeline, group: Group, mechanism: Mechanism
 ) -> Explanation:
     """Describe the mechanism by which a group was blamed."""
-    main, server, _, values, _ = group.main
+    main, server, _, values, *_ = group.main
     symptom, place = (
         describe(timeline.labels, main),
         group.main.place if values else None,

@@ -44,6 +44,11 @@ def narrate(incident: Incident, status: Status) -> str:
     is_explained = incident.reasons or main.mechanism or has_error or ending
     if main.operations and not is_explained:
         ending = f" {fact('no_reason')}"
+    elif main.mechanism is Mechanism.STALLED_CALLER and not (
+        incident.reasons or ending
+    ):
+        # The observation quotes only one part of the requests, which would seem to be at fault.
+        ending = f" {main.evidence}"
     harm = f"{_harm(incident, consequence)} " if isinstance(consequence, Fact) else ""
     return summary_of(harm, observation, ending, incident.reasons, has_error=has_error)
 

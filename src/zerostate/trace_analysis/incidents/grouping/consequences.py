@@ -112,7 +112,9 @@ def _is_side_effect(
         and loss.series.server in callees
     ):
         return is_smaller
-    if group.has(Mechanism.DEPLOYMENT):
+    # A stall that preceded the failures of another subsystem would give them its start.
+    is_earlier = group.has(Mechanism.STALLED_CALLER) and lag_s < -_LEAD_S
+    if group.has(Mechanism.DEPLOYMENT) or (is_earlier and not cause.loss.is_delay):
         return False
     if group.server in callees and loss.is_delay and is_smaller:
         return True

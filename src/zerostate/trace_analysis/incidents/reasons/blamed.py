@@ -17,7 +17,7 @@ from zerostate.trace_analysis.incidents.wording.facts import fact
 
 @rule
 def blamed_value(case: Case) -> Iterator[Reason]:
-    _, server, mechanism, values, proof = case.blame
+    _, server, mechanism, values, proof, _ = case.blame
     if mechanism is Mechanism.CACHE_MISSES and proof:
         yield Reason(
             mechanism,

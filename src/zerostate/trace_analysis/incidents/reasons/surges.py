@@ -72,7 +72,8 @@ def surge(case: Case) -> Iterator[Reason]:
 @rule
 def expensive_route(case: Case) -> Iterator[Reason]:
     timeline, service = case.timeline, case.service
-    if not (demand := new_demand(timeline, service, *case.periods.during_s)):
+    demand = case.blame.demand or new_demand(timeline, service, *case.periods.during_s)
+    if not demand:
         return
     rows = demand.rows
     operation = timeline.series[rows["series"][0]].operation

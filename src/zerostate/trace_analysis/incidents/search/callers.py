@@ -1,7 +1,7 @@
 """The evidence that a caller is at fault for what its calls lost."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -30,6 +30,7 @@ from zerostate.trace_analysis.incidents.symptoms import (
 from zerostate.trace_analysis.incidents.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
+    MIN_REQUEST_SLOWDOWN,
     MINOR_RATIO,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect
@@ -39,7 +40,7 @@ _MAX_DELAY_RATIO: Final = 3
 
 _PARTS: Final = (Signal.OWN, Signal.CALL, Signal.TRANSIT)
 _TOTAL_SHARE: Final = 0.9
-_MIN_CROWDED_SHARE: Final = 0.7
+_MOST_SHARE: Final = 0.7
 
 _MIN_POOL_WAIT_S: Final = 0.1
 """A refused connection fails faster than this, and a pool's timeout does not."""
@@ -75,7 +76,7 @@ def starvation(scene: Scene, loss: Loss) -> Blame | None:
     if not (loss.is_delay and is_slow_itself):
         return None
     demand = new_demand(scene.timeline, service, core.start_s, core.end_s)
-    return _caller(loss, Mechanism.MORE_LOAD) if demand else None
+    return demand and Blame(core.main, service, Mechanism.MORE_LOAD, demand=demand)
 
 
 @rule
@@ -124,11 +125,25 @@ def more_calls(_scene: Scene, loss: Loss) -> Blame | None:
     return None if are_retries(rows, baseline) else _caller(loss, Mechanism.MORE_CALLS)
 
 
-@rule
-def stall(scene: Scene, loss: Loss) -> Blame | None:
+def stalls(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
     """Most parts of the same requests became slow together: the callees and the own code."""
-    if loss.effect is not Effect.SLOW or loss.series.signal not in _PARTS:
-        return None
+    delays = [
+        e for e in scene.losses if e.effect is Effect.SLOW and e.series.signal in _PARTS
+    ]
+    stalled = {each for each in delays if _is_stalled(scene, each)}
+    for loss in delays:
+        # The own code has no delay per call by which it could be compared with the callees.
+        is_part = loss.series.signal is Signal.OWN and any(
+            each.series.service == loss.series.service
+            and loss.delay_s <= _MAX_DELAY_RATIO * each.delay_s
+            for each in stalled.intersection(scene.concurrent(loss))
+        )
+        if is_part or loss in stalled:
+            yield loss, _caller(loss, Mechanism.STALLED_CALLER)
+
+
+@rule
+def _is_stalled(scene: Scene, loss: Loss) -> bool:
     service, server = loss.series.service, loss.series.server
     harmful = [
         e for e in scene.losses if e.is_delay and not e.is_minor and e.coincides(loss)
@@ -138,10 +153,10 @@ def stall(scene: Scene, loss: Loss) -> Blame | None:
         for each in harmful
     )
     if is_shared or are_retries(loss.main.rows, loss.main.baseline):
-        return None
+        return False
     parts = _slowdowns(scene, loss.core)
     if (main := parts.pop(server, None)) is None:
-        return None
+        return False
     slow = {name for name, each in parts.items() if each.is_like(main)}
     # A part that became slow at another time has a fault of its own.
     slow -= {e.series.server for e in harmful} - {
@@ -154,21 +169,29 @@ def stall(scene: Scene, loss: Loss) -> Blame | None:
         server == service
         or MINOR_RATIO * sum(parts[e].added_s for e in slow) >= main.added_s
     )
-    is_stalled = bool(slow) and len(slow) >= len(spared) and is_material
-    return _caller(loss, Mechanism.STALLED_CALLER) if is_stalled else None
+    return bool(slow) and len(slow) >= len(spared) and is_material
 
 
 class _Slowdown(NamedTuple):
-    """The median time that a part of the requests lost: in all, per usual time and per call."""
+    """The median time that a part of the requests lost: in all, per usual time and per call.
+
+    Attributes:
+        slower_share: The share of its observations that took longer than the usual median.
+    """
 
     added_s: float
     ratio: float
     per_call_s: float
+    slower_share: float
 
     def is_like(self, other: "_Slowdown") -> bool:
-        """A lack of CPU time multiplies all durations, and a slow network adds to each call."""
-        return self.ratio >= 1 and (
-            self.ratio * _MAX_DELAY_RATIO >= other.ratio
+        """A lack of CPU time multiplies all durations, or adds a wait to each call."""
+        # The wait that multiplies the time of a query is a fraction of that of a remote call.
+        is_slower = self.ratio >= 1 or (
+            1 + self.ratio >= MIN_REQUEST_SLOWDOWN and self.slower_share >= _MOST_SHARE
+        )
+        return is_slower and (
+            self.ratio >= max(1, other.ratio / _MAX_DELAY_RATIO)
             or self.per_call_s * _MAX_DELAY_RATIO >= other.per_call_s > 0
         )
 
@@ -196,7 +219,7 @@ def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
             )
     joined = {name: np.hstack(own) for name, own in parts.items()}
     return {
-        name: _Slowdown(*map(median, columns))
+        name: _Slowdown._make([*map(median, columns), float(np.mean(columns[0] > 0))])
         for name, columns in joined.items()
         if len(columns[0]) >= MIN_AFFECTED
     }
@@ -214,9 +237,7 @@ def _waits_for_pool(timeline: Timeline, loss: Loss) -> bool:
         for each in (served["start_s"], ends_s)
     )
     # In a sample, the requests in flight are unknown.
-    return bool(
-        rows["weight"].max() > 1 or np.mean(started - ended > 1) >= _MIN_CROWDED_SHARE
-    )
+    return bool(rows["weight"].max() > 1 or np.mean(started - ended > 1) >= _MOST_SHARE)
 
 
 def _is_caller_delayed(

@@ -66,7 +66,7 @@ _SOURCES: Final = (
     _Source(_each(callers.more_calls), is_conclusive=True),
     _Source(_each(places.place_of_callee)),
     _Source(_each(places.place_of_caller)),
-    _Source(_each(callers.stall)),
+    _Source(callers.stalls),
     _Source(_charged),
 )
 """Most specific first: an earlier suspect implicates less healthy work."""

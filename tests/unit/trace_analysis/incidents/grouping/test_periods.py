@@ -7,6 +7,7 @@ import pytest
 from kit.stack.incidents import body_of, brief, briefs, causes, mechanism
 from kit.stack.reasons import call, thrown
 from kit.stack.recording import MYSQL, Recording, records
+from zerostate.stack.otlp import SpanKind
 
 
 def _queries(fields_at, end_s, every_s=1):
@@ -147,6 +148,44 @@ def test_service_is_blamed_if_all_its_parts_slow_down_together(factor, is_minor)
 
     assert (causes(incident)[0], mechanism(incident)) == ("web", "stalled_caller")
     assert incident["minor"] is is_minor
+
+
+@pytest.mark.parametrize(
+    ("wait_s", "cause", "is_minor"), [(0.04, "web", True), (0, "mysql", False)]
+)
+def test_wait_that_every_call_suffers_clears_the_callee_with_most_calls(
+    wait_s, cause, is_minor
+):
+    spans, random = Recording(), Random(1)
+    for at in range(500):
+        is_busy = 300 <= at < 400
+        query_s, remote_s = (
+            0.002 + 0.04 * is_busy,
+            random.uniform(0.07, 0.09) + wait_s * is_busy,
+        )
+        top = spans.add("web GET", at, 0.01 + remote_s + 10 * query_s)
+        call(
+            spans,
+            top,
+            "web GET",
+            remote_s,
+            facts={"server.address": "rates", "http.request.method": "GET"},
+        )
+        for number in range(10):
+            start_s = at + 0.005 + remote_s + number * query_s
+            spans.add(
+                "web SELECT",
+                start_s,
+                query_s,
+                parent=top,
+                kind=SpanKind.CLIENT,
+                facts=MYSQL,
+            )
+
+    [incident] = spans.incidents(500)
+
+    assert (causes(incident)[0], incident["minor"]) == (cause, is_minor)
+    assert ("slowed down together" in incident["summary"]) is is_minor
 
 
 @pytest.mark.parametrize("factors", [(1, 5), (3, 15)], ids=["idle", "loaded"])
