@@ -164,9 +164,10 @@ def _is_stalled(scene: Scene, loss: Loss) -> bool:
     }
     # A delay in the network leaves the service's own code as fast as it was.
     spared = parts.keys() - slow - {service}
-    # A few milliseconds elsewhere do not clear a callee that took nearly all the time.
+    # A few milliseconds elsewhere do not clear a callee whose calls each lost far more.
     is_material = (
         server == service
+        or any(parts[e].waits_like(main) for e in slow)
         or MINOR_RATIO * sum(parts[e].added_s for e in slow) >= main.added_s
     )
     return bool(slow) and len(slow) >= len(spared) and is_material
@@ -192,8 +193,11 @@ class _Slowdown(NamedTuple):
         )
         return is_slower and (
             self.ratio >= max(1, other.ratio / _MAX_DELAY_RATIO)
-            or self.per_call_s * _MAX_DELAY_RATIO >= other.per_call_s > 0
+            or self.waits_like(other)
         )
+
+    def waits_like(self, other: "_Slowdown") -> bool:
+        return self.per_call_s * _MAX_DELAY_RATIO >= other.per_call_s > 0
 
 
 def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
