@@ -29,11 +29,10 @@ class Stop(IntEnum):
 class Excuse(NamedTuple):
     """A hold, and the most harm that its rule explains.
 
-    A rule that shows that no request suffers returns a plain `Hold` instead.
-
     Attributes:
         time_s: The median duration of the abnormal observations.
         weight: Their number, with sampling weights.
+        stop: For missing requests, the strongest sign of an outage.
     """
 
     hold: Hold
@@ -42,10 +41,8 @@ class Excuse(NamedTuple):
     stop: Stop = Stop.AMBIGUOUS
 
 
-def limited(situation: Situation, excuse: Excuse | Hold) -> Hold | None:
+def limited(situation: Situation, excuse: Excuse) -> Hold | None:
     """Return the hold of an excuse, unless the change does more harm than that explains."""
-    if isinstance(excuse, Hold):
-        return excuse
     if situation.change.track.effect is Effect.SILENT:
         is_explained = _stop(situation) <= excuse.stop
     else:

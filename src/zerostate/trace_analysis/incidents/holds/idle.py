@@ -14,6 +14,7 @@ from zerostate.trace_analysis.incidents import thresholds
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import totals
+from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import cells_of
 from zerostate.trace_analysis.incidents.measure.charges import Series
@@ -29,7 +30,7 @@ _HOUR_S: Final = 3_600
 
 
 @rule
-def judge(situation: Situation) -> Hold | None:
+def judge(situation: Situation) -> Excuse | None:
     change, around = situation.change, situation.surroundings
     # The remaining requests of a partial loss show that the telemetry works.
     if change.share < 1:
@@ -50,10 +51,16 @@ def judge(situation: Situation) -> Hold | None:
     presence_s = min(situation.activity.active_s, thresholds.DAY_S)
     until_s = change.start_s + change.wait_s + max(_HOUR_S, presence_s)
     reason = _REASON(has_callers=is_called)
+    # If all telemetry has stopped, missing health checks say nothing about this service.
+    is_observed = is_called and (
+        situation.signs.of_environment
+        or any(map(around.continues, around.others.values()))
+    )
+    stop = Stop.IN_PRODUCTION if is_observed else Stop.WITH_PROBES
     for step_s, last_s in ((60, change.start_s + _HOUR_S), (PAST_STEP_S, until_s)):
         if returned_s := _return_s(situation, groups, step_s, last_s):
-            return Hold("idle", reason, returned_s)
-    return Hold("idle", reason, until_s, is_final=True)
+            return Excuse(Hold("idle", reason, returned_s), stop=stop)
+    return Excuse(Hold("idle", reason, until_s, is_final=True), stop=stop)
 
 
 def _return_s(

@@ -7,6 +7,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic, totals
+from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.thresholds import (
     BASELINE_S,
@@ -27,7 +28,7 @@ _TRIAL_WAITS: Final = 4
 
 
 @rule
-def judge(situation: Situation) -> Hold | None:
+def judge(situation: Situation) -> Excuse | None:
     change, around = situation.change, situation.surroundings
     start_s, step_s = change.start_s, change.step_s
     until_s = start_s + max(_TRIAL_WAITS * change.wait_s, BASELINE_S)
@@ -45,7 +46,9 @@ def judge(situation: Situation) -> Hold | None:
             is_carried = not before and late and 2 * (early + late) >= missing
             if is_carried and _is_new(situation, traffic, other, earliest_s):
                 reason = _REASON(is_operation=bool(other.series.operation))
-                return Hold("renamed", reason, until_s, is_final=True)
+                hold = Hold("renamed", reason, until_s, is_final=True)
+                # Its health checks have the new name too.
+                return Excuse(hold, stop=Stop.WITH_PROBES)
     return None
 
 

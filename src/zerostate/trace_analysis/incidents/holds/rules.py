@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.thresholds import ADOPTION_S
 from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
 from zerostate.trace_analysis.incidents.wording.facts import define
 
-_Judge: TypeAlias = Callable[[Situation], Hold | Excuse | Iterator[Excuse] | None]
+_Judge: TypeAlias = Callable[[Situation], Excuse | Iterator[Excuse] | None]
 
 RULES: Final[Sequence[tuple[_Judge, Collection[Effect]]]] = (
     (renamed.judge, [Effect.SILENT]),

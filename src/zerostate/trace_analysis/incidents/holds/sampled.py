@@ -4,6 +4,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, MIN_BASELINE
 from zerostate.trace_analysis.incidents.wording.facts import define
@@ -25,7 +26,7 @@ _MAX_RATIO: Final = 3
 
 
 @rule
-def judge(situation: Situation) -> Hold | None:
+def judge(situation: Situation) -> Excuse | None:
     change, around = situation.change, situation.surroundings
     usual, *later = around.rates(around.probes)
     remaining = 1 - change.share
@@ -33,13 +34,13 @@ def judge(situation: Situation) -> Hold | None:
         return None
     share = sum(later) / len(later) / usual
     is_alike = remaining / _MAX_RATIO <= share <= min(_MAX_RATIO * remaining, 0.6)
-    return (
-        Hold("sampled", _REASON(), change.alarm_s, is_final=True) if is_alike else None
-    )
+    hold = Hold("sampled", _REASON(), change.alarm_s, is_final=True)
+    # Rare health checks may seem to have stopped.
+    return Excuse(hold, stop=Stop.WITH_PROBES) if is_alike else None
 
 
 @rule
-def judge_job(situation: Situation) -> Hold | None:
+def judge_job(situation: Situation) -> Excuse | None:
     """Hold the gap after a stray run, which ended a gap that was no outage."""
     change, earlier = situation.change, situation.earlier[-1:]
     if (
@@ -49,4 +50,4 @@ def judge_job(situation: Situation) -> Hold | None:
         return None
     runs = (change.start_s - earlier[0].progress.end_s) / change.usual_gap_s
     hold = Hold("sampled", _JOB(), change.alarm_s, is_final=True)
-    return hold if runs < MIN_AFFECTED - 1 else None
+    return Excuse(hold, stop=Stop.IN_PRODUCTION) if runs < MIN_AFFECTED - 1 else None

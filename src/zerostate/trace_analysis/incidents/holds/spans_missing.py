@@ -5,6 +5,7 @@ from typing import Final
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
+from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -20,7 +21,7 @@ _REASON: Final = define(
 
 
 @rule
-def judge(situation: Situation) -> Hold | None:
+def judge(situation: Situation) -> Excuse | None:
     change, around = situation.change, situation.surroundings
     if change.track.series.operation:
         return None
@@ -29,7 +30,9 @@ def judge(situation: Situation) -> Hold | None:
     else:
         is_working = _still_calls(around, change.track.series.service)
     reason = _REASON(has_callers=bool(around.calls))
-    return Hold(RULE, reason, change.alarm_s, is_final=True) if is_working else None
+    hold = Hold(RULE, reason, change.alarm_s, is_final=True)
+    # The spans of its health checks are missing too.
+    return Excuse(hold, stop=Stop.WITH_PROBES) if is_working else None
 
 
 def _still_calls(around: Surroundings, service: str) -> bool:

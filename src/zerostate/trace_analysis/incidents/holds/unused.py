@@ -4,6 +4,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, SIGNS_S
@@ -17,14 +18,15 @@ _REASON: Final = define(
 
 
 @rule
-def judge(situation: Situation) -> Hold | None:
+def judge(situation: Situation) -> Excuse | None:
     change, around = situation.change, situation.surroundings
     if not around.calls:
         return None
     operation = change.track.series.operation
     # One operation follows its callers, and the queue shows a consumer that has stopped.
     if operation or all(each.signal is Signal.RECEIPT for each in around.calls):
-        return Hold("unused", _REASON(), change.alarm_s, is_final=True)
+        hold = Hold("unused", _REASON(), change.alarm_s, is_final=True)
+        return Excuse(hold, stop=Stop.IN_PRODUCTION)
     if around.rates(around.attempts)[1:].any() or not around.continues(around.demand):
         return None
     is_alive = situation.is_alive
@@ -32,7 +34,9 @@ def judge(situation: Situation) -> Hold | None:
     reason = _REASON(is_alive=is_alive, is_released=is_released)
     # Its metrics and logs need some time to show whether it is running.
     until_s = max(change.alarm_s, change.start_s + SIGNS_S[0]) + SIGNS_S[1]
-    return Hold("unused", reason, until_s, is_final=is_alive or is_released)
+    hold = Hold("unused", reason, until_s, is_final=is_alive or is_released)
+    # A service that a release has made obsolete is shut down, with its health checks.
+    return Excuse(hold, stop=Stop.WITH_PROBES if is_released else Stop.IN_PRODUCTION)
 
 
 def _has_released_caller(situation: Situation) -> bool:

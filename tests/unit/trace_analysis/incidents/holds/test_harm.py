@@ -5,10 +5,11 @@ import asyncio
 import pytest
 
 from kit.stack.incidents import body_of, briefs, causes, watched
-from kit.stack.recording import Recording
+from kit.stack.recording import Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import retired, rules
+from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.tracks import Effect
 
 
@@ -93,12 +94,32 @@ def test_service_is_not_silent_while_it_serves_a_route_that_resembles_a_probe(ro
     assert spans.serve(f"web GET {route}", range(0, 1_000, 2)).incidents(1_000) == []
 
 
+@pytest.mark.parametrize("has_caller_paused", [False, True], ids=["unused", "idle"])
+@pytest.mark.parametrize(("probed_s", "notified"), [(1_200, []), (600, ["api"])])
+def test_service_without_demand_is_reported_if_its_health_checks_stop(
+    has_caller_paused, probed_s, notified
+):
+    spans = Recording().serve("api GET /healthz", range(0, probed_s, 5))
+    spans.serve("web GET /about", range(0, 1_200, 2))
+    for at in range(0, 600 if has_caller_paused else 1_200, 2):
+        top = spans.add("web GET /cart", at)
+        if at < 600:
+            fields = {"kind": SpanKind.CLIENT, "facts": http(200)}
+            call = spans.add("web GET", at, 0.008, parent=top, **fields)
+            spans.add("api GET /price", at, 0.005, parent=call)
+
+    incidents = spans.incidents(1_200, metrics=[gauge(range(0, 1_200, 30), "api")])
+
+    assert _notified(incidents) == notified
+
+
 def test_stored_hold_of_a_retired_rule_survives_an_upgrade(monkeypatch):
     spans = _shop(2_400).serve("web GET /cart", range(900, 1_500, 2))
     reason = retired.REASONS["held_as_short_lived"](length_s=600)
 
     def judge(situation):
-        return Hold("short_lived", reason, situation.change.alarm_s, is_final=True)
+        hold = Hold("short_lived", reason, situation.change.alarm_s, is_final=True)
+        return Excuse(hold, stop=Stop.IN_PRODUCTION)
 
     async def run():
         async with watched(spans.batch(end_s=1_800)) as stack:

@@ -9,6 +9,7 @@ from kit.stack.recording import Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import rules
+from zerostate.trace_analysis.incidents.holds.harm import Excuse
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import define
 from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
@@ -422,7 +423,8 @@ def test_new_hold_needs_only_its_function_and_an_entry(monkeypatch, now_s, count
     reason = define("held_in_test", template)
 
     def judge(situation):
-        return Hold("test", reason(length_s=300), situation.change.start_s + 300)
+        until_s = situation.change.start_s + 300
+        return Excuse(Hold("test", reason(length_s=300), until_s))
 
     monkeypatch.setattr(rules, "RULES", [*rules.RULES, (judge, [Effect.FAILING])])
     spans = Recording().serve("web GET", range(300))
