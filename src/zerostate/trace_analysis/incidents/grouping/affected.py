@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.detector.traffic import is_probe
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array, find
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -99,7 +100,10 @@ def path_to_entry(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
 
 
 def served_beside(timeline: Timeline, affected: Array) -> float:
-    """Return the requests that entered the same services, from the first affected one to the last."""
+    """Return the requests that entered the same services, from the first affected one to the last.
+
+    Health checks count only if they are affected, because they would dilute an outage.
+    """
     if not len(affected):
         return 0
     services = {
@@ -109,5 +113,7 @@ def served_beside(timeline: Timeline, affected: Array) -> float:
         services, affected["start_s"].min(), affected["start_s"].max()
     )
     is_entry = ~(rows["is_background"] | np.isin(rows["caller"], rows["request"]))
+    probes = [code for code, each in enumerate(timeline.series) if is_probe(each)]
+    is_entry &= ~np.isin(rows["series"], np.setdiff1d(probes, affected["series"]))
     is_entry |= np.isin(rows["request"], affected["request"])
     return float(rows["weight"][is_entry].sum(dtype=float))

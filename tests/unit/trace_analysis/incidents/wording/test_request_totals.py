@@ -20,6 +20,14 @@ def test_total_excludes_background_work():
     assert incident["summary"].startswith("20 of 20 requests failed.")
 
 
+def test_total_excludes_healthy_probes():
+    spans = _failing(range(300, 340)).serve("web GET /healthz", range(600))
+
+    [incident] = spans.incidents(600)
+
+    assert incident["summary"].startswith("20 of 20 requests failed.")
+
+
 def test_total_is_omitted_for_several_episodes():
     [incident] = _failing([*range(300, 340), *range(460, 500)]).incidents(600)
 
