@@ -294,6 +294,7 @@ class _Record(_Map):
     due_s: float
     relieved_s: float
     last_seen: _Episode | None
+    reported_failures: int = 0
 
 
 class _Position(_Map):

@@ -17,9 +17,10 @@ from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
     DAY_S,
+    MIN_AFFECTED,
     RECURRENCE_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS
+from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES
 
 SETTLE_S: Final = 60
 """How long an incident must be over or undetected, because late spans may extend it."""
@@ -85,6 +86,7 @@ class Record:
         marks: Hashes of its cause and its tracks, by which a replay's incident is recognised.
         origin: The id of the incident from which it was split.
         reported: Its severity at the last transition.
+        reported_failures: Its failed requests when it opened.
         topics: Hashes of the causes and reasons that its transitions have announced.
         due: The transition that is due, since `due_s`.
         relieved_s: Since when it has been far less severe than reported, or 0.
@@ -99,6 +101,7 @@ class Record:
     origin: str = ""
     transitions: tuple[Transition, ...] = ()
     reported: Severity = Severity()  # noqa: RUF009  # immutable
+    reported_failures: int = 0
     topics: tuple[str, ...] = ()
     due: Kind | None = None
     due_s: float = 0
@@ -221,7 +224,11 @@ class Round:
             at_s = incident.episodes[0].alarm_s if is_past and not record.state else 0
             record = self._transition(record, Kind.OPENED, record.origin, at_s)
             record = replace(
-                record, reported=incident.severity, topics=(incident.topic,), origin=""
+                record,
+                reported=incident.severity,
+                reported_failures=incident.requests[1],
+                topics=(incident.topic,),
+                origin="",
             )
         if is_over and self._is_current:
             at_s = incident.end_s if is_past else 0
@@ -240,7 +247,9 @@ class Round:
             reported = reported.at_least(now)
         record = self._relieved(replace(record, reported=reported), now)
         reported = record.reported
-        kind = _worsening(reported, now)
+        kind = (
+            None if _has_same_failures(record, incident) else _worsening(reported, now)
+        )
         is_new_topic = incident.topic not in record.topics
         if not kind and is_new_topic and len(record.topics) < _MAX_TOPICS:
             kind = Kind.REVISED
@@ -320,6 +329,14 @@ def _worsening(reported: Severity, now: Severity) -> Kind | None:
         not reported.is_failing and 0 < _WORSE_RATIO * reported.delay_s <= now.delay_s
     )
     return Kind.WORSENED if has_more_failures or is_slower else None
+
+
+def _has_same_failures(record: Record, incident: Incident) -> bool:
+    """Return whether a slowdown is now titled by the failures with which it opened."""
+    reported, failed = record.reported_failures, incident.requests[1]
+    is_same = 0 < reported <= failed < reported + MIN_AFFECTED
+    is_retitled = incident.main.effect in FAILURES and not record.reported.is_failing
+    return is_same and is_retitled
 
 
 def _settling_s(incident: Incident, status: Status) -> float:

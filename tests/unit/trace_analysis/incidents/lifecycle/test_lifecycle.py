@@ -233,3 +233,13 @@ def test_time_under_a_hold_confirms_only_an_ongoing_incident(is_open, kinds):
     lifecycle.play(10, lambda at: [_incident(at)])
 
     assert lifecycle.kinds(key) == kinds
+
+
+@pytest.mark.parametrize(("failed", "kinds"), [(5, []), (20, ["escalated"])])
+def test_failures_that_were_reported_with_a_slowdown_are_no_escalation(failed, kinds):
+    lifecycle, key = _opened(delay_s=1, requests=12, failed_requests=5)
+    later = {"failed_share": 0.1, "requests": failed, "failed_requests": failed}
+
+    lifecycle.play(100, lambda at: [_incident(at, **later, **_FAILING)])
+
+    assert lifecycle.kinds(key) == ["opened", *kinds]
