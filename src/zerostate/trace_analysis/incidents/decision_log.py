@@ -21,6 +21,7 @@ from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
 from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.holds.harm import Excuse
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.incident import Incident, Severity
@@ -220,6 +221,11 @@ def _situation(situation: Situation) -> _Description:
         environment_is_running=situation.signs.of_environment,
     )
     return _Description(change.identity, context.text)
+
+
+@_description.register
+def _excuse(excuse: Excuse) -> _Description:
+    return _hold(excuse.hold)
 
 
 @_description.register
