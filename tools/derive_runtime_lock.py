@@ -31,7 +31,7 @@ HEADER = """\
 
 def main() -> int:
     full_lock = FULL_LOCK.read_text()
-    stack = ("stack", "clickhouse", "cli")
+    stack = ("stack", "clickhouse", "cli", "instrumentations")
     runtime = declared_requirements((*stack, "node", "mcp"), with_build=True)
     locks = {
         "requirements-runtime.lock": HEADER.format("`make demo`", "all")

@@ -6,17 +6,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-.venv/bin/pip-compile --quiet --all-extras --generate-hashes --allow-unsafe \
-    --strip-extras --no-emit-index-url --no-emit-trusted-host --no-emit-options \
-    --no-header --output-file requirements.lock pyproject.toml
-
-# zerostate[all] refers to the project itself, which the resolver records as a local path
-# followed by a warning. Remove both.
-awk '/^# (WARNING: pip install|Consider using a hashable)/ { next }
-     /^zerostate.* @ file:/ { own = 1; next }
-     own && /^ / { next }
-     { own = 0; print }' requirements.lock > requirements.lock.new
-mv requirements.lock.new requirements.lock
+# pip-compile reports a conflict between the two pins of google-re2, despite their markers.
+.venv/bin/uv pip compile --quiet --all-extras --generate-hashes --no-header \
+    --python .venv/bin/python --output-file requirements.lock pyproject.toml
 
 # Tools for `make setup`, `make docs-site` and `make release`. A new major version may change their options.
 for tool in installer=uv site=zensical release="cyclonedx-bom<8"; do

@@ -22,8 +22,6 @@ FOR_TESTS: Final = (
     "flask",
     "hypothesis",
     "opentelemetry-exporter-otlp-proto-http",
-    "opentelemetry-instrumentation-asgi",
-    "opentelemetry-instrumentation-flask",
     "opentelemetry-instrumentation-logging",
     "opentelemetry-propagator-b3",
     "pip",

@@ -16,6 +16,7 @@ PYTHONS = re.findall(
     r"Python :: (3\.\d+)", " ".join(PYPROJECT["project"]["classifiers"])
 )
 SYSTEMS = [("darwin", "arm64"), ("darwin", "x86_64"), ("win32", "AMD64")]
+EXTRAS = ("stack", "cli", "instrumentations", "mcp", "clickhouse", "node")
 
 each_target = pytest.mark.parametrize(
     ("system", "machine", "python"),
@@ -95,7 +96,7 @@ def test_lock_satisfies_the_declared_requirements(system, machine, python):
     }
     unsatisfied = [
         str(requirement)
-        for requirement in declared("stack", "cli", "mcp", "clickhouse", "node")
+        for requirement in declared(*EXTRAS)
         if applies(requirement, system, machine, python)
         and versions.get(canonicalize_name(requirement.name), "0")
         not in requirement.specifier
