@@ -34,6 +34,7 @@ _EXIT_INPUT: Final = 2
 _EXIT_NOT_EXECUTABLE: Final = 126
 _EXIT_NOT_FOUND: Final = 127
 
+_LIBRARY_PATH: Final = "_ZEROSTATE_RUN_PATH"
 _ENDPOINT: Final = "OTEL_EXPORTER_OTLP_ENDPOINT"
 _TRACES_ENDPOINT: Final = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
 _PROTOCOL: Final = "OTEL_EXPORTER_OTLP_PROTOCOL"
@@ -97,6 +98,7 @@ def main(arguments: Sequence[str], *, own_python: bool = False) -> int:
         environment = interpreter.choose_environment()
     if interpreter.has_other_zerostate(environment):
         # The program will import that one, which must understand the settings.
+        _offer_libraries()
         return _execute([environment.python, "-m", "zerostate.run", *arguments])
     parser = _parser()
     options = parser.parse_args(arguments)
@@ -138,10 +140,17 @@ def _prepare_environment(options: argparse.Namespace) -> None:
     for name, value in _DEFAULTS.items():
         environ.setdefault(name, value)
     claim_stderr()
-    environ["_ZEROSTATE_RUN_PATH"] = os.pathsep.join(interpreter.library_directories())
+    _offer_libraries()
     bootstrap = str(Path(__file__).with_name("bootstrap"))
     paths = filter(None, [bootstrap, environ.get("PYTHONPATH")])
     environ["PYTHONPATH"] = os.pathsep.join(paths)
+
+
+def _offer_libraries() -> None:
+    """Name this installation's directories, before those of one that has handed over."""
+    earlier = os.environ.get(_LIBRARY_PATH, "").split(os.pathsep)
+    directories = dict.fromkeys([*interpreter.library_directories(), *earlier])
+    os.environ[_LIBRARY_PATH] = os.pathsep.join(filter(None, directories))
 
 
 def _choose_destination(options: argparse.Namespace) -> RunSettings:

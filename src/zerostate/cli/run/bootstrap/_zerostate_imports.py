@@ -6,12 +6,12 @@ frozen, which no file of the program can shadow.
 
 import os
 import sys
-from _frozen_importlib_external import PathFinder
+from _frozen_importlib_external import PathFinder, SourceFileLoader
 from _thread import RLock
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
     from importlib.machinery import ModuleSpec
     from importlib.metadata import Distribution
     from types import ModuleType
@@ -24,17 +24,25 @@ _DEPENDENCIES = frozenset(
 
 _API = "opentelemetry_api-"
 
+_INSTRUMENTATION = "opentelemetry.instrumentation"
+_SUPPORT = ("opentelemetry.semconv", "opentelemetry.util.http")
+"""What the instrumentations import apart from each other and the stable API."""
+
+_INSTRUMENTATION_PROJECTS = ("opentelemetry_instrumentation", "opentelemetry_util_http")
+
 
 def prepare() -> "Isolation":
     """Make the tracer importable, and return the context in which to import it."""
     homes = os.environ.get("_ZEROSTATE_RUN_PATH", "").split(os.pathsep)
-    if not any(
+    others = [home for home in homes if home not in sys.path]
+    # An environment with its own ZeroState may still lack the instrumentations.
+    if _api_version(others) or not any(
         finder.find_spec("zerostate", None)
         for finder in sys.meta_path
         if hasattr(finder, "find_spec")
     ):
-        sys.meta_path.append(_Fallback(homes))
-    return Isolation(homes)
+        sys.meta_path.append(_Fallback(others))
+    return _from_program(homes)
 
 
 class _Fallback:
@@ -42,40 +50,71 @@ class _Fallback:
 
     def __init__(self, homes: "list[str]") -> None:
         self._homes = homes
-        self._packages = {"zerostate", *_DEPENDENCIES}
         # OpenTelemetry's packages work only with others of the same release, except
         # that a later API is compatible.
         theirs, ours = _api_version(sys.path), _api_version(homes)
         has_only_api = not any(_listing(sys.path, "opentelemetry_semantic_conv"))
-        if not theirs or theirs == ours or (theirs > ours and has_only_api):
-            self._packages.add("opentelemetry")
+        is_compatible = not theirs or theirs == ours or (theirs > ours and has_only_api)
+        self._own_release = None if is_compatible else _from_other_release(homes)
 
     def find_spec(
         self, name: str, _path: object = None, _target: object = None, /
     ) -> "ModuleSpec | None":
-        top, *_ = parts = name.split(".")
+        if name == "zerostate" or name in _DEPENDENCIES:
+            return _find(name, self._homes)
         # Only a namespace package may be completed from a second directory.
-        if top not in self._packages or (top != name and top != "opentelemetry"):  # noqa: PLR1714  # two different tests
+        if not _is_within(name, ["opentelemetry"]):
             return None
-        parents = [os.path.join(home, *parts[:-1]) for home in self._homes]  # noqa: PTH118  # see the module docstring
-        return PathFinder.find_spec(name, parents)
+        if self._own_release is None:
+            return _find(name, self._homes)
+        if not _is_within(name, [_INSTRUMENTATION, *_SUPPORT]):
+            return None
+        spec = _find(name, self._homes)
+        if spec and spec.origin:
+            spec.loader = _IsolatedLoader(name, spec.origin, self._own_release)
+        elif spec:
+            spec.submodule_search_locations = []  # so that its modules come here too
+        return spec
 
     def find_distributions(self, context: object = None) -> "Iterator[Distribution]":
-        """Yield the metadata of the OpenTelemetry packages, for their entry points."""
-        is_default_path = getattr(context, "path", sys.path) is sys.path
-        if "opentelemetry" in self._packages and is_default_path:
-            from importlib.metadata import Distribution  # noqa: PLC0415  # the caller's
+        """Yield the metadata of the supplied packages, for their entry points."""
+        if getattr(context, "path", sys.path) is not sys.path:
+            return
+        from importlib.metadata import Distribution  # noqa: PLC0415  # the caller's
 
-            name = (getattr(context, "name", None) or "").lower().replace("-", "_")
-            present = {n.partition("-")[0] for _, n in _listing(sys.path)}
-            for home, entry in _listing(self._homes):
-                project = entry.partition("-")[0]
-                if project not in present and name in {"", project}:
-                    yield Distribution.at(f"{home}{os.sep}{entry}")
+        name = (getattr(context, "name", None) or "").lower().replace("-", "_")
+        present = {n.partition("-")[0] for _, n in _listing(sys.path)}
+        supplied = _INSTRUMENTATION_PROJECTS if self._own_release else "opentelemetry"
+        for home, entry in _listing(self._homes, supplied):
+            project = entry.partition("-")[0]
+            if project not in present and name in {"", project}:
+                yield Distribution.at(f"{home}{os.sep}{entry}")
+
+
+class _IsolatedLoader(SourceFileLoader):
+    """Loader of a module whose imports follow the rules of an `Isolation`."""
+
+    def __init__(self, name: str, path: str, isolation: "Isolation") -> None:
+        super().__init__(name, path)
+        self._isolation = isolation
+
+    def exec_module(self, module: "ModuleType") -> None:  # type: ignore[explicit-override]  # `override` cannot be imported yet
+        with self._isolation:
+            super().exec_module(module)
+
+
+def _find(name: str, directories: "Sequence[str]") -> "ModuleSpec | None":
+    packages = name.split(".")[:-1]
+    parents = [os.path.join(each, *packages) for each in directories]  # noqa: PTH118  # see the module docstring
+    return PathFinder.find_spec(name, parents)
+
+
+def _is_within(name: str, packages: "Iterable[str]") -> bool:
+    return any(f"{name}.".startswith(f"{package}.") for package in packages)
 
 
 def _listing(
-    directories: "Sequence[str]", prefix: str = "opentelemetry"
+    directories: "Sequence[str]", prefix: "str | tuple[str, ...]" = "opentelemetry"
 ) -> "Iterator[tuple[str, str]]":
     """Yield the directory and the name of each matching ``.dist-info``."""
     for directory in directories:
@@ -94,23 +133,39 @@ def _api_version(directories: "Sequence[str]") -> "list[int]":
     return []
 
 
+def _from_program(homes: "list[str]") -> "Isolation":
+    """Return the isolation from a program's own ``email.py`` or ``queue.py``."""
+    listed = os.environ.get("PYTHONPATH", "").split(os.pathsep)
+    added = [p for p in map(os.path.abspath, listed) if p in sys.path]
+    script = _script_directory()
+    # PYTHONPATH may legitimately be where the dependencies are installed.
+    names = _modules(script, _DEPENDENCIES)
+    names |= _modules(script + added, sys.stdlib_module_names)
+    names -= {*sys.modules, *sys.builtin_module_names}
+    return Isolation(names, [p for p in sys.path if p not in added] + homes)
+
+
+def _from_other_release(homes: "list[str]") -> "Isolation":
+    """Return the isolation from the modules that both releases of OpenTelemetry have."""
+    names = {*_SUPPORT}
+    for home in homes:
+        directory = os.path.join(home, *_INSTRUMENTATION.split("."))  # noqa: PTH118  # see the module docstring
+        names |= {f"{_INSTRUMENTATION}.{name}" for name in _module_names(directory)}
+    paths = [os.path.join(p, "opentelemetry") for p in sys.path]  # noqa: PTH118  # likewise
+    theirs = [os.path.dirname(path) for path in paths if os.path.isdir(path)]  # noqa: PTH112, PTH120  # likewise
+    return Isolation({name for name in names if _has_module(name, theirs)}, homes)
+
+
 class Isolation:
     """Re-entrant context in which the program's modules do not shadow the tracer's.
 
-    A program may have its own ``email.py`` or ``queue.py``. Such a name refers to the
-    standard module inside this context, and to the program's outside it. Other names
-    are not affected, so their modules are loaded once and shared.
+    Each of `names` refers to the module in `path` inside this context, and to the
+    program's outside it. Other names are not affected, so their modules are loaded once
+    and shared.
     """
 
-    def __init__(self, homes: "list[str]") -> None:
-        listed = os.environ.get("PYTHONPATH", "").split(os.pathsep)
-        added = [p for p in map(os.path.abspath, listed) if p in sys.path]
-        script = _script_directory()
-        self._path = [p for p in sys.path if p not in added] + homes
-        # PYTHONPATH may legitimately be where the dependencies are installed.
-        names = _modules(script, _DEPENDENCIES)
-        names |= _modules(script + added, sys.stdlib_module_names)
-        self._names = names - {*sys.modules, *sys.builtin_module_names}
+    def __init__(self, names: "set[str]", path: "list[str]") -> None:
+        self._names, self._path = names, path
         self._inactive: dict[str, ModuleType] = {}
         self._depth = 0
         self._lock = RLock()
@@ -129,19 +184,33 @@ class Isolation:
             self._depth += step
             if was_inside == (self._depth > 0):
                 return
-            names = [n for n in list(sys.modules) if n.partition(".")[0] in self._names]
-            active = {name: sys.modules.pop(name) for name in names}
-            sys.modules.update(self._inactive)
-            self._inactive = active
+            self._swap_modules()
             if was_inside:
                 sys.meta_path.remove(self)
             else:
-                sys.meta_path.insert(0, self)
+                # After the hooks that wait for an import, which must see both modules.
+                finders: list[object] = [*sys.meta_path]
+                position = finders.index(PathFinder) if PathFinder in finders else 0
+                sys.meta_path.insert(position, self)
+
+    def _swap_modules(self) -> None:
+        prefixes = tuple(f"{name}." for name in self._names)
+        names = [name for name in list(sys.modules) if f"{name}.".startswith(prefixes)]
+        active = {name: sys.modules.pop(name) for name in names}
+        sys.modules.update(self._inactive)
+        self._inactive = active
+        # `from package import module` looks at the package's attribute first.
+        for name in self._names:
+            parent, _, attribute = name.rpartition(".")
+            if package := sys.modules.get(parent):
+                vars(package).pop(attribute, None)
+                if name in sys.modules:
+                    setattr(package, attribute, sys.modules[name])
 
     def find_spec(
         self, name: str, _path: object = None, _target: object = None, /
     ) -> "ModuleSpec | None":
-        return PathFinder.find_spec(name, self._path) if name in self._names else None
+        return _find(name, self._path) if name in self._names else None
 
 
 def _script_directory() -> "list[str]":
@@ -160,14 +229,25 @@ def _script_directory() -> "list[str]":
 
 def _modules(directories: "list[str]", wanted: "frozenset[str]") -> "set[str]":
     """Return those of `wanted` that are modules or regular packages in `directories`."""
-    found = set()
-    for directory in directories:
-        try:
-            names = {name.partition(".")[0] for name in os.listdir(directory)}  # noqa: PTH208  # see the module docstring
-        except OSError:
-            continue
-        for name in names & wanted:
-            spec = PathFinder.find_spec(name, [directory])
-            if spec is not None and spec.origin is not None:
-                found.add(name)
-    return found
+    return {
+        name
+        for directory in directories
+        for name in _module_names(directory) & wanted
+        if _has_module(name, [directory])
+    }
+
+
+def _module_names(directory: str) -> "set[str]":
+    try:
+        return {name.partition(".")[0] for name in os.listdir(directory)}  # noqa: PTH208  # see the module docstring
+    except OSError:
+        return set()
+
+
+def _has_module(name: str, directories: "list[str]") -> bool:
+    """Return whether `name` is a module or a regular package in `directories`."""
+    *packages, last = name.split(".")
+    parents = [os.path.join(each, *packages) for each in directories]  # noqa: PTH118  # see the module docstring
+    # By its full name, the search for a namespace package needs its parent imported.
+    spec = PathFinder.find_spec(last, parents)
+    return spec is not None and spec.origin is not None

@@ -1,0 +1,82 @@
+"""What ``zerostate run`` supplies to an environment that lacks the instrumentations."""
+
+import re
+import shutil
+import venv
+from importlib import metadata
+from pathlib import Path
+
+import pytest
+
+import zerostate
+from e2e.test_run_transparency import run
+from kit.systems import IS_WINDOWS
+
+pytestmark = pytest.mark.e2e
+
+QUERY = "import sqlite3; sqlite3.connect(':memory:').execute('SELECT 1')\n"
+
+
+@pytest.fixture
+def packages(tmp_path):
+    """Return the ``site-packages`` of the new environment ``env``."""
+    venv.create(tmp_path / "env", symlinks=not IS_WINDOWS)
+    (directory,) = (tmp_path / "env").rglob("site-packages")
+    return directory
+
+
+def copy_distributions(target, *names):
+    for name in names:
+        for file in metadata.files(name):
+            if file.suffix != ".pyc":
+                (target / file).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copy(file.locate(), target / file)
+
+
+def test_program_keeps_its_own_release_of_opentelemetry(packages, tmp_path):
+    copy_distributions(packages, "opentelemetry-api")
+    (api,) = packages.glob("opentelemetry_api-*")
+    api.rename(packages / "opentelemetry_api-1.2.0.dist-info")
+    modules = ("semconv/__init__", "instrumentation/utils", "instrumentation/dbapi")
+    files = {packages / f"opentelemetry/{name}.py": "MINE = 1" for name in modules}
+    source = f"""
+from opentelemetry.instrumentation import dbapi
+{QUERY}
+import opentelemetry.semconv
+from opentelemetry.instrumentation import dbapi as again, utils
+print(again is dbapi, dbapi.MINE, utils.MINE, opentelemetry.semconv.MINE)
+"""
+    done = run(tmp_path, files | {"job.py": source}, VIRTUAL_ENV=str(tmp_path / "env"))
+
+    assert done.stdout == "True 1 1 1\n"
+    assert re.search(r"2 spans\njob.py .*\n└─ SELECT", done.stderr), done.stderr
+
+
+@pytest.mark.skipif(IS_WINDOWS, reason="the command is an executable there")
+def test_environment_with_only_the_library_gets_the_instrumentations(
+    packages, tmp_path
+):
+    copy_distributions(packages, "opentelemetry-api", "typing-extensions")
+    (packages / "zerostate").symlink_to(Path(zerostate.__file__).parent)
+    (tmp_path / "env/bin/zerostate").touch(0o755)
+    source = f"{QUERY}import zerostate; print(zerostate.__file__)"
+    done = run(tmp_path, {"job.py": source}, VIRTUAL_ENV=str(tmp_path / "env"))
+
+    assert done.stdout.startswith(str(packages))
+    assert re.search(r"2 spans\njob.py .*\n└─ SELECT", done.stderr), done.stderr
+
+
+def test_program_without_known_libraries_loads_no_instrumentation(packages, tmp_path):
+    source = (
+        "import sys; print([name for name in sys.modules if 'instrumentation.' in name"
+        " and name.endswith('.package')], 'packaging' in sys.modules)"
+    )
+    # These two are not in the extra, but installed for other tests.
+    done = run(
+        tmp_path,
+        {"job.py": source},
+        VIRTUAL_ENV=str(tmp_path / "env"),
+        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="logging,aiobotocore",
+    )
+
+    assert done.stdout == "[] False\n"
