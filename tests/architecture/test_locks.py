@@ -1,6 +1,7 @@
 """The lock files are complete for every Python 3.11 patch release."""
 
 import re
+import tomllib
 from importlib.metadata import requires
 
 import pytest
@@ -8,6 +9,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from architecture.repository import ROOT
+from zerostate.telemetry.program.advice import EXTRA, IN_EXTRA, PREFIX, SEPARATE
 
 
 @pytest.mark.parametrize(
@@ -28,3 +30,12 @@ def test_lock_includes_all_transitive_dependencies(lock, python):
 
     assert needed
     assert needed - set(map(canonicalize_name, names)) == set()
+
+
+def test_advice_agrees_with_the_extra():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    lines = project["optional-dependencies"][EXTRA]
+    suffixes = {Requirement(line).name.removeprefix(PREFIX) for line in lines}
+
+    assert suffixes >= {*IN_EXTRA.values()}
+    assert suffixes.isdisjoint(SEPARATE.values())

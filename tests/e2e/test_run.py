@@ -64,7 +64,7 @@ slow()
     process = start(tmp_path, source, "job.py", "--tree")
     out, err = process.communicate()
     assert (out, process.returncode) == ("['job.py', '--tree'] __main__\n", 1)
-    assert err.count("pip install opentelemetry-instrumentation-sqlite3") == 1
+    assert "is not traced" not in err
     assert 'Traceback (most recent call last):\n  File "' + str(tmp_path) in err
     assert re.search(
         r"3 spans\njob.py .* ERROR: KeyError: 'sku'\n└─ step .*\n   └─ job.py ", err

@@ -294,7 +294,7 @@ server.make_server("127.0.0.1", 0, print).server_close()
 
     assert done.stdout == f"{project} True None\n"
     assert "1 span\njob.py " in done.stderr
-    assert "pip install opentelemetry-instrumentation-wsgi" in done.stderr
+    assert re.search(r"requests are not traced; .*\[instrumentations]", done.stderr)
 
 
 def test_instrumentation_that_starts_python_does_not_recurse(tmp_path):

@@ -51,6 +51,7 @@ _OPTIONAL: Final = {
 """Optional distributions, mapped to the extra that installs them."""
 
 _PURPOSES: Final = {
+    "instrumentations": "tracing of common libraries",
     "grpc": "OTLP over gRPC",
     "zstd": "zstd compression",
     "logs": "structured logs",
@@ -136,6 +137,8 @@ def version_of(distribution: str) -> str | None:
 
 def installed(find: Callable[[str], str | None] = version_of) -> Iterator[str]:
     """Yield the installed versions and the install commands for missing extras."""
+    from zerostate.telemetry.program.advice import IN_EXTRA, PREFIX  # noqa: PLC0415  # slow to import
+
     yield "Installed"
     yield f"  zerostate {__version__}"
     yield f"  Python {platform.python_version()} on {platform.system()}"
@@ -143,6 +146,8 @@ def installed(find: Callable[[str], str | None] = version_of) -> Iterator[str]:
     versions = {name: find(name) for name in _OPTIONAL}
     yield from (f"  {name} {version}" for name, version in versions.items() if version)
     missing = {_OPTIONAL[name] for name, version in versions.items() if version is None}
+    if not all(find(PREFIX + suffix) for suffix in IN_EXTRA.values()):
+        missing.add("instrumentations")
     if not _HAS_PEERS:
         missing.discard("node")
     if missing:

@@ -4,8 +4,11 @@ Its path is in the environment, so it also applies to child processes and to a p
 that calls `init_tracer` with its own settings.
 """
 
+import json
 import os
 import sys
+from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -35,6 +38,19 @@ def run_file_destination() -> DestinationConfig | None:
     return DestinationConfig(
         name="zerostate-output", target=target, max_pending_bytes=MAX_PENDING_BYTES
     )
+
+
+def record_scopes(names: Iterable[str]) -> None:
+    """List the available instrumentations in the file, as scopes without spans.
+
+    A comparison can then distinguish a call that is new from one that was not traced.
+    """
+    if path := os.environ.get(VARIABLE):
+        scopes = [{"scope": {"name": name}, "spans": []} for name in sorted({*names})]
+        line = json.dumps({"resourceSpans": [{"resource": {}, "scopeSpans": scopes}]})
+        # The export of the spans reports a file that cannot be written.
+        with suppress(OSError), Path(path).open("ab") as file:
+            file.write(f"{line}\n".encode())
 
 
 def with_long_queue(batch: BatchConfig) -> BatchConfig:

@@ -96,8 +96,10 @@ def metric_shapes(receiver):
 
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_spans_and_metrics_match_the_reference(name, environment, tmp_path):
-    expected = record(environment, tmp_path, REFERENCE, WORKLOADS[name])
-    actual = record(environment, tmp_path, OURS, WORKLOADS[name])
+    # Without one of its settings, FastAPI's own telemetry replaces its instrumentation.
+    setting = {"OTEL_PYTHON_FASTAPI_EXCLUDED_URLS": "healthz"}
+    expected = record(environment, tmp_path, REFERENCE, WORKLOADS[name], **setting)
+    actual = record(environment, tmp_path, OURS, WORKLOADS[name], **setting)
 
     assert any(name in scope for scope, _ in received_spans(expected))
     assert span_shapes(actual) == span_shapes(expected)

@@ -1,6 +1,7 @@
 """Differential test: third-party programs behave the same with and without tracing.
 
-They run in an environment without ZeroState or OpenTelemetry.
+They run in an environment without ZeroState or OpenTelemetry, so every instrumentation
+of the extra is active.
 """
 
 import json
@@ -203,6 +204,8 @@ CORPUS = {
     "tracebacks": ("python job.py", {"job.py": TRACEBACKS}, 1, 0),
 }  # fmt: skip
 
+INSTRUMENTED = {"celery": {"celery"}, "gunicorn-gevent": {"flask", "urllib"}}
+
 
 def observe(environment, directory, command, files, receiver=None):
     """Run `command` in a new directory, and return everything that it produced."""
@@ -240,6 +243,8 @@ def test_program_is_unchanged_and_completely_traced(name, tmp_path):
     assert traced == plain
     spans = [span for _, span in received_spans(receiver)]
     assert Counter(span.name for span in spans)["job"] == jobs
+    scopes = {scope.rpartition(".")[2] for scope, _ in received_spans(receiver)}
+    assert scopes >= INSTRUMENTED.get(name, set())
     ids = {b""} | {span.span_id for span in spans}
     assert [span.name for span in spans if span.parent_span_id not in ids] == []
     assert all(

@@ -50,6 +50,7 @@ def test_missing_extras_are_listed_with_install_commands():
         "  grpcio 1.2",
         "  libp2p 0.3",
         "Optional, not installed",
+        f"  tracing of common libraries: {install_command('instrumentations')}",
         f"  zstd compression: {install_command('zstd')}",
         f"  structured logs: {install_command('logs')}",
         f"  task network: {install_command('node')}",

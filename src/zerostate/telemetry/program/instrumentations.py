@@ -1,58 +1,34 @@
-"""Activation of the installed OpenTelemetry instrumentations, and hints at missing ones."""
+"""Activation of the installed OpenTelemetry instrumentations."""
 
 import functools
 import os
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from importlib import import_module, metadata
 from importlib.machinery import PathFinder
 from typing import Any, Final, final
 
+from zerostate.telemetry import run_file
+from zerostate.telemetry.program import fastapi_telemetry
+from zerostate.telemetry.program.advice import (
+    IN_EXTRA,
+    PREFIX,
+    SEPARATE,
+    Advisor,
+    is_installed,
+)
 from zerostate.telemetry.program.request_guards import guard_requests
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
-_INSTRUMENTATIONS: Final = {
-    "aio_pika": "aio-pika",
-    "aiohttp": "aiohttp-client",
-    "confluent_kafka": "confluent-kafka",
-    "grpc": "grpc",
-    "kafka": "kafka-python",
-    "MySQLdb": "mysqlclient",
-    "openai": "genai-openai",
-} | {
+_LIBRARIES: Final = {
     name: name
-    for name in (
-        "aiokafka",
-        "asyncpg",
-        "botocore",
-        "celery",
-        "django",
-        "falcon",
-        "fastapi",
-        "flask",
-        "httpx",
-        "pika",
-        "psycopg",
-        "psycopg2",
-        "pymemcache",
-        "pymongo",
-        "pymysql",
-        "pyramid",
-        "redis",
-        "requests",
-        "sqlalchemy",
-        "sqlite3",
-        "tornado",
-    )
-}
-"""Suffix of the ``opentelemetry-instrumentation-`` package for each top-level module."""
-
-_LIBRARIES: Final = {name: name for name in _INSTRUMENTATIONS} | {
+    for name in (*IN_EXTRA, *SEPARATE, "httpx2", "sqlalchemy", "starlette", "urllib3")
+} | {
     "aio-pika": "aio_pika",
     "mysql": "mysql.connector",
     "mysqlclient": "MySQLdb",
@@ -60,12 +36,8 @@ _LIBRARIES: Final = {name: name for name in _INSTRUMENTATIONS} | {
 }
 """The module that an instrumentation patches, even if it is not yet on ``sys.path``."""
 
-_PREFIX: Final = "opentelemetry-instrumentation-"
-
 _DRIVERS: Final = ("asyncpg", "psycopg", "psycopg2", "sqlite3")
 """The instrumentations that `drivers` completes."""
-
-_SELF_TRACING_FASTAPI: Final = (0, 142)
 
 _OPTIONS: Final[dict[str, dict[str, object]]] = {
     # Its handler would export each record a second time.
@@ -112,6 +84,7 @@ def activate_instrumentations(
     if "*" in skipped:
         return
     guard_requests(note, is_automatic)
+    fastapi_telemetry.adapt_fastapi()
     activator = _Activator(note, guard, options)
     groups = metadata.entry_points()
     entries = groups.select(group="opentelemetry_instrumentor")
@@ -124,15 +97,12 @@ def activate_instrumentations(
             activator.schedule(entry)
     activator.call(groups.select(group="opentelemetry_post_instrument"))
     if names_missing:
-        installed = set(map(_package, entries))
         # Several packages may provide the instrumentation of one library.
-        covered = skipped | {entry.name for entry in entries}
-        missing = {
-            module: _PREFIX + suffix
-            for module, suffix in _INSTRUMENTATIONS.items()
-            if _PREFIX + suffix not in installed and not {module, suffix} & covered
-        }
-        sys.meta_path.insert(0, _MissingInstrumentations(missing, note))
+        covered = {*skipped, *entries.names, *map(_package, entries)}
+        if "fastapi" not in covered and fastapi_telemetry.traces_itself():
+            covered.add("fastapi")
+        sys.meta_path.insert(0, Advisor(covered, note, guard))
+        run_file.record_scopes(e.module for e in entries if e.name not in skipped)
 
 
 def _package(entry: metadata.EntryPoint) -> str:
@@ -143,7 +113,7 @@ def _package(entry: metadata.EntryPoint) -> str:
 
 def _library(entry: metadata.EntryPoint) -> str | None:
     """Return the module that `entry` instruments, as far as its names reveal it."""
-    for name in (entry.name, _package(entry).removeprefix(_PREFIX)):
+    for name in (entry.name, _package(entry).removeprefix(PREFIX)):
         for candidate in (name, re.split("[-_]", name)[0]):
             if candidate in _LIBRARIES:
                 return _LIBRARIES[candidate]
@@ -195,9 +165,10 @@ class _Activator:
             real_time.protect()
 
     def _activate(self, entry: metadata.EntryPoint) -> None:
+        if entry.name == "fastapi" and not fastapi_telemetry.needs_instrumentation():
+            return
         try:
-            dependencies = import_module("opentelemetry.instrumentation.dependencies")
-            if conflict := dependencies.get_dist_dependency_conflicts(entry.dist):
+            if conflict := _version_conflict(entry):
                 if conflict.found or getattr(conflict, "found_any", None):
                     self._note(f"{entry.name} is not traced: {conflict}")
                 return
@@ -223,6 +194,14 @@ class _Activator:
             self._note(f"some queries of {entry.name} are not traced: {error}")
 
 
+def _version_conflict(entry: metadata.EntryPoint) -> Any:  # noqa: ANN401  # third-party class
+    dependencies = import_module("opentelemetry.instrumentation.dependencies")
+    if hasattr(dependencies, "get_dist_dependency_conflicts"):
+        return dependencies.get_dist_dependency_conflicts(entry.dist)
+    # Some releases, such as 0.54, can check only an instrumentation that is loaded.
+    return entry.load()()._check_dependency_conflicts()  # noqa: SLF001  # no public name
+
+
 def _lacks_library(entry: metadata.EntryPoint, error: Exception) -> bool:
     """Return whether `error` may only mean that the library of `entry` is not installed."""
     if not isinstance(error, ModuleNotFoundError):
@@ -238,15 +217,9 @@ def _lacks_library(entry: metadata.EntryPoint, error: Exception) -> bool:
     if declared:
         # One of several suffices, although each has its entry point: httpx and httpx2.
         names = {re.split(r"[^\w.-]", line)[0] for line in declared}
-        return len(names) > 1 and entry.name in names and not _is_installed(entry.name)
+        return len(names) > 1 and entry.name in names and not is_installed(entry.name)
     library = _library(entry)
     return library is None or library.partition(".")[0] == missing
-
-
-def _is_installed(library: str) -> bool:
-    """Return whether `library` is a package, unlike a program's ``redis.py`` or ``redis/``."""
-    spec = PathFinder.find_spec(library)
-    return bool(spec and spec.origin and spec.submodule_search_locations)
 
 
 def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  # third-party class
@@ -303,29 +276,3 @@ def _before_setup(django: Any, activate: Callable[[], None]) -> None:  # noqa: A
     django.setup = instrumented_setup
     if getattr(getattr(sys.modules.get("django.apps"), "apps", None), "ready", False):
         activate()
-
-
-@final
-class _MissingInstrumentations:
-    """Import hook that finds nothing, but reports the first import of each library."""
-
-    def __init__(self, packages: dict[str, str], note: Callable[[str], None]) -> None:
-        self._packages = packages
-        self._note = note
-
-    def find_spec(
-        self, name: str, _path: Sequence[str] | None = None, _target: object = None, /
-    ) -> None:
-        package = self._packages.pop(name, None)
-        if package and _is_installed(name) and not traces_itself(name):
-            self._note(f"{name} is not traced; run: pip install {package}")
-
-
-def traces_itself(module: str) -> bool:
-    if module != "fastapi":
-        return False
-    try:
-        version = tuple(map(int, metadata.version(module).split(".")[:2]))
-    except (metadata.PackageNotFoundError, ValueError):
-        return False
-    return version >= _SELF_TRACING_FASTAPI

@@ -18,6 +18,7 @@ from opentelemetry.util._once import Once
 from typing_extensions import override
 
 from zerostate.errors import ConfigError
+from zerostate.telemetry.program.fastapi_telemetry import prevent_second_export
 from zerostate.telemetry.program.instrumentations import is_automatic
 from zerostate.telemetry.provider import DelegatingTracerProvider
 from zerostate.telemetry.recorder import RecordedSpan
@@ -65,6 +66,7 @@ def allow_own_providers(
         return
     export_url = telemetry._config.traces_url if is_exported else ""  # noqa: SLF001  # not for users
     ours, original = switch.current, trace._set_tracer_provider  # noqa: SLF001  # behind every alias of the public function
+    prevent_second_export(lambda: is_exported and switch.current is ours)
 
     def set_provider(provider: Any, log: bool) -> None:  # noqa: ANN401, FBT001  # the original's signature
         if switch.current is not ours and trace.get_tracer_provider() is switch:

@@ -9,10 +9,9 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, Final
 
-from zerostate.telemetry.program.instrumentations import (
-    disabled_instrumentations,
-    traces_itself,
-)
+from zerostate.telemetry.program.advice import extra_command
+from zerostate.telemetry.program.fastapi_telemetry import traces_itself
+from zerostate.telemetry.program.instrumentations import disabled_instrumentations
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
@@ -40,20 +39,24 @@ def trace_web_servers(
     """Wrap the applications of known servers in OpenTelemetry's generic middleware."""
     note = functools.cache(note)
     loaded_here: set[str] = set()
+    # Not `sys.modules`, which lacks those of a second release of OpenTelemetry.
+    imported: set[str] = set()
+    for interface in ("asgi", "wsgi"):
+        when_imported(f"{_PACKAGE}.{interface}", lambda m: imported.add(m.__name__))
 
     def middleware(interface: str) -> Any:  # noqa: ANN401  # third-party class
         name = f"{_PACKAGE}.{interface}"
         # Every instrumentation of a framework imports the middleware's package.
-        is_traced = name in sys.modules and name not in loaded_here
-        is_traced |= "fastapi" in sys.modules and traces_itself("fastapi")
+        is_traced = name in imported and name not in loaded_here
+        is_traced |= "fastapi" in sys.modules and traces_itself()
         if is_traced or {"*", interface} & disabled_instrumentations():
             return None
         try:
             with guard():
                 wrapper = import_module(name).OpenTelemetryMiddleware
         except ModuleNotFoundError:
-            package = name.replace(".", "-")
-            note(f"requests are not traced; run: pip install {package}")
+            with guard():
+                note(f"requests are not traced; run: {extra_command()}")
             return None
         except Exception as error:  # noqa: BLE001  # third-party code; the server must still run
             note(f"requests are not traced: {name}: {error!r}")
@@ -67,13 +70,13 @@ def trace_web_servers(
     for interface in ("asgi", "wsgi"):
         hook = functools.partial(_patch_granian, middleware, interface)
         when_imported(f"granian.{interface}", hook)
-    atexit.register(_explain_uwsgi, note)
+    atexit.register(_explain_uwsgi, note, imported)
 
 
-def _explain_uwsgi(note: Callable[[str], None]) -> None:
+def _explain_uwsgi(note: Callable[[str], None], imported: set[str]) -> None:
     # It loads and calls the application from C, where no hook can wrap it.
     worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", lambda: 0)
-    if worker_id() == 1 and f"{_PACKAGE}.wsgi" not in sys.modules:
+    if worker_id() == 1 and f"{_PACKAGE}.wsgi" not in imported:
         note(
             "requests were not traced; under uWSGI, install the framework's instrumentation"
             f" or wrap the application in {_PACKAGE}.wsgi.OpenTelemetryMiddleware"

@@ -1,0 +1,80 @@
+"""Adapters for the telemetry that FastAPI has had since version 0.142."""
+
+# ruff: noqa: ANN401, SLF001  # FastAPI is optional, and has no public hooks
+
+import os
+from collections.abc import Callable
+from importlib import metadata
+from typing import Any, Final
+
+from opentelemetry import trace
+
+from zerostate.telemetry.runtime.import_hooks import when_imported
+
+_FIRST_VERSION: Final = (0, 142)
+
+_PROVIDER_OPTIONS: Final = ("tracer_provider", "meter_provider", "logger_provider")
+
+_INSTRUMENTATION_SETTINGS: Final = (
+    "OTEL_PYTHON_FASTAPI_",
+    "OTEL_PYTHON_EXCLUDED_URLS",
+    "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_",
+)
+"""Prefixes of the variables that only OpenTelemetry's instrumentation reads."""
+
+
+def traces_itself() -> bool:
+    try:
+        version = tuple(map(int, metadata.version("fastapi").split(".")[:2]))
+    except (metadata.PackageNotFoundError, ValueError):
+        return False
+    return version >= _FIRST_VERSION
+
+
+def needs_instrumentation() -> bool:
+    """Return whether to activate it. FastAPI then turns its own telemetry off."""
+    is_configured = any(n.startswith(_INSTRUMENTATION_SETTINGS) for n in os.environ)
+    return is_configured or not traces_itself()
+
+
+def adapt_fastapi() -> None:
+    when_imported("fastapi.telemetry._asgi", _adapt_requests)
+
+
+def _adapt_requests(module: Any) -> None:
+    from opentelemetry.metrics import MeterProvider  # noqa: PLC0415  # FastAPI has imported it
+
+    is_unconfigured, has_middleware = module._unconfigured, module._legacy_otel
+
+    def is_unexported(provider: object) -> bool:
+        # The global meter provider stays unset, although its metrics are exported.
+        return not isinstance(provider, MeterProvider) and is_unconfigured(provider)
+
+    def is_traced(stack: object) -> bool:
+        # Mounted in a traced application, FastAPI would start a second trace.
+        span = trace.get_current_span()
+        is_served = getattr(span, "kind", None) is trace.SpanKind.SERVER
+        return (is_served and span.is_recording()) or has_middleware(stack)
+
+    module._unconfigured, module._legacy_otel = is_unexported, is_traced
+
+
+def prevent_second_export(is_exported: Callable[[], bool]) -> None:
+    """Keep FastAPI from adding its own exporters for the tracer's endpoint.
+
+    Args:
+        is_exported: Whether the tracer exports the spans of the global provider.
+    """
+
+    def adapt(module: Any) -> None:
+        configure = module._configure_from_environment
+
+        def configure_if_needed(config: dict[str, object]) -> None:
+            has_provider = any(config.get(name) for name in _PROVIDER_OPTIONS)
+            has_meters = not module._unconfigured(module.metrics.get_meter_provider())
+            if has_provider or has_meters or not is_exported():
+                configure(config)
+
+        module._configure_from_environment = configure_if_needed
+
+    when_imported("fastapi.telemetry._runtime", adapt)
