@@ -146,3 +146,29 @@ def test_existing_output_outside_the_project_does_not_replace_its_configuration(
 
     assert first.returncode == 0, first.stdout
     assert f"write --zerostate-output={output}" in second.stderr.decode()
+
+
+def test_baseline_without_an_instrumentation_is_not_a_regression(
+    tmp_path, monkeypatch, capsys
+):
+    monkeypatch.chdir(tmp_path)
+    query = "import sqlite3; sqlite3.connect('').execute('SELECT * FROM sqlite_master')"
+    for name, source, disabled in (
+        ("untraced", query, "sqlite3"),
+        ("without", "", ""),
+        ("after", query, ""),
+    ):
+        (tmp_path / "job.py").write_text(source)
+        environ = os.environ | {"OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": disabled}
+        command = [sys.executable, "-m", "zerostate.run", "--output", name, "job.py"]
+        subprocess.run(command, env=environ, check=True)
+    # Earlier versions did not list their instrumentations in the first line.
+    _, *spans = (tmp_path / "untraced").read_text().splitlines()
+    (tmp_path / "released").write_text("\n".join(spans))
+
+    for baseline in ("untraced", "released"):
+        assert main(["diff", baseline, "after", "--check"]) == 2
+        message = " ".join(capsys.readouterr().err.split())
+        assert f"{baseline} has no sign of the instrumentation of sqlite3" in message
+    assert main(["diff", "without", "after", "--check"]) == 1
+    assert main(["diff", "after", "untraced", "--check"]) == 0

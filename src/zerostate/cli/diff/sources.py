@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zerostate.cli.diff.policy import read_policy
 from zerostate.cli.tree import analysed_span
@@ -41,6 +41,15 @@ _TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{4,32}")
 OpenStack = Callable[[], AbstractAsyncContextManager["QueryClient"]]
 
 
+class _Recording(NamedTuple):
+    """A run with the scopes of its spans, and the instrumentations that it could use."""
+
+    source: str
+    run: Run
+    scopes: set[str]
+    available: set[str]
+
+
 async def compare_runs(
     before: Sequence[str],
     after: str,
@@ -54,7 +63,8 @@ async def compare_runs(
     `service` and `environment` select the traces that have such a span.
 
     Raises:
-        ConfigError: A file is unreadable, or the runs have nothing in common.
+        ConfigError: A file is unreadable, the runs have nothing in common, or their
+            regressions may only be calls that the earlier run did not trace.
     """
 
     def is_selected(span: TraceSpan) -> bool:
@@ -66,15 +76,16 @@ async def compare_runs(
         }
 
     policy = read_policy(Path.cwd())
-    runs = (
-        merge_runs([await _load(each, stack, is_selected) for each in before]),
-        await _load(after, stack, is_selected),
-    )
+    earlier = [await _load(each, stack, is_selected) for each in before]
+    later = await _load(after, stack, is_selected)
+    runs = merge_runs([each.run for each in earlier]), later.run
+    untraced = _describe_untraced(earlier, later)
     old, new = matched_summaries(*runs)
     result = difference(old, new)
     if not result.compared:
         raise ConfigError(
-            f"the runs have no test or endpoint in common: {before[0]} has"
+            untraced
+            or f"the runs have no test or endpoint in common: {before[0]} has"
             f" {result.removed[0].name!r}, and {after} has {result.added[0].name!r}"
         )
     if find_spec("numpy") is not None:
@@ -83,20 +94,52 @@ async def compare_runs(
         for operation, change in time_changes(runs, old, new):
             result.changes[operation].append(change)
     policy.apply(result, runs)
+    if untraced and result.regressions:
+        raise ConfigError(untraced)
+    if untraced:
+        result.notes.append(f"{untraced}.")
     return result
+
+
+def _describe_untraced(earlier: Sequence[_Recording], later: _Recording) -> str:
+    """Return a message if `later` has spans of instrumentations that a baseline lacked."""
+    used = {
+        name
+        for name in later.available
+        if any(_is_from(scope, name) for scope in later.scopes)
+    }
+    for baseline in earlier:
+        # A file of an earlier version lists nothing, so only its spans are evidence.
+        known = baseline.available | baseline.scopes
+        if lacking := sorted(
+            name.removeprefix("opentelemetry.instrumentation.")
+            for name in used
+            if not any(_is_from(scope, name) for scope in known)
+        ):
+            return (
+                f"{baseline.source} has no sign of the instrumentation of"
+                f" {', '.join(lacking)}, so calls in {later.source} may only seem new;"
+                " record the earlier code again with this installation"
+            )
+    return ""
+
+
+def _is_from(scope: str, instrumentation: str) -> bool:
+    return f"{scope}.".startswith(f"{instrumentation}.")
 
 
 async def _load(
     source: str, stack: OpenStack, is_selected: Callable[[TraceSpan], bool]
-) -> Run:
+) -> _Recording:
     traces: Iterable[Iterable[TraceSpan]]
+    available: set[str] = set()
     if _TRACE_ID.fullmatch(source.strip()) and not _path(source).exists():
         from zerostate.cli.query import trace_prefix  # noqa: PLC0415  # needs the extra cli
 
         async with stack() as query:
             traces = [(await query.trace(trace_prefix(source))).spans]
     else:
-        traces = _read_file(_path(source))
+        traces, available = _read_file(_path(source))
     run = read_run(
         [
             list(map(_run_span, spans))
@@ -106,18 +149,23 @@ async def _load(
     )
     if not run.executions:
         raise ConfigError(f"{source} has no spans to compare")
-    return run
+    scopes = {span.scope for spans in traces for span in spans}
+    return _Recording(source, run, scopes, available)
 
 
 def _path(source: str) -> Path:
     return Path(os.path.expanduser(source))  # noqa: PTH111  # never raises
 
 
-def _read_file(path: Path) -> Iterable[list[TraceSpan]]:
+def _read_file(path: Path) -> tuple[Iterable[list[TraceSpan]], set[str]]:
+    """Return the traces, and the instrumentations that the file lists."""
     traces: defaultdict[str, list[TraceSpan]] = defaultdict(list)
+    available: set[str] = set()
     try:
         for document in _documents(path):
-            for trace_id, blocks in _by_trace(document.get("result", document)).items():
+            request = document.get("result", document)
+            available.update(_scopes_without_spans(request))
+            for trace_id, blocks in _by_trace(request).items():
                 trace = parse_trace({"result": {"resourceSpans": blocks}}, trace_id)
                 traces[trace.trace_id] += trace.spans
     except (OSError, EOFError, zlib.error) as error:
@@ -135,7 +183,7 @@ def _read_file(path: Path) -> Iterable[list[TraceSpan]]:
             f"{path} is incomplete or not OTLP JSON ({error}); record it with"
             " 'zerostate run --output' or 'pytest --zerostate-output'"
         ) from error
-    return traces.values()
+    return traces.values(), available
 
 
 def _documents(path: Path) -> Iterator[Any]:
@@ -166,6 +214,13 @@ def _values(text: str) -> Iterator[Any]:
     while match := start.search(text, end):
         document, end = decoder.raw_decode(text, match.start())
         yield document
+
+
+def _scopes_without_spans(request: Any) -> Iterator[str]:  # noqa: ANN401  # parsed JSON
+    for block in request.get("resourceSpans", ()):
+        for scope in block.get("scopeSpans", ()):
+            if not scope.get("spans") and (name := scope.get("scope", {}).get("name")):
+                yield str(name)
 
 
 def _by_trace(request: Any) -> dict[str, list[object]]:  # noqa: ANN401  # parsed JSON
