@@ -201,6 +201,17 @@ def test_client_is_unchanged_and_its_call_has_one_span(environment, name, tmp_pa
     assert scopes_of(receiver, CLIENT) == [f"opentelemetry.instrumentation.{name}"]
 
 
+def test_mysql_drivers_are_instrumented_and_keep_their_iterators(tmp_path):
+    source = """
+import mysql.connector, pymysql
+try:
+    next(pymysql.connect(defer_connect=True).cursor())
+except Exception as error:
+    print(repr(error))
+"""
+    compare("libraries", tmp_path, source)
+
+
 def test_fastapi_in_a_traced_application_starts_no_second_trace(tmp_path):
     outer = """
 from starlette.applications import Starlette

@@ -1,7 +1,8 @@
 """Adapters that give a span to the statements that the drivers' instrumentations miss.
 
 Those trace only a connection's default cursors, through a proxy or by replacing its
-``cursor_factory``. Both change what the program sees, so neither is used.
+``cursor_factory``. Both change what the program sees, so neither is used, except for
+the proxies of the MySQL drivers.
 """
 
 # ruff: noqa: ANN401, SLF001  # the drivers are optional, and have no public hooks
@@ -39,6 +40,9 @@ def adapt_driver(name: str, instrumentor: Any, is_wanted: _IsWanted) -> None:
     module = import_module(type(instrumentor).__module__)
     if name == "asyncpg":
         _adapt_asyncpg(instrumentor, is_wanted)
+    elif name in {"mysql", "pymysql"}:
+        # Their cursors are iterators, which the instrumentation's proxy is not.
+        module.dbapi.TracedCursorProxy.__next__ = lambda self: next(self.__wrapped__)
     elif name == "psycopg":
         _adapt_psycopg(import_module(name))
         _take_over(module.DatabaseApiIntegration, module, is_wanted)

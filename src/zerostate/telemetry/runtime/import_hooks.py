@@ -75,5 +75,9 @@ class _Loader:
         module.__loader__ = module.__spec__.loader = self._loader
         with HIDDEN_FRAME:
             self._loader.exec_module(module)
+        # Python binds a submodule only afterwards, but a callback may use its full name.
+        package, _, name = module.__name__.rpartition(".")
+        if package in sys.modules:
+            setattr(sys.modules[package], name, module)
         for callback in self._callbacks:
             _call(callback, module)
