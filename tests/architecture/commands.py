@@ -20,7 +20,7 @@ from typer.testing import CliRunner
 from architecture.repository import ROOT
 from zerostate.cli.main import app
 from zerostate.stack.config.settings import StackConfig
-from zerostate.telemetry.program.instrumentations import _INSTRUMENTATIONS
+from zerostate.telemetry.program.advice import SEPARATE
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 
 _BIN = Path(sys.executable).parent
@@ -192,7 +192,7 @@ def _pip(words: list[str]) -> None:
     if words[1].startswith("opentelemetry-instrumentation-"):
         # A recipe must name the same packages as the hints of `zerostate run`.
         suffixes = {word.split("-", 2)[-1] for word in words[1:]}
-        assert suffixes <= set(_INSTRUMENTATIONS.values()), words
+        assert suffixes <= set(SEPARATE.values()), words
         return
     assert words[1].startswith("."), (
         "the project is not on a package index; install from the checkout"
