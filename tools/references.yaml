@@ -160,6 +160,7 @@ variables:
     OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT: ["", "Overrides the previous limit for span attributes."]
   Under zerostate run:
     OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: ["", "Comma-separated names of instrumentations that are not activated."]
+    OTEL_PYTHON_EXCLUDED_URLS: ["", "Comma-separated patterns of URLs that the HTTP instrumentations skip."]
     OTEL_CONFIG_FILE: ["", "Configuration file of the OpenTelemetry SDK; needs `opentelemetry-configuration`."]
     OTEL_METRIC_EXPORT_INTERVAL: ["`60000`", "Milliseconds between exports of metrics."]
     OTEL_EXPORTER_OTLP_METRICS_PROTOCOL: ["that of spans", "Protocol of the SDK's metric exporter, which this or any other OTLP variable for metrics selects."]
