@@ -95,6 +95,12 @@ finally:
 print(server.communicate()[1], server.returncode)
 """
 
+# By default, a kernel that has not exited after 2.5 s gets SIGTERM.
+NBCONVERT = (
+    "jupyter nbconvert --to markdown --execute --KernelManager.transport=ipc"
+    " --KernelManager.shutdown_wait_time=240 a.ipynb"
+)
+
 NOTEBOOK = {
     "nbformat": 4,
     "nbformat_minor": 5,
@@ -188,7 +194,7 @@ CORPUS = {
     "joblib": ("python job.py", {"job.py": JOBLIB}, 0, 6),
     "gunicorn-gevent": ("python job.py", {"job.py": GUNICORN, "shop.py": FLASK}, 0, 2),
     "nbconvert": (
-        "jupyter nbconvert --to markdown --execute --KernelManager.transport=ipc a.ipynb",
+        NBCONVERT,
         {"a.ipynb": json.dumps(NOTEBOOK)},
         0,
         1,
