@@ -90,7 +90,7 @@ def _wrap_filter() -> None:
             if isinstance(result, logging.LogRecord):  # since Python 3.12
                 record = result
             _LAST_TIME_NS.set(int(record.created * NS_PER_S))
-            _emit(record)
+            _emit(log_libraries.restore_event(record))
         return result
 
     logging.Logger.filter = filter_and_capture  # type: ignore[assignment]  # see the module docstring
