@@ -20,6 +20,7 @@ from zerostate.telemetry.program.advice import (
     Advisor,
     is_installed,
 )
+from zerostate.telemetry.program.celery_app import on_celery_app
 from zerostate.telemetry.program.request_guards import guard_requests
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
@@ -144,6 +145,8 @@ class _Activator:
             activate()
         elif library == "django":
             when_imported(library, lambda django: _before_setup(django, activate))
+        elif library == "celery":
+            on_celery_app(activate)
         else:
             when_imported(library, lambda _: activate())
 

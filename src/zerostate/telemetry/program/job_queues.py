@@ -21,6 +21,7 @@ from typing import Any, Final
 from opentelemetry import trace
 
 from zerostate.telemetry.program import instrumentations, job_spans
+from zerostate.telemetry.program.celery_app import on_celery_app
 from zerostate.telemetry.program.job_spans import (
     Headers,
     Job,
@@ -72,7 +73,7 @@ def trace_job_queues(on_worker_start: Callable[[], None]) -> None:
     instrumentations.AUTOMATIC.add(job_spans.SCOPE)
     disabled = instrumentations.disabled_instrumentations()
     for module, adapt in (
-        ("celery", _adapt_celery),
+        ("celery", lambda _: on_celery_app(_adapt_celery)),
         ("django_tasks_db.models", _adapt_django_model),
         ("django_tasks_db.management.commands.db_worker", _adapt_django_worker),
         ("dramatiq", _adapt_dramatiq),
@@ -127,7 +128,7 @@ def _decode(encoded: bytes) -> Headers:
     return {}
 
 
-def _adapt_celery(_: Any) -> None:
+def _adapt_celery() -> None:
     """Complete the spans of OpenTelemetry's instrumentation."""
 
     def stamp(headers: Any = None, **_: Any) -> None:
@@ -150,7 +151,19 @@ def _adapt_celery(_: Any) -> None:
         signals.before_task_publish.connect(stamp, weak=False)
         signals.task_prerun.connect(measure, weak=False)
         signals.task_failure.connect(excuse, weak=False)
+        signals.task_retry.connect(_fail_celery_attempt, weak=False)
         when_imported("celery.worker.request", _adapt_celery_request)
+
+
+def _fail_celery_attempt(sender: Any, reason: Any, **_: Any) -> None:
+    # The instrumentation records only the text of the reason.
+    if getattr(reason, "exc", None) is None:
+        return  # the task has merely postponed itself
+    error, handled = reason.exc, reason.__context__
+    if error.__traceback__ is None and repr(handled) == reason.excs:
+        error = handled  # Celery has replaced an exception that cannot be pickled
+    if not isinstance(error, tuple(sender.throws)):
+        record_failure(error)
 
 
 def _is_killed(error: object) -> bool:

@@ -1,7 +1,9 @@
 """Callbacks that run when a module is imported, so that patching it does not load it."""
 
+import functools
 import logging
 import sys
+import traceback
 from collections.abc import Callable, Sequence
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
@@ -24,6 +26,21 @@ def when_imported(name: str, callback: _Callback) -> None:
     _PENDING.setdefault(name, []).append(callback)
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
+
+
+def after_patching(callback: Callable[[], None]) -> None:
+    """Call `callback` now or, if the caller is inside gevent's ``patch_all``, at its end."""
+    monkey = getattr(sys.modules.get("gevent.monkey"), "__dict__", None)
+    if not any(
+        frame.f_globals is monkey and frame.f_code.co_name == "patch_all"
+        for frame, _ in traceback.walk_stack(sys._getframe())  # noqa: SLF001  # documented
+    ):
+        callback()
+        return
+    events, call_once = sys.modules["gevent.events"], functools.cache(callback)
+    events.subscribers.append(
+        lambda event: isinstance(event, events.GeventDidPatchAllEvent) and call_once()
+    )
 
 
 def _call(callback: _Callback, module: ModuleType) -> None:
