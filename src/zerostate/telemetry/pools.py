@@ -1,14 +1,17 @@
-"""Propagation of the submitter's trace context to the jobs of thread and process pools.
+"""Propagation of the submitter's trace context to greenlets and the jobs of pools.
 
 Only tracing state is propagated; the application's own context variables are not.
 """
 
+import contextvars
 import functools
 import logging
 import os
 import sys
+import traceback
 import weakref
 from collections.abc import Callable, Mapping
+from itertools import islice
 from time import monotonic
 from types import ModuleType
 from typing import Any, Final, final
@@ -45,6 +48,10 @@ _DRAIN_PRIORITY: Final = 16
 
 _OWNER_PID: Final = "_zerostate_owner_pid"
 """Attribute of a ``Pool`` whose workers may hold unexported spans."""
+
+_GREEN_THREAD_MODULES: Final = ("eventlet.green.thread", "gevent.thread")
+_MAX_SPAWN_FRAMES: Final = 5
+"""Callers that are searched for one of these modules, when a greenlet is spawned."""
 
 _Function = Callable[..., object]
 
@@ -175,6 +182,77 @@ def _patch_pools() -> None:
     when_imported("concurrent.futures.thread", _patch_thread_executor)
     when_imported("concurrent.futures.process", _patch_process_executor)
     when_imported("multiprocessing.pool", _patch_pool)
+    when_imported("gevent", _patch_gevent)
+    when_imported("gevent.threadpool", _patch_gevent_threads)
+    when_imported("eventlet.greenthread", _patch_eventlet)
+    when_imported("eventlet.tpool", _patch_eventlet_threads)
+
+
+def _inherit(greenlet: Any) -> None:  # noqa: ANN401  # an optional library
+    """Give the caller's tracing state to a new greenlet, whose context is otherwise empty."""
+    context, ids, suppressed = get_context(), bound_ids(), is_suppressed()
+    has_state = context or ids or suppressed
+    if _active is None or not has_state or greenlet.gr_context is not None:
+        return
+    # A patched thread is still a thread: it may outlive the request that starts it.
+    callers = islice(traceback.walk_stack(sys._getframe(1)), _MAX_SPAWN_FRAMES)  # noqa: SLF001  # documented
+    if any(f.f_globals.get("__name__") in _GREEN_THREAD_MODULES for f, _ in callers):
+        return
+    variables = greenlet.gr_context = contextvars.Context()
+    variables.run(set_context, context)
+    variables.run(replace_ids, ids)
+    variables.run(SUPPRESSED.set, suppressed)
+
+
+def _patch_gevent(gevent: Any) -> None:  # noqa: ANN401  # a module
+    gevent.Greenlet.add_spawn_callback(_inherit)
+    original = gevent.spawn_raw
+
+    @functools.wraps(original)
+    def spawn_raw(*args: object, **kw: object) -> object:
+        _inherit(greenlet := original(*args, **kw))
+        return greenlet
+
+    gevent.spawn_raw = spawn_raw
+
+
+def _patch_gevent_threads(module: ModuleType) -> None:
+    original = module.ThreadPool.spawn
+
+    @functools.wraps(original)
+    def spawn(self: object, func: _Function, *args: object, **kw: object) -> object:
+        return original(self, _thread_job(func) if _active else func, *args, **kw)
+
+    module.ThreadPool.spawn = spawn
+
+
+def _patch_eventlet(module: Any) -> None:  # noqa: ANN401  # a module
+    # Unlike the public functions, these are not imported by name.
+    initialise, spawn_n = module.GreenThread.__init__, module._spawn_n  # noqa: SLF001  # see above
+
+    @functools.wraps(initialise)
+    def initialise_and_inherit(self: object, *args: object, **kw: object) -> None:
+        initialise(self, *args, **kw)
+        _inherit(self)
+
+    def spawn_and_inherit(*args: object) -> object:
+        timer, greenlet = spawn_n(*args)
+        _inherit(greenlet)
+        return timer, greenlet
+
+    module.GreenThread.__init__ = initialise_and_inherit
+    module._spawn_n = spawn_and_inherit  # noqa: SLF001  # see above
+
+
+def _patch_eventlet_threads(module: Any) -> None:  # noqa: ANN401  # a module
+    original = module.execute
+
+    @functools.wraps(original)
+    def execute(meth: _Function, *args: object, **kw: object) -> object:
+        with HIDDEN_FRAME:
+            return original(_thread_job(meth) if _active else meth, *args, **kw)
+
+    module.execute = execute
 
 
 def _patch_thread_executor(module: ModuleType) -> None:

@@ -2,7 +2,6 @@
 
 import logging
 import os
-import threading
 import weakref
 from functools import partial
 from time import monotonic
@@ -23,7 +22,7 @@ from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.redaction import Redactor
 from zerostate.telemetry.running_spans.running import RunningSpanReporter
-from zerostate.telemetry.runtime import real_time
+from zerostate.telemetry.runtime import native, real_time
 from zerostate.telemetry.sanitising import Sanitiser, build_sanitiser
 from zerostate.telemetry.settings.destinations import (
     destinations,
@@ -76,9 +75,9 @@ class TelemetryHandle:
     def __init__(self, config: EffectiveConfig) -> None:
         real_time.protect()
         self._config = config
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         self._is_shut_down = False
-        self._ended = threading.Event()
+        self._ended = native.Event()
         self._is_flushed = True
         self._logs: OtlpLogHandler | None = None
         self._has_logger_provider = False

@@ -21,7 +21,8 @@ def deny_thread(*_):  # as Python 3.12 does at exit
 
 PROGRAMS = {
     "no export threads": f"""{PRELUDE}
-threading.Thread.start = deny_thread
+from zerostate.telemetry.runtime import native
+native._start_thread = threading.Thread.start = deny_thread
 record()
 """,
     "no resolver thread": f"""

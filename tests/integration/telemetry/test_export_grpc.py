@@ -164,8 +164,7 @@ def test_shutdown_aborts_hanging_request() -> None:
 
         assert monotonic() - started < 5
         for thread in pipeline._threads:
-            thread.join(LONG_S)
-            assert not thread.is_alive()
+            assert thread.join(LONG_S)
         assert ledger.snapshot().destinations["otlp"].dropped == {"shutdown": 600}
 
 

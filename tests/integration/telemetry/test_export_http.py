@@ -289,8 +289,7 @@ def test_flush_and_shutdown_honour_timeouts_with_stalled_receiver(reply) -> None
         at = ledger.snapshot().destinations["otlp"]
         assert (at.queued, at.dropped) == (0, {"shutdown": 1000})
         for thread in pipeline._threads:
-            thread.join(LONG_S)  # aborted rather than timed out
-            assert not thread.is_alive()
+            assert thread.join(LONG_S)  # aborted rather than timed out
 
 
 def test_shutdown_gives_up_early_on_unreachable_receiver() -> None:

@@ -38,6 +38,9 @@ from zerostate.telemetry.settings.resource import REPOSITORY
 MAX_SPAN_FILE_BYTES: Final = 32 << 20
 """Size at which the file of spans to print is rotated; one older file is kept."""
 
+_ISOLATION: Final[list[object]] = []
+"""A reference through which eventlet finds the isolation's lock; it warns otherwise."""
+
 
 def start(isolation: AbstractContextManager[object]) -> None:
     """Start tracing. Inside `isolation`, imports do not find the program's modules."""
@@ -45,6 +48,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
     program = describe_program(sys.orig_argv)
     if settings is None or program.is_internal:
         return
+    _ISOLATION.append(isolation)
     if settings.is_child:
         disclaim_anonymous_pipe()
     environ = os.environ

@@ -1,6 +1,5 @@
 """Per-destination delivery worker with its own queue, thread and retry state."""
 
-import threading
 from collections import deque
 from collections.abc import Callable
 from logging import Logger
@@ -22,6 +21,7 @@ from zerostate.telemetry.export.durations import MAX_WAIT_S
 from zerostate.telemetry.export.overflow import OverflowHandler
 from zerostate.telemetry.export.rate_limited_log import RateLimitedLog
 from zerostate.telemetry.export.snapshot import DropReason
+from zerostate.telemetry.runtime import native
 from zerostate.units import NS_PER_S
 
 DRAIN_ATTEMPTS: Final = 3
@@ -89,11 +89,13 @@ class DeliveryWorker:
         self._reset()
 
     def _reset(self) -> None:
-        self.changed = threading.Condition()
+        self._lock = native.new_lock()
+        self._changed = native.Notifier()
+        self._woken = native.Event()
         self._pending: deque[Batch] = deque()
         self._pending_bytes = 0
         self._current: Batch | None = None
-        self._offered = 0
+        self._offered = self._settled = 0
         self._failures = 0
         self._not_before_ns = 0
         self._is_throttled = False
@@ -101,7 +103,6 @@ class DeliveryWorker:
         self._is_spool_next = False
         self._drain_until_ns: int | None = None
         self._drain_failures = 0
-        self._is_woken = False
         self.is_stopped = False
 
     @property
@@ -120,7 +121,7 @@ class DeliveryWorker:
     @property
     def is_empty(self) -> bool:
         """Whether the in-memory queue is empty."""
-        with self.changed:
+        with self._lock:
             return self._current is None and not self._pending
 
     def offer(self, payload: bytes, spans: int) -> None:
@@ -129,7 +130,7 @@ class DeliveryWorker:
         Never blocks on the network. If memory is full, the batch is spooled or dropped.
         """
         size = len(payload)
-        with self.changed:
+        with self._lock:
             self._offered += 1
             batch = Batch(payload, spans, self._offered)
             if self.is_stopped:
@@ -141,6 +142,7 @@ class DeliveryWorker:
                 self._add_pending_bytes(size)
                 self._wake()
                 return
+            self._publish()
         self._overflow.save_or_drop(batch, DropReason.BYTES_FULL)
 
     def _add_pending_bytes(self, change_bytes: int) -> None:
@@ -148,8 +150,16 @@ class DeliveryWorker:
         self._account.add_pending_bytes(change_bytes)
 
     def _wake(self) -> None:
-        self._is_woken = True
-        self.changed.notify_all()
+        self._woken.set()
+        self._publish()
+
+    def _publish(self) -> None:
+        """Update what `wait_for` reads; a signal handler may interrupt it, so it cannot lock."""
+        oldest = self._current
+        if oldest is None or oldest.entry is not None:
+            oldest = self._pending[0] if self._pending else None
+        self._settled = self._offered if oldest is None else oldest.number - 1
+        self._changed.notify_all()
 
     def run(self) -> None:
         while not self.is_stopped:
@@ -160,10 +170,9 @@ class DeliveryWorker:
                 wait_s = _ERROR_BACKOFF_S
                 if self._current is not None:
                     self._drop(self._current, DropReason.INTERNAL)
-            with self.changed:
-                if wait_s != 0 and not self._is_woken and not self.is_stopped:
-                    self.changed.wait(wait_s)
-                self._is_woken = False
+            if wait_s != 0 and not self.is_stopped:
+                self._woken.wait(wait_s)
+            self._woken.clear()
 
     def step(self) -> float | None:
         """Perform one unit of work.
@@ -186,7 +195,7 @@ class DeliveryWorker:
         return 0
 
     def _next_batch(self) -> Batch | None:
-        with self.changed:
+        with self._lock:
             if self._current is not None or self.is_stopped:
                 return self._current
             is_draining = self._drain_until_ns is not None
@@ -198,7 +207,7 @@ class DeliveryWorker:
 
     def _next_from_spool(self) -> Batch | None:
         loaded = self._overflow.load()
-        with self.changed:
+        with self._lock:
             self._is_spool_next = False
             if loaded is None:
                 self._merge_pending()
@@ -234,10 +243,10 @@ class DeliveryWorker:
     def _idle(self) -> float | None:
         if self._drain_until_ns is not None:
             self._overflow.drop_missing_batches()  # keep the final counts accurate
-        with self.changed:
+        with self._lock:
             if self._drain_until_ns is not None and not self._pending:
                 self.is_stopped = True
-            self.changed.notify_all()
+            self._publish()
         return _DISK_RETRY_S if self._overflow.has_entries else None
 
     def _wait_s(self) -> float:
@@ -320,10 +329,10 @@ class DeliveryWorker:
         if retry_after_s is not None:
             wait_s = max(wait_s, retry_after_s)
         now_ns = self._clock.monotonic_ns()
-        with self.changed:
+        with self._lock:
             self._not_before_ns = now_ns + round(wait_s * NS_PER_S)
             self._is_throttled = retry_after_s is not None
-            self.changed.notify_all()
+            self._publish()
         if self._drain_until_ns is not None:
             self._drain_failures += 1
             if self._drain_failures >= DRAIN_ATTEMPTS:
@@ -348,21 +357,20 @@ class DeliveryWorker:
             )
 
     def _release(self, batch: Batch) -> None:
-        with self.changed:
+        with self._lock:
             if self._current is batch:
                 self._current = None
                 if batch.entry is None:
                     self._add_pending_bytes(-len(batch.payload))
-            self.changed.notify_all()
+            self._publish()
 
     def mark(self) -> int:
         """Return the sequence number of the latest batch, for `wait_for`."""
-        with self.changed:
-            return self._offered
+        return self._offered
 
     def skip_backoff(self) -> None:
         """Skip the current backoff, unless the receiver requested it."""
-        with self.changed:
+        with self._lock:
             self._is_backoff_skipped = True
             self._wake()
 
@@ -372,23 +380,17 @@ class DeliveryWorker:
         Returns False on timeout, immediately if the next attempt is due after it.
         """
         until_ns = self._clock.monotonic_ns() + round(timeout_s * NS_PER_S)
-        with self.changed:
-            self.changed.wait_for(
-                lambda: self._is_past(mark) or self._not_before_ns > until_ns, timeout_s
-            )
-            return self._is_past(mark)
+        self._changed.yield_until(
+            lambda: self._is_past(mark) or self._not_before_ns > until_ns, timeout_s
+        )
+        return self._is_past(mark)
 
     def _is_past(self, mark: int) -> bool:
-        if self.is_stopped:
-            return True
-        current = self._current
-        if current is not None and current.entry is None and current.number <= mark:
-            return False
-        return not self._pending or self._pending[0].number > mark
+        return self.is_stopped or self._settled >= mark
 
     def drain(self, until_ns: int) -> None:
         """Send the batches in memory by the monotonic deadline `until_ns`, then stop."""
-        with self.changed:
+        with self._lock:
             self._drain_until_ns = until_ns
             self._drain_failures = 0
             self._is_backoff_skipped = True
@@ -400,14 +402,14 @@ class DeliveryWorker:
         An attempt in flight is aborted. Its outcome is unknown, so it counts as
         undelivered.
         """
-        with self.changed:
+        with self._lock:
             self.is_stopped = True
             remaining = [self._current] if self._current is not None else []
             remaining += self._pending
             self._pending.clear()
             self._current = None
             self._add_pending_bytes(-self._pending_bytes)
-            self.changed.notify_all()
+            self._wake()
         for batch in remaining:
             if batch.entry is None:
                 self._overflow.save_or_drop(batch, DropReason.SHUTDOWN)

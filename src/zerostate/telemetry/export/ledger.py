@@ -1,6 +1,5 @@
 """Exact accounting of every span's outcome."""
 
-import threading
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from itertools import repeat, starmap
@@ -11,6 +10,7 @@ from zerostate.telemetry.export.atomic_counter import AtomicCounter
 from zerostate.telemetry.export.destination_stats import DestinationStats
 from zerostate.telemetry.export.metrics import MetricPoint
 from zerostate.telemetry.export.snapshot import DropReason, LedgerSnapshot
+from zerostate.telemetry.runtime import native
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider
@@ -53,7 +53,7 @@ class SpanLedger:
         """Call when an ended span is dropped because the pipeline has shut down."""
         self.truncated_values = 0
         """Number of truncated values. Written by the encoder thread."""
-        self.lock = threading.Lock()
+        self.lock = native.new_lock()
         self._dropped: Counter[str] = Counter()
         self._accounts: dict[str, DestinationStats] = {}
         self._queue: deque[object] = deque()
@@ -206,7 +206,7 @@ class SpanLedger:
         Spans that were open during the fork count as started, since they may end in the
         child. Destinations stay registered.
         """
-        self.lock = threading.Lock()
+        self.lock = native.new_lock()
         live = self._started.value() - self._ended.value()
         self._started.reset(live)
         self._discarded.reset()

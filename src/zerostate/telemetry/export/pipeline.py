@@ -2,11 +2,9 @@
 
 import atexit
 import os
-import threading
 import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from logging import Logger
 from typing import Any, Final, Generic, TypeVar, cast, final
 
@@ -27,6 +25,7 @@ from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.export.retry import random_ratio
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.export.suppression import run_suppressed
+from zerostate.telemetry.runtime import deferred_logs, native
 from zerostate.units import NS_PER_S
 
 DEFAULT_TIMEOUT_S: Final = 30.0
@@ -116,32 +115,28 @@ class ExportPipeline(Generic[SpanT]):
         ]
         self._report = DropReporter(ledger, self._clock, logger)
         self._capacity = batch.max_queue_spans
-        self._shutdown_lock = threading.Lock()
+        self._shutdown_lock = native.new_lock()
         self._is_shut_down = False
         self._is_flushed = True
         self._reset()
         _PIPELINES.add(self)
+        deferred_logs.install()
         self._at_exit = _exit_hook(weakref.ref(self))
         atexit.register(self._at_exit)
         if any(delivery.has_backlog for delivery in self._deliveries):
             self._start()
 
     def _reset(self) -> None:
-        self._threads: list[threading.Thread] = []
+        self._threads: list[native.Thread] = []
         self._has_any_thread = False
-        self._starting = threading.Lock()
-        self._close_gate()
-        self._flushed = threading.Condition()
-        self._flush_requested = 0
-        self._flush_done = 0
+        self._starting = native.new_lock()
+        self._woken = native.Event()
+        self._flushed = native.Notifier()
+        self._flush_tickets: set[object] = set()
         self._is_closing = False
         # Queue length at which `put` wakes the encoder: 0 until the threads start, then
         # a full batch, and disabled until the encoder has taken that batch.
         self._wake_threshold = 0
-
-    def _close_gate(self) -> None:
-        self._gate = threading.Lock()
-        self._gate.acquire()
 
     def put(self, span: SpanT) -> None:
         """Enqueue an ended span, or count it as dropped. Never raises or blocks.
@@ -168,15 +163,10 @@ class ExportPipeline(Generic[SpanT]):
     def _wake_encoder(self, length: int) -> None:
         if not self._threads:
             self._start()
+        deferred_logs.write_pending()
         if length >= self._max_batch:
             self._wake_threshold = _NEVER
-            self._open_gate()
-
-    def _open_gate(self) -> None:
-        # A plain lock rather than a condition: release() is safe to re-enter when a
-        # signal handler or finaliser ends a span while another span is ending.
-        with suppress(RuntimeError):  # already open
-            self._gate.release()
+            self._woken.set()
 
     def _start(self) -> None:
         if not self._starting.acquire(blocking=False):
@@ -184,24 +174,10 @@ class ExportPipeline(Generic[SpanT]):
         try:
             if self._threads or self._is_shut_down:
                 return
-            if type(self._gate) is not type(threading.Lock()):
-                # gevent has patched `threading` since: waiting on the unpatched lock
-                # would block all greenlets.
-                self._close_gate()
             self._wake_threshold = self._max_batch - 1
-            workers = [("encode", self._run)]
-            workers += [(delivery.name, delivery.run) for delivery in self._deliveries]
-            threads = [
-                threading.Thread(
-                    target=run_suppressed,
-                    args=(target,),
-                    name=f"zerostate-{name}",
-                    daemon=True,
-                )
-                for name, target in workers
-            ]
-            for thread in threads:
-                thread.start()
+            threads = []
+            for work in self._run, *(delivery.run for delivery in self._deliveries):
+                threads.append(native.Thread(run_suppressed, work))
                 self._has_any_thread = True
             self._threads = threads
             exit_hooks.register_in_worker(self._at_exit)
@@ -214,7 +190,8 @@ class ExportPipeline(Generic[SpanT]):
         is_running = True
         while is_running:
             try:
-                was_woken = self._gate.acquire(timeout=self._delay_s)
+                was_woken = self._woken.wait(self._delay_s)
+                self._woken.clear()
                 # Read before the cycle, so that a later shutdown request gets another
                 # cycle.
                 is_running = not self._is_closing
@@ -223,21 +200,20 @@ class ExportPipeline(Generic[SpanT]):
                 self._logger.exception("telemetry: encoding failed")
 
     def _cycle(self, *, is_due: bool) -> None:
-        ticket = self._flush_requested
+        tickets = self._flush_tickets.copy()
         self._wake_threshold = self._max_batch - 1
         queue = self._queue
-        is_flush = ticket > self._flush_done
-        remaining = len(queue) if is_due or is_flush else 0
+        remaining = len(queue) if is_due or tickets else 0
         while remaining > 0 or len(queue) >= self._max_batch:
             taken = self._export_batch()
             if not taken:
                 break
             remaining -= taken
-        if is_flush:
-            with self._flushed:
-                self._flush_done = ticket
-                self._flushed.notify_all()
+        self._flush_tickets.difference_update(tickets)
+        self._flushed.notify_all()
         self._report.report()
+        if deferred_logs.PENDING:
+            self._wake_threshold = 0
 
     def _export_batch(self) -> int:
         spans = cast("list[SpanT]", self._ledger.take(self._max_batch))
@@ -298,13 +274,12 @@ class ExportPipeline(Generic[SpanT]):
         )
 
     def _flush_queue(self, until_ns: int) -> bool:
-        with self._flushed:
-            self._flush_requested += 1
-            ticket = self._flush_requested
-            self._open_gate()
-            return self._flushed.wait_for(
-                lambda: self._flush_done >= ticket, self._remaining_s(until_ns)
-            )
+        ticket = object()
+        self._flush_tickets.add(ticket)
+        self._woken.set()
+        return self._flushed.yield_until(
+            lambda: ticket not in self._flush_tickets, self._remaining_s(until_ns)
+        )
 
     def _flush_deliveries(self, until_ns: int) -> bool:
         marks = [(delivery, delivery.mark()) for delivery in self._deliveries]
@@ -342,6 +317,7 @@ class ExportPipeline(Generic[SpanT]):
         total_s = wait_s(timeout_s, DEFAULT_TIMEOUT_S)
         is_done = self._drain(self._deadline_ns(total_s), total_s)
         self._ledger.close()
+        deferred_logs.write_pending()
         self._report.report(is_last=True)
         self._is_flushed = is_done and self._ledger.lost_or_spooled() == lost
         return self._is_flushed
@@ -357,9 +333,8 @@ class ExportPipeline(Generic[SpanT]):
             self._is_closing = True
             for delivery in self._deliveries:
                 delivery.skip_backoff()
-            self._open_gate()
-            encoder.join(self._remaining_s(drain_ns))
-            is_encoded = not encoder.is_alive()
+            self._woken.set()
+            is_encoded = encoder.join(self._remaining_s(drain_ns))
             for delivery in self._deliveries:
                 delivery.drain(drain_ns)
             for thread in deliverers:
@@ -386,19 +361,12 @@ class ExportPipeline(Generic[SpanT]):
         running = [delivery for delivery in self._deliveries if not delivery.is_stopped]
         if any(d.has_spool and not d.is_empty for d in running):
             # Disk writes can hang, so use a separate thread to honour the deadline.
-            thread = threading.Thread(
-                target=_abandon_all,
-                args=(running,),
-                name="zerostate-abandon",
-                daemon=True,
-            )
             try:
-                thread.start()
+                thread = native.Thread(_abandon_all, running)
             except RuntimeError:  # interpreter shutdown
                 _abandon_all(running)
             else:
-                thread.join(self._remaining_s(until_ns))
-                if thread.is_alive():
+                if not thread.join(self._remaining_s(until_ns)):
                     return
         else:
             _abandon_all(running)
@@ -410,7 +378,7 @@ class ExportPipeline(Generic[SpanT]):
         for delivery in self._deliveries:
             delivery.after_fork()
         self._report.after_fork()
-        self._shutdown_lock = threading.Lock()
+        self._shutdown_lock = native.new_lock()
         self._reset()
 
     def exit(self) -> None:

@@ -2,7 +2,6 @@
 
 import errno
 import os
-import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,6 +13,7 @@ from zerostate.errors import ConfigError
 from zerostate.telemetry.export import spool_file
 from zerostate.telemetry.export.destination import SpoolConfig
 from zerostate.telemetry.export.spool_file import SpoolEntry
+from zerostate.telemetry.runtime import native
 
 MAX_SLOTS: Final = 256
 """Maximum number of processes sharing a spool; each locks one numbered slot directory."""
@@ -39,7 +39,7 @@ class Spool:
             ConfigError: The directory is not writable or cannot be locked.
         """
         self._max_bytes = config.max_bytes
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         self._entries: deque[SpoolEntry] = deque()
         self._bytes = 0
         self._next_number = 0

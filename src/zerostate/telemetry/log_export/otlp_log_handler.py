@@ -24,6 +24,7 @@ from zerostate.telemetry.recorder.wire import (
     text_bytes,
     varint,
 )
+from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.real_time import has_freezer
 from zerostate.units import NS_PER_S
 
@@ -130,7 +131,8 @@ def _is_export_thread() -> bool:
     # Exporting the report of a failed export would cause the next one.
     if not get_value(_SUPPRESS_INSTRUMENTATION_KEY):
         return False
-    return threading.current_thread().name.startswith("zerostate-")
+    name = threading.current_thread().name
+    return native.is_own_thread() or name.startswith("zerostate-")
 
 
 def _encode_request(resource: bytes, batch: Sequence[tuple[_Scope, bytes]]) -> bytes:

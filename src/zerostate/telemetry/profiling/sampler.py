@@ -20,6 +20,7 @@ from zerostate.telemetry.recorder.bits import SAMPLED
 from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent
 from zerostate.telemetry.recorder.open_spans import OpenSpans
 from zerostate.telemetry.recorder.warn_once import OnceLogger
+from zerostate.telemetry.runtime import native
 from zerostate.trace_analysis.profiles import PROFILE_EVENT, UNSAMPLED_S, encode_profile
 from zerostate.units import NS_PER_S
 
@@ -81,7 +82,7 @@ class StackSampler:
         _SAMPLERS.add(self)
 
     def _reset(self) -> None:
-        self._stop: threading.Event | None = None
+        self._stop: native.Event | None = None
         # By span id: a reference would keep `OpenSpans.prune` from removing the span.
         self._samples: dict[int, Samples] = {}
         self._tick = self._busy_tick = 0
@@ -105,15 +106,9 @@ class StackSampler:
     def _start(self) -> None:
         if self._stop is not None or self._is_shut_down:
             return
-        stop = self._stop = threading.Event()
-        thread = threading.Thread(
-            target=_run,
-            args=(weakref.ref(self), stop),
-            name="zerostate-stacks",
-            daemon=True,
-        )
+        stop = self._stop = native.Event()
         try:
-            thread.start()
+            native.Thread(_run, weakref.ref(self), stop)
         except RuntimeError as error:  # thread limit or interpreter shutdown
             self._once.warn("start", "telemetry: cannot sample stacks: %s", error)
 
@@ -314,8 +309,8 @@ def _gil_wait(blocked: int | None, late_s: float) -> GilWait:
 
 
 def _unsupported_runtime() -> str:
-    if getattr(sys.modules.get("gevent.monkey"), "saved", None):
-        return "under gevent"
+    if library := native.green_library():
+        return f"under {library.__name__}"
     if not getattr(sys, "_is_gil_enabled", lambda: True)():
         return "without the GIL"
     return ""
@@ -344,7 +339,7 @@ class CpuBudget:
         return delay_s
 
 
-def _run(reference: "weakref.ref[StackSampler]", stop: threading.Event) -> None:
+def _run(reference: "weakref.ref[StackSampler]", stop: native.Event) -> None:
     budget, jitter = CpuBudget(), Random()  # noqa: S311  # not a secret
     delay_s, period_s = 0.0, INTERVAL_S
     clocks_s = monotonic(), process_time(), thread_time()

@@ -24,6 +24,7 @@ from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
 from zerostate.telemetry.program.process_metrics import SCOPE, process_metrics
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.recorder.wire import delimited, key_values, text_bytes
+from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 DEFAULT_INTERVAL_MS: Final = 60_000
@@ -78,6 +79,7 @@ class MetricExport:
         self._provider: Any = None
         self._reader: Any = None
         self._thread_pid = 0
+        self._collector = 0, False
         when_imported("opentelemetry.metrics", self._patch)
         # A forked child too gets its threads with its first span.
         previous = recorder.open_spans.on_first_span
@@ -160,22 +162,29 @@ class MetricExport:
                     self._bind(meter, instrument)
 
     def _start_thread(self) -> None:
-        if self._thread_pid != os.getpid():
-            self._thread_pid = os.getpid()
-            # Early releases of Python 3.12 cannot start threads at exit, and after
-            # gevent's patch, this thread would start greenlets in a hub of its own.
+        # Under eventlet, only a greenlet may take the SDK's locks.
+        collector = os.getpid(), native.is_under_eventlet()
+        if self._collector != collector:
+            self._thread_pid, self._collector = os.getpid(), collector
+            # Early releases of Python 3.12 cannot start threads at exit.
             self._pipeline._start()  # noqa: SLF001  # see above
-            thread = threading.Thread(
-                target=self._run, name="zerostate-metrics", daemon=True
-            )
             with suppress(RuntimeError):  # thread limit or interpreter shutdown
-                thread.start()
+                if native.is_under_eventlet():
+                    run = functools.partial(
+                        self._run, collector, threading.Event().wait
+                    )
+                    threading.Thread(
+                        target=run, name="zerostate-metrics", daemon=True
+                    ).start()
+                else:
+                    native.Thread(self._run, collector, native.Event().wait)
 
-    def _run(self) -> None:
+    def _run(self, collector: tuple[int, bool], wait: Callable[[float], bool]) -> None:
         text = os.environ.get("OTEL_METRIC_EXPORT_INTERVAL", "").strip()
         interval_ms = (int(text) if text.isdecimal() else 0) or DEFAULT_INTERVAL_MS
-        timer = threading.Event()
-        while not timer.wait(min(interval_ms / 1000, threading.TIMEOUT_MAX)):
+        interval_s = min(interval_ms / 1000, threading.TIMEOUT_MAX)
+        # A greenlet continues in a forked child, which starts its own collector.
+        while not wait(interval_s) and collector == self._collector:
             self.collect()
 
     def _flush(self, timeout_millis: float = 10_000) -> bool:

@@ -6,7 +6,6 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Sequence
-from time import sleep  # bound before gevent or a test patches it
 from types import FrameType
 from typing import Any, Final, final
 
@@ -22,7 +21,9 @@ from zerostate.telemetry.environment import (
 from zerostate.telemetry.program.command_line import SERVER_PACKAGES
 from zerostate.telemetry.program.exit_code import observe_exit
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.runtime.runtime_context import (
     SPAN_KEY,
     get_context,
@@ -105,7 +106,7 @@ class RootSpan:
         """Let requests and jobs start their own traces, because the caller serves them."""
         if self._on_serving is None:
             return
-        if threading.current_thread() is not threading.main_thread():
+        if not _is_main_thread():
             # A background server, such as a mock: the script itself continues.
             if trace.get_current_span() is self._span:
                 set_context(context.Context())
@@ -119,14 +120,15 @@ class RootSpan:
         """Keep an endless loop from growing one trace. The span still records the exit."""
 
         def watch() -> None:
-            sleep(SPAN_COUNT_INTERVAL_S)
+            timer = native.Event()
+            timer.wait(SPAN_COUNT_INTERVAL_S)
             while count_spans() <= MAX_SCRIPT_SPANS and not self._has_left:
-                sleep(SPAN_COUNT_INTERVAL_S)
+                timer.wait(SPAN_COUNT_INTERVAL_S)
             if not self._has_left:
                 self._release()
 
         if self._on_serving is not None and self.identity():
-            threading.Thread(target=watch, name="zerostate-root", daemon=True).start()
+            native.Thread(watch)
 
     def _release(self) -> None:
         self.detach()
@@ -175,6 +177,14 @@ class RootSpan:
         span.end()
 
 
+def _is_main_thread() -> bool:
+    main = threading.main_thread()
+    if native.is_under_eventlet():  # whose `current_thread` never returns that object
+        is_spawned = sys.modules["greenlet"].getcurrent().parent is not None
+        return not is_spawned and native.get_ident() == main.ident
+    return threading.current_thread() is main
+
+
 def uncaught_exception() -> BaseException | None:
     # Programs replace `sys.excepthook`, but the interpreter always sets this.
     error: BaseException | None = getattr(sys, "last_value", None)
@@ -220,7 +230,7 @@ def _is_infrastructure(thread: threading.Thread) -> bool:
 
 def _detect_server(on_serving: Callable[[], None]) -> None:
     """Call `on_serving` when a known server binds, or anything accepts over TCP."""
-    bind, accept = socket.socket.bind, socket.socket.accept
+    bind = socket.socket.bind
 
     @functools.wraps(bind)
     def detecting_bind(self: socket.socket, address: Any) -> None:  # noqa: ANN401  # passed on
@@ -229,16 +239,35 @@ def _detect_server(on_serving: Callable[[], None]) -> None:
         if _is_called_by_server(sys._getframe(1)):  # noqa: SLF001  # documented
             on_serving()
 
-    @functools.wraps(accept)
-    def detecting_accept(self: socket.socket) -> tuple[socket.socket, Any]:
-        with HIDDEN_FRAME:
-            connection = accept(self)
-        if self.family in {socket.AF_INET, socket.AF_INET6}:
+    def detect_accept(kind: Any) -> None:  # noqa: ANN401  # any class of socket
+        accept = kind.accept
+
+        @functools.wraps(accept)
+        def detecting_accept(self: socket.socket) -> object:
+            with HIDDEN_FRAME:
+                connection = accept(self)
+            if self.family in {socket.AF_INET, socket.AF_INET6}:
+                on_serving()
+            return connection
+
+        kind.accept = detecting_accept
+
+    def detect_gevent_server(module: Any) -> None:  # noqa: ANN401  # a module
+        serve = module.BaseServer.serve_forever
+
+        @functools.wraps(serve)
+        def detecting_serve(*args: object, **kwargs: object) -> None:
             on_serving()
-        return connection
+            with HIDDEN_FRAME:
+                serve(*args, **kwargs)
+
+        module.BaseServer.serve_forever = detecting_serve
 
     socket.socket.bind = detecting_bind  # type: ignore[method-assign,assignment]  # no audit event covers both
-    socket.socket.accept = detecting_accept  # type: ignore[method-assign]  # likewise
+    detect_accept(socket.socket)
+    when_imported("eventlet.greenio", lambda module: detect_accept(module.GreenSocket))
+    when_imported("gevent.socket", lambda module: detect_accept(module.socket))
+    when_imported("gevent.baseserver", detect_gevent_server)
 
 
 def _is_called_by_server(frame: FrameType | None) -> bool:

@@ -10,8 +10,8 @@ from _thread import get_ident  # bound before gevent patches it
 from typing import Any, Final
 
 from zerostate._base.platform import signal_masks
+from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
-from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _FORK_WARNING: Final = (
     "ignore",
@@ -22,17 +22,22 @@ _FORK_WARNING: Final = (
 )
 
 NATIVE_THREADS: Final[list[int]] = []
-"""Identifiers of our threads that `threading` does not know."""
+"""Identifiers of our threads that neither `threading` nor `native` knows."""
 
 _all_threads: Final = threading.enumerate
 
 
 def _is_ours(thread: threading.Thread) -> bool:
-    return thread.name.startswith("zerostate-")
+    # A log call on one of our native threads makes `threading` list a placeholder.
+    native_id = getattr(thread, "native_id", None) or 0  # eventlet's threads lack it
+    return thread.name.startswith("zerostate-") or any(
+        native_id == own.native_id for own in native.running_threads()
+    )
 
 
 def block_signals_in_our_threads() -> None:
     """Keep the threads that we start from receiving a signal that the program blocks."""
+    native.blocks_signals = True
     start = threading.Thread.start
 
     @functools.wraps(start)
@@ -70,24 +75,8 @@ def hide_threads() -> None:
         return len(program_threads())
 
     vars(threading).update(enumerate=program_threads, active_count=count)
-    when_imported("gevent.monkey", lambda _: _survive_patching())
     if sys.version_info >= (3, 12) and hasattr(os, "register_at_fork"):
         os.register_at_fork(before=_filter_fork_warning)
-
-
-def _survive_patching() -> None:
-    # gevent changes the result of `get_ident` in threads that are already running, and
-    # `threading` then prints a KeyError when they end.
-    kind: Any = threading.Thread
-    original = kind._delete  # noqa: SLF001  # see above
-
-    def delete(thread: threading.Thread) -> None:
-        if _is_ours(thread):
-            vars(threading)["_active"].pop(thread.ident, None)
-        else:
-            original(thread)
-
-    kind._delete = delete  # noqa: SLF001  # see above
 
 
 def _filter_fork_warning() -> None:
@@ -97,6 +86,6 @@ def _filter_fork_warning() -> None:
     if _FORK_WARNING in filters:
         filters.remove(_FORK_WARNING)
     ours = {thread.ident for thread in _all_threads() if _is_ours(thread)}
-    ours.update(NATIVE_THREADS)
+    ours.update(NATIVE_THREADS, (own.ident for own in native.running_threads()))
     if ours and len(sys._current_frames().keys() - ours) == 1:  # noqa: SLF001  # includes threads of `_thread`
         filters.insert(0, _FORK_WARNING)

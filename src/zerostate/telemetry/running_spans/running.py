@@ -1,7 +1,6 @@
 """Periodic reporting of the spans that stay open for more than a few seconds."""
 
 import os
-import threading
 import weakref
 from collections import deque
 from collections.abc import Mapping, Sequence
@@ -25,6 +24,7 @@ from zerostate.telemetry.running_spans.heartbeats import (
     HeartbeatSender,
     encode_heartbeat,
 )
+from zerostate.telemetry.runtime import native
 from zerostate.telemetry.sanitising import Sanitiser
 from zerostate.units import NS_PER_S
 
@@ -97,8 +97,8 @@ class RunningSpanReporter:
         _REPORTERS[provider.open_spans] = weakref.ref(self)
 
     def _reset(self) -> None:
-        self._stop: threading.Event | None = None
-        self._scanning = threading.Lock()
+        self._stop: native.Event | None = None
+        self._scanning = native.new_lock()
         self._encoder: SpanEncoder | None = None
         self._forwarded: deque[bytes] = deque(maxlen=MAX_FORWARDED)
         self._reported: dict[int, tuple[RecordedSpan, int]] = {}
@@ -107,17 +107,9 @@ class RunningSpanReporter:
     def _start(self) -> None:
         if self._stop is not None or self._is_shut_down:
             return
-        # Created here, because gevent may have patched `threading` in the meantime.
-        self._scanning = threading.Lock()
-        stop = self._stop = threading.Event()
-        thread = threading.Thread(
-            target=_run,
-            args=(weakref.ref(self), stop),
-            name="zerostate-running",
-            daemon=True,
-        )
+        stop = self._stop = native.Event()
         try:
-            thread.start()
+            native.Thread(_run, weakref.ref(self), stop)
         except RuntimeError as error:  # thread limit or interpreter shutdown
             self._logger.warning("telemetry: cannot report running spans: %s", error)
 
@@ -241,7 +233,7 @@ def _sampled(open_spans: OpenSpans, started_by_ns: int) -> list[RecordedSpan]:
     ]
 
 
-def _run(reference: "weakref.ref[RunningSpanReporter]", stop: threading.Event) -> None:
+def _run(reference: "weakref.ref[RunningSpanReporter]", stop: native.Event) -> None:
     attach(set_value(_SUPPRESS_INSTRUMENTATION_KEY, True))
     while not stop.wait(SCAN_INTERVAL_S) and (reporter := reference()) is not None:
         reporter.scan()

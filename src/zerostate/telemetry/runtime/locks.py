@@ -1,10 +1,11 @@
 """Fork-safe mutex."""
 
 import os
-import threading
 import weakref
 from types import TracebackType
 from typing import Final, final
+
+from zerostate.telemetry.runtime import native
 
 
 @final
@@ -18,11 +19,11 @@ class ForkSafeLock:
     __slots__ = ("__weakref__", "_lock")
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         _alive.add(self)
 
     def renew(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
 
     def __enter__(self) -> None:
         self._lock.acquire()

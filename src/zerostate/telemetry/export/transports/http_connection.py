@@ -1,22 +1,21 @@
 """Minimal HTTP/1.1 client connection that POSTs within a deadline.
 
 `http.client` costs 3 MB of memory and 50 ms to import, applies its timeout per read rather
-than per response, and cannot be interrupted.
+than per response, and cannot be interrupted. The sockets are those of `_socket`, which
+gevent and eventlet do not patch.
 """
 
 import _socket
 import os
 import re
-import socket
-import sys
-import threading
-from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
-from typing import Final, final
+from typing import Final, Protocol, final
 
 from zerostate.telemetry.export.proxy import Proxy
 from zerostate.telemetry.export.tls import TlsConfig
+from zerostate.telemetry.runtime import native
 
 MAX_HEAD_BYTES: Final = 32 * 1024
 """Maximum size of a response's status line and headers."""
@@ -46,6 +45,12 @@ class HttpResponse:
     """Response body, truncated to `MAX_BODY_BYTES`."""
 
 
+class _Stream(Protocol):
+    def settimeout(self, timeout_s: float, /) -> None: ...
+    def sendall(self, data: bytes, /) -> None: ...
+    def recv(self, max_bytes: int, /) -> bytes: ...
+
+
 @final
 class HttpConnection:
     """Persistent HTTP connection that is opened on demand.
@@ -68,12 +73,16 @@ class HttpConnection:
         # Pass bytes: a str would make the resolver import the IDNA codec on the export
         # thread, and a fork during an import leaves the import lock held in the child.
         self._lookup = (first_host.encode("ascii"), first_port)
-        self._tls = tls
         self._context = None if tls is None else tls.context()
-        self._socket: socket.socket | None = None
+        if tls is not None:
+            from zerostate.telemetry.export.transports.tls_stream import TlsStream  # noqa: PLC0415  # imports `ssl`
+
+            self._tls_stream = TlsStream
+        self._socket: _socket.socket | None = None
+        self._stream: _Stream | None = None
         self._pending = b""
         self._has_response = False
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         self._is_aborted = False
 
     def post(self, head: bytes, body: bytes, timeout_s: float) -> HttpResponse:
@@ -113,7 +122,7 @@ class HttpConnection:
 
     def _post(self, head: bytes, body: bytes, deadline: float) -> HttpResponse:
         self._has_response = False
-        connection = self._socket or self._connect(deadline)
+        connection = self._stream or self._connect(deadline)
         request = b"%b\r\n\r\n%b" % (head, body)
         send_error: OSError | None = None
         try:
@@ -130,52 +139,44 @@ class HttpConnection:
         except OSError as error:
             raise (send_error or error) from error
 
-    def _connect(self, deadline: float) -> socket.socket:
-        # gevent may have replaced the class, whose earlier instances then fail.
-        kind = getattr(sys.modules.get("ssl"), "SSLContext", None)
-        if self._tls is not None and type(self._context) is not kind:
-            self._context = self._tls.context()
+    def _connect(self, deadline: float) -> _Stream:
         error: OSError = OSError(f"cannot resolve {self._lookup[0].decode()}")
-        for family, kind, protocol, _, address in self._resolve():
-            connection = socket.socket(family, kind, protocol)
+        addresses = _socket.getaddrinfo(*self._lookup, type=_socket.SOCK_STREAM)
+        for family, kind, protocol, _, address in addresses:
+            connection = _socket.socket(family, kind, protocol)
             try:
                 self._set_socket(connection)
                 connection.settimeout(_remaining_s(deadline))
                 connection.connect(address)
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if self._context is not None:
-                    if self._proxy is not None:
-                        _open_tunnel(connection, self._proxy, self._address, deadline)
-                    connection.settimeout(_remaining_s(deadline))
-                    connection = self._context.wrap_socket(
-                        connection, server_hostname=self._address[0]
-                    )
-                    self._set_socket(connection)
+                connection.setsockopt(_socket.IPPROTO_TCP, _socket.TCP_NODELAY, 1)
+                stream = self._stream = self._encrypted(connection, deadline)
             except OSError as exc:
                 connection.close()
                 self.close()
                 error = exc
             else:
                 self._pending = b""
-                return connection
+                return stream
         raise error
 
-    def _resolve(self) -> Sequence[tuple[int, int, int, str, tuple[object, ...]]]:
-        try:
-            return socket.getaddrinfo(*self._lookup, type=socket.SOCK_STREAM)
-        except RuntimeError:
-            # gevent's resolver needs a new thread, which Python 3.12 denies at exit.
-            return _socket.getaddrinfo(*self._lookup, type=socket.SOCK_STREAM)
+    def _encrypted(self, connection: _socket.socket, deadline: float) -> _Stream:
+        """Return the TLS stream of `connection`, or itself for plain HTTP."""
+        if self._context is None:
+            return connection
+        if self._proxy is not None:
+            _open_tunnel(connection, self._proxy, self._address, deadline)
+        stream = self._tls_stream(connection, self._context, self._address[0])
+        stream.settimeout(_remaining_s(deadline))
+        stream.handshake()
+        return stream
 
-    def _set_socket(self, connection: socket.socket) -> None:
+    def _set_socket(self, connection: _socket.socket) -> None:
         with self._lock:
             if self._is_aborted:
                 raise ConnectionAbortedError("shut down")
             self._socket = connection
 
-    def _read_response(
-        self, connection: socket.socket, deadline: float
-    ) -> HttpResponse:
+    def _read_response(self, connection: _Stream, deadline: float) -> HttpResponse:
         reader = _Reader(connection, self._pending, deadline)
         while True:
             head = reader.until(b"\r\n\r\n", MAX_HEAD_BYTES)
@@ -201,7 +202,8 @@ class HttpConnection:
             self._is_aborted = True
             connection = self._socket
             if connection is not None:
-                _shut_down_socket(connection)
+                with suppress(OSError):  # not connected: nothing to interrupt
+                    connection.shutdown(_socket.SHUT_RDWR)
 
     def close(self) -> None:
         """Close the connection; the next request opens another."""
@@ -209,7 +211,7 @@ class HttpConnection:
             connection, self._socket = self._socket, None
         if connection is not None:
             connection.close()
-        self._pending = b""
+        self._stream, self._pending = None, b""
 
     def forget(self) -> None:
         """Close the inherited descriptor in a forked child.
@@ -219,15 +221,7 @@ class HttpConnection:
         connection, self._socket = self._socket, None
         if connection is not None:
             os.close(connection.detach())
-
-
-def _shut_down_socket(connection: socket.socket) -> None:
-    try:
-        # Bypass SSLSocket.shutdown, which clears TLS state that a concurrent reader
-        # uses.
-        socket.socket.shutdown(connection, socket.SHUT_RDWR)
-    except OSError:
-        return  # not connected: nothing to interrupt
+        self._stream = None
 
 
 def _remaining_s(deadline: float) -> float:
@@ -241,9 +235,7 @@ def _remaining_s(deadline: float) -> float:
 class _Reader:
     """Buffered socket reader with an overall deadline."""
 
-    def __init__(
-        self, connection: socket.socket, buffer: bytes, deadline: float
-    ) -> None:
+    def __init__(self, connection: _Stream, buffer: bytes, deadline: float) -> None:
         self._socket = connection
         self._deadline = deadline
         self.buffer = buffer
@@ -281,7 +273,7 @@ class _Reader:
 
 
 def _open_tunnel(
-    connection: socket.socket, proxy: Proxy, address: tuple[str, int], deadline: float
+    connection: _Stream, proxy: Proxy, address: tuple[str, int], deadline: float
 ) -> None:
     """Open a CONNECT tunnel through `proxy` to `address` (RFC 9110, section 9.3.6)."""
     host, port = address

@@ -1,6 +1,5 @@
 """OTLP/gRPC exporter. Requires the ``grpc`` extra."""
 
-import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, final
@@ -30,6 +29,7 @@ from zerostate.telemetry.export.replies import (
 )
 from zerostate.telemetry.export.request_headers import check_metadata, user_agent
 from zerostate.telemetry.export.tls import TlsConfig
+from zerostate.telemetry.runtime import native
 
 COMPONENT_TYPE: Final = "otlp_grpc_span_exporter"
 
@@ -146,7 +146,7 @@ class _GrpcTransport(Transport):
         self._files = target.tls.read() if target.is_encrypted else (None, None, None)
         self._metadata = tuple((k.lower(), v) for k, v in target.headers.items())
         self._channel: Any = None
-        self._lock = threading.Lock()
+        self._lock = native.new_lock()
         self._call: Any = None
         self._is_aborted = False
 
