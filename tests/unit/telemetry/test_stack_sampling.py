@@ -323,3 +323,16 @@ def test_sampling_is_opt_in_and_follows_the_redaction_of_stack_traces(
     with init_tracer(TelemetryConfig(exports=False, **options)) as telemetry:
         owner = telemetry.provider.open_spans.current_owner
     assert (owner is not None) == is_sampled
+
+
+def test_sampler_rests_longer_the_longer_the_program_only_waits(process):
+    def rest_after(seconds, *, is_idle=True):
+        process.clock.advance(seconds)
+        return process.sampler.rest_s(is_idle=is_idle)
+
+    with process.span("poll"):
+        assert rest_after(1) == 0
+        assert rest_after(9) == pytest.approx(0.09)
+        assert rest_after(3600) == 1
+        assert rest_after(1, is_idle=False) == 0
+    assert rest_after(1) is None

@@ -18,6 +18,7 @@ from zerostate.telemetry.export.batch import (
 from zerostate.telemetry.export.destination import DestinationConfig
 from zerostate.telemetry.export.destination_stats import DestinationStats
 from zerostate.telemetry.export.durations import MAX_WAIT_S
+from zerostate.telemetry.export.outage import Outage
 from zerostate.telemetry.export.overflow import OverflowHandler
 from zerostate.telemetry.export.rate_limited_log import RateLimitedLog
 from zerostate.telemetry.export.snapshot import DropReason
@@ -80,12 +81,11 @@ class DeliveryWorker:
         self._jitter = jitter
         self._items = items
         self._max_batch_spans = max_batch_spans
-        url = getattr(
-            config.target, "url", ""
-        )  # file and custom targets may have no URL
+        url = getattr(config.target, "url", "")  # a file or custom target has none
         self._url_suffix = f" at {url.partition('?')[0]}" if url else ""
         self._transport: Transport | None = config.target.open()
         self._overflow = OverflowHandler(config, account, self._limited_log)
+        self._outage = Outage()
         self._reset()
 
     def _reset(self) -> None:
@@ -103,6 +103,7 @@ class DeliveryWorker:
         self._is_spool_next = False
         self._drain_until_ns: int | None = None
         self._drain_failures = 0
+        self._drain_attempts = DRAIN_ATTEMPTS
         self.is_stopped = False
 
     @property
@@ -277,8 +278,13 @@ class DeliveryWorker:
                 batch.body = transport.prepare(batch.payload)
         except ValueError as error:
             return PermanentFailure("encoding", str(error))
+        self._outage.start_attempt(started_ns)
         outcome = transport.send(batch.body, self._timeout_s())
-        elapsed_s = (self._clock.monotonic_ns() - started_ns) / NS_PER_S
+        ended_ns = self._clock.monotonic_ns()
+        self._outage.end_attempt(
+            ended_ns, is_failed=isinstance(outcome, RetryableFailure)
+        )
+        elapsed_s = (ended_ns - started_ns) / NS_PER_S
         error_type = "" if isinstance(outcome, ExportSuccess) else outcome.error_type
         self._account.record_duration(elapsed_s, error_type)
         return outcome
@@ -335,7 +341,7 @@ class DeliveryWorker:
             self._publish()
         if self._drain_until_ns is not None:
             self._drain_failures += 1
-            if self._drain_failures >= DRAIN_ATTEMPTS:
+            if self._drain_failures >= self._drain_attempts:
                 self.abandon()
             return
         first_ns = now_ns if batch.first_attempt_ns is None else batch.first_attempt_ns
@@ -388,13 +394,20 @@ class DeliveryWorker:
     def _is_past(self, mark: int) -> bool:
         return self.is_stopped or self._settled >= mark
 
-    def drain(self, until_ns: int) -> None:
-        """Send the batches in memory by the monotonic deadline `until_ns`, then stop."""
+    def drain(self, until_ns: int) -> int:
+        """Send the batches in memory by the monotonic deadline `until_ns`, then stop.
+
+        Returns:
+            The deadline, which is earlier in a forked child during a known outage.
+        """
+        until_ns = self._outage.limit_deadline_ns(until_ns, self._clock.monotonic_ns())
+        self._drain_attempts = 1 if self._outage.is_known else DRAIN_ATTEMPTS
         with self._lock:
             self._drain_until_ns = until_ns
             self._drain_failures = 0
             self._is_backoff_skipped = True
             self._wake()
+        return until_ns
 
     def abandon(self) -> None:
         """Stop immediately, spooling or dropping the batches in memory.
@@ -415,6 +428,7 @@ class DeliveryWorker:
                 self._overflow.save_or_drop(batch, DropReason.SHUTDOWN)
             else:
                 self._overflow.keep(batch)
+        self._outage.end_attempt(self._clock.monotonic_ns(), is_failed=True)
         transport = self._transport
         if transport is not None:
             transport.abort()
@@ -431,4 +445,5 @@ class DeliveryWorker:
             self._transport.detach_after_fork()
             self._transport = None
         self._overflow.after_fork()
+        self._outage.after_fork()
         self._reset()

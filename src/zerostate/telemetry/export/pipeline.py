@@ -14,7 +14,7 @@ from zerostate.telemetry.export import exit_hooks
 from zerostate.telemetry.export.batch import BatchLimits, Encoded
 from zerostate.telemetry.export.delivery import DeliveryWorker
 from zerostate.telemetry.export.destination import DestinationConfig
-from zerostate.telemetry.export.drop_report import DropReporter
+from zerostate.telemetry.export.drop_report import REPORT_EVERY_S, DropReporter
 from zerostate.telemetry.export.durations import (
     MAX_WAIT_S,
     is_positive_seconds,
@@ -130,12 +130,12 @@ class ExportPipeline(Generic[SpanT]):
         self._threads: list[native.Thread] = []
         self._has_any_thread = False
         self._starting = native.new_lock()
-        self._woken = native.Event()
+        self._woken, self._has_work = native.Event(), native.Event()
         self._flushed = native.Notifier()
         self._flush_tickets: set[object] = set()
         self._is_closing = False
-        # Queue length at which `put` wakes the encoder: 0 until the threads start, then
-        # a full batch, and disabled until the encoder has taken that batch.
+        # Queue length at which `put` wakes the encoder: 0 while it is idle, then a full
+        # batch, and disabled until the encoder has taken that batch.
         self._wake_threshold = 0
 
     def put(self, span: SpanT) -> None:
@@ -166,7 +166,13 @@ class ExportPipeline(Generic[SpanT]):
         deferred_logs.write_pending()
         if length >= self._max_batch:
             self._wake_threshold = _NEVER
-            self._woken.set()
+            self._wake()
+        elif not self._has_work.is_set():
+            self._has_work.set()
+
+    def _wake(self) -> None:
+        self._woken.set()
+        self._has_work.set()
 
     def _start(self) -> None:
         if not self._starting.acquire(blocking=False):
@@ -195,9 +201,24 @@ class ExportPipeline(Generic[SpanT]):
                 # Read before the cycle, so that a later shutdown request gets another
                 # cycle.
                 is_running = not self._is_closing
+                was_empty = not self._queue
                 self._cycle(is_due=not was_woken or not is_running)
+                if is_running and was_empty:
+                    self._wait_for_work()
             except Exception:  # thread entry point: never crash the application
                 self._logger.exception("telemetry: encoding failed")
+
+    def _wait_for_work(self) -> None:
+        """Sleep until the next span, unless a delivery may yet have drops to report."""
+        self._has_work.clear()
+        self._wake_threshold = 0
+        # Checked only now, because `put` has either seen the threshold or queued before.
+        is_busy = self._queue or self._woken.is_set()
+        if not is_busy and all(delivery.is_empty for delivery in self._deliveries):
+            self._report.report()
+            self._has_work.wait(REPORT_EVERY_S)  # a report may have been postponed
+        if not deferred_logs.PENDING:
+            self._wake_threshold = self._max_batch - 1
 
     def _cycle(self, *, is_due: bool) -> None:
         tickets = self._flush_tickets.copy()
@@ -276,7 +297,7 @@ class ExportPipeline(Generic[SpanT]):
     def _flush_queue(self, until_ns: int) -> bool:
         ticket = object()
         self._flush_tickets.add(ticket)
-        self._woken.set()
+        self._wake()
         return self._flushed.yield_until(
             lambda: ticket not in self._flush_tickets, self._remaining_s(until_ns)
         )
@@ -333,12 +354,11 @@ class ExportPipeline(Generic[SpanT]):
             self._is_closing = True
             for delivery in self._deliveries:
                 delivery.skip_backoff()
-            self._woken.set()
+            self._wake()
             is_encoded = encoder.join(self._remaining_s(drain_ns))
-            for delivery in self._deliveries:
-                delivery.drain(drain_ns)
-            for thread in deliverers:
-                thread.join(self._remaining_s(drain_ns))
+            deadlines_ns = [delivery.drain(drain_ns) for delivery in self._deliveries]
+            for thread, deadline_ns in zip(deliverers, deadlines_ns, strict=True):
+                thread.join(self._remaining_s(deadline_ns))
         elif self._queue and not (self._starting.locked() or self._has_any_thread):
             run_suppressed(lambda: self._drain_without_threads(drain_ns))
             is_encoded = not self._queue

@@ -38,6 +38,14 @@ IDLE_CPU_BUDGET_RATIO: Final = 0.03
 
 _IDLE_LOAD_RATIO: Final = 0.1
 
+_QUIET_S: Final = 0.2
+"""Time without a new span after which the sampler may rest; waking it costs that span a little."""
+
+REST_RATIO: Final = 0.01
+"""Interval between samples, as a share of the time for which the program has only waited."""
+
+MAX_REST_S: Final = 1.0
+
 BURST_S: Final = 0.1
 """Unused CPU budget that is saved, so that a short program or an occasional slow span
 gets the few hundred samples that make its shares accurate.
@@ -83,6 +91,8 @@ class StackSampler:
 
     def _reset(self) -> None:
         self._stop: native.Event | None = None
+        self._has_started = native.Event()
+        self._active_ns = self._clock.monotonic_ns()
         # By span id: a reference would keep `OpenSpans.prune` from removing the span.
         self._samples: dict[int, Samples] = {}
         self._tick = self._busy_tick = 0
@@ -104,11 +114,13 @@ class StackSampler:
             open_spans.on_first_span = on_first_span
 
     def _start(self) -> None:
+        self._has_started.set()
         if self._stop is not None or self._is_shut_down:
             return
         stop = self._stop = native.Event()
         try:
-            native.Thread(_run, weakref.ref(self), stop)
+            reference = native.waking_ref(self, self._has_started)
+            native.Thread(_run, reference, stop, self._has_started)
         except RuntimeError as error:  # thread limit or interpreter shutdown
             self._once.warn("start", "telemetry: cannot sample stacks: %s", error)
 
@@ -116,6 +128,25 @@ class StackSampler:
         self._is_shut_down = True
         if self._stop is not None:
             self._stop.set()
+        self._has_started.set()
+
+    def rest_s(self, *, is_idle: bool) -> float | None:
+        """Return the time to add before the next sample, unless a span starts; None is forever.
+
+        Args:
+            is_idle: Whether the program has hardly computed since the previous sample.
+        """
+        now_ns, open_spans = self._clock.monotonic_ns(), self._open_spans
+        if self._has_started.is_set() or (open_spans.owners and not is_idle):
+            self._has_started.clear()
+            self._active_ns = now_ns
+        open_spans.expect_span()
+        quiet_s = (now_ns - self._active_ns) / NS_PER_S
+        if self._is_shut_down or quiet_s < _QUIET_S:
+            return 0.0
+        if not open_spans.owners:
+            return None
+        return min(MAX_REST_S, max(0.0, quiet_s * REST_RATIO - INTERVAL_S))
 
     def sample(self, *, wait: GilWait = GilWait.NONE, deferred_s: float = 0.0) -> float:
         """Take one sample, and return the seconds until the next is due.
@@ -338,8 +369,15 @@ class CpuBudget:
         self._credit_s = min(BURST_S, self._credit_s + delay_s * ratio)
         return delay_s
 
+    def refill(self, rested_s: float) -> None:
+        self._credit_s = min(BURST_S, self._credit_s + rested_s * IDLE_CPU_BUDGET_RATIO)
 
-def _run(reference: "weakref.ref[StackSampler]", stop: native.Event) -> None:
+
+def _run(
+    reference: "weakref.ref[StackSampler]",
+    stop: native.Event,
+    has_started: native.Event,
+) -> None:
     budget, jitter = CpuBudget(), Random()  # noqa: S311  # not a secret
     delay_s, period_s = 0.0, INTERVAL_S
     clocks_s = monotonic(), process_time(), thread_time()
@@ -354,7 +392,6 @@ def _run(reference: "weakref.ref[StackSampler]", stop: native.Event) -> None:
         deferred_s = late_s % period_s
         started_s = perf_counter()
         wanted_s = sampler.sample(wait=wait, deferred_s=deferred_s)
-        del sampler  # so that an unused provider can be collected
         before_s, clocks_s = clocks_s, (monotonic(), process_time(), thread_time())
         wall_s, cpu_s, own_s = (a - b for a, b in zip(clocks_s, before_s, strict=True))
         if os.name == "nt":
@@ -364,6 +401,11 @@ def _run(reference: "weakref.ref[StackSampler]", stop: native.Event) -> None:
         is_idle = delay_s > 0 and cpu_s - own_s < wall_s * _IDLE_LOAD_RATIO
         period_s = budget.delay_s(own_s, wanted_s, is_idle=is_idle)
         delay_s = max(_MIN_DELAY_S, period_s * jitter.uniform(0.5, 1.5) - deferred_s)
+        rest_s = sampler.rest_s(is_idle=is_idle)
+        del sampler  # so that an unused provider can be collected
+        if rest_s != 0:
+            has_started.wait(rest_s)
+            budget.refill(monotonic() - clocks_s[0])
 
 
 _SAMPLERS: Final["weakref.WeakSet[StackSampler]"] = weakref.WeakSet()

@@ -31,7 +31,7 @@ class OpenSpans:
         self.current_owner: Callable[[], object] | None = None
         """Returns the unit of execution that starts a span; set by the stack sampler."""
         self.on_first_span: Callable[[], None] | None = None
-        """Called once per process, on the thread that starts the first span."""
+        """Called by the first span of a process, and by the first after `expect_span`."""
         self.threshold = 0
         """Size above which the tracer calls `on_threshold`; one test serves both cases."""
 
@@ -42,10 +42,14 @@ class OpenSpans:
             self.threshold = MAX_OPEN_SPANS
             if self.on_first_span is not None:
                 self.on_first_span()
-        elif len(self.owners) > MAX_OPEN_SPANS:
+        if len(self.owners) > MAX_OPEN_SPANS:
             self.prune()
             for span in self.spans()[_KEPT_WHEN_FULL:]:
                 self.owners.pop(span, None)
+
+    def expect_span(self) -> None:
+        """Make the next span call `on_first_span`, to wake an idle thread at no cost to others."""
+        self.threshold = 0
 
     def spans(self) -> list[Any]:
         """Return each open `RecordedSpan`; importing that class would create a cycle."""

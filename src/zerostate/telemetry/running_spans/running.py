@@ -56,7 +56,7 @@ MAX_FORWARDED: Final = 256
 class RunningSpanReporter:
     """Reporter that scans a provider's open spans on a daemon thread.
 
-    The thread starts with the first span, also in a forked child.
+    The thread starts with the first span, also in a forked child, and sleeps while none is open.
 
     Args:
         destinations: Logs destinations.
@@ -98,6 +98,7 @@ class RunningSpanReporter:
 
     def _reset(self) -> None:
         self._stop: native.Event | None = None
+        self._has_work = native.Event()
         self._scanning = native.new_lock()
         self._encoder: SpanEncoder | None = None
         self._forwarded: deque[bytes] = deque(maxlen=MAX_FORWARDED)
@@ -105,13 +106,23 @@ class RunningSpanReporter:
         """Each reported span and the monotonic time of its next heartbeat, by `id`."""
 
     def _start(self) -> None:
+        self._has_work.set()
         if self._stop is not None or self._is_shut_down:
             return
         stop = self._stop = native.Event()
         try:
-            native.Thread(_run, weakref.ref(self), stop)
+            native.Thread(_run, native.waking_ref(self, self._has_work), stop)
         except RuntimeError as error:  # thread limit or interpreter shutdown
             self._logger.warning("telemetry: cannot report running spans: %s", error)
+
+    def next_work(self) -> native.Event:
+        """Return an event that is set once a scan may find anything."""
+        self._has_work.clear()
+        open_spans = self._provider.open_spans
+        open_spans.expect_span()
+        if open_spans.owners or self._reported or self._forwarded or self._is_shut_down:
+            self._has_work.set()
+        return self._has_work
 
     def scan(self) -> None:
         """Send the heartbeats that are due, and a stop event for each ended span."""
@@ -187,6 +198,7 @@ class RunningSpanReporter:
         self._is_shut_down = True
         if self._stop is not None:
             self._stop.set()
+        self._has_work.set()
         # Skipped during a scan, which may be blocked in a probe.
         if self._scanning.acquire(blocking=False):
             try:
@@ -237,7 +249,9 @@ def _run(reference: "weakref.ref[RunningSpanReporter]", stop: native.Event) -> N
     attach(set_value(_SUPPRESS_INSTRUMENTATION_KEY, True))
     while not stop.wait(SCAN_INTERVAL_S) and (reporter := reference()) is not None:
         reporter.scan()
+        has_work = reporter.next_work()
         del reporter  # so that an unused provider can be collected
+        has_work.wait()
 
 
 _REPORTERS: Final[

@@ -10,16 +10,19 @@ import _thread
 import os
 import sys
 import threading
+import weakref
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from time import monotonic
 from types import ModuleType
-from typing import Any, Final, final
+from typing import Any, Final, TypeVar, final
 
 from zerostate._base.platform import signal_masks
 
 YIELD_INTERVAL_S: Final = 0.005
 """Time between the checks of a waiting greenlet, which no other thread can wake."""
+
+_T = TypeVar("_T")
 
 
 def _unpatched(name: str) -> Any:  # noqa: ANN401  # any function of `_thread`
@@ -111,6 +114,11 @@ class Event:
 
     def wait(self, timeout_s: float | None = None) -> bool:
         return self._changed.wait_for(self.is_set, timeout_s)
+
+
+def waking_ref(owner: _T, event: Event) -> "weakref.ref[_T]":
+    """Return a weak reference that sets `event` when `owner` is collected."""
+    return weakref.ref(owner, lambda _: event.set())
 
 
 @final
