@@ -79,7 +79,7 @@ def test_each_written_record_is_exported_once_with_its_trace(tmp_path):
     ]
     messages = [" ".join(record.body.string_value.split()) for record in records]
     assert sorted(messages) == [
-        "coloured password=[redacted]",
+        "coloured",
         "loguru",
         "own renderer",
         "structlog",

@@ -3,12 +3,13 @@
 import shutil
 import subprocess
 import tempfile
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from interop.run.environments import ZEROSTATE, install, received_spans, run_in
-from kit.export.receiver import Receiver
+from kit.export.receiver import Receiver, Reply
 from kit.processes.requirements import cannot_run
 
 pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(900)]
@@ -50,6 +51,7 @@ CELERY = """
 import celery
 app = celery.Celery("tasks", broker="redis+socket://" + SOCKET)
 @app.task(throws=(PermissionError,))"""
+CELERY_WORKER = "celery -A tasks worker -c 1 --without-mingle"
 DJANGO = """
 import django, django_tasks
 django.setup()
@@ -67,11 +69,9 @@ RQ = "import rq\nqueue = rq.Queue(connection=redis.from_url(URL))"
 
 # The set-up, the call that sends a job, and the worker's command.
 QUEUES = {
-    "celery": (
-        CELERY,
-        "charge.delay(n)",
-        "celery -A tasks worker -c 1 --without-mingle",
-    ),
+    "celery": (CELERY, "charge.delay(n)", CELERY_WORKER),
+    "celery-eventlet": (CELERY, "charge.delay(n)", f"{CELERY_WORKER} -P eventlet"),
+    "celery-gevent": (CELERY, "charge.delay(n)", f"{CELERY_WORKER} -P gevent"),
     "django-db": (
         DJANGO.format("default"),
         "charge.enqueue(n)",
@@ -196,6 +196,81 @@ def test_untraced_worker_runs_the_jobs_of_a_traced_sender(run_jobs):
     spans = run_jobs(is_worker_traced=False)
 
     assert sum(span.kind == span.SPAN_KIND_PRODUCER for span in spans) == 2
+
+
+RETRIED_TASKS = """
+import os, signal, threading, celery
+app = celery.Celery("retried", broker="redis+socket://" + os.environ["SOCKET"])
+
+@app.task(bind=True, autoretry_for=(Exception,), default_retry_delay=0,
+          throws=(PermissionError,))
+def charge(self):
+    attempt = self.request.retries
+    if attempt == 0:
+        raise KeyError("card")
+    if attempt == 1:
+        raise LookupError(threading.Lock())  # cannot be pickled
+    if attempt == 2:
+        raise PermissionError("declined")
+    if attempt == 3:
+        raise self.retry(max_retries=9)
+    os.kill(os.getppid(), signal.SIGTERM)
+
+charge.max_retries = 9
+charge.delay()
+"""
+
+
+def test_celery_attempt_that_is_retried_fails_with_its_exception(
+    redis_socket, tmp_path
+):
+    (tmp_path / "tasks.py").write_text(RETRIED_TASKS)
+    command = [ZEROSTATE, "run", *CELERY_WORKER.split()]
+    with Receiver() as receiver:
+        done = run_in(
+            install("workers"), tmp_path, command, receiver, SOCKET=redis_socket
+        )
+
+    assert done.returncode == 0, done.stderr
+    attempts = [span for _, span in received_spans(receiver) if span.links]
+    attempts.sort(key=lambda span: span.start_time_unix_nano)
+    failed = [span.status.code == span.status.STATUS_CODE_ERROR for span in attempts]
+    assert failed == [True, True, False, False, False]
+    for span, name in zip(attempts, ["KeyError", "LookupError"], strict=False):
+        [event] = [event for event in span.events if event.name == "exception"]
+        values = {pair.key: pair.value.string_value for pair in event.attributes}
+        assert values["exception.type"] == name
+        assert "in charge" in values["exception.stacktrace"]
+
+
+FORKING_WORKER = """
+import os, redis, rq
+queue = rq.Queue(connection=redis.from_url("unix://" + os.environ["SOCKET"]))
+for _ in range(4):
+    queue.enqueue(os.getpid)
+rq.Worker([queue], connection=queue.connection).work(burst=True)
+"""
+
+
+def test_only_the_first_rq_job_retries_a_failing_receiver(redis_socket, tmp_path):
+    (tmp_path / "worker.py").write_text(FORKING_WORKER)
+    command = [ZEROSTATE, "run", "worker.py"]
+    with Receiver(*[Reply(503)] * 200) as receiver:
+        run_in(
+            install("workers"),
+            tmp_path,
+            command,
+            receiver,
+            SOCKET=redis_socket,
+            OTEL_BSP_SCHEDULE_DELAY="3600000",
+            OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="redis",
+        )
+
+    jobs = [span for _, span in received_spans(receiver) if span.links]
+    first, *others = Counter(span.span_id for span in jobs).values()
+    # One attempt may precede the exit, which then makes another without a backoff.
+    assert first >= 3
+    assert [attempts <= 2 for attempts in others] == [True] * 3
 
 
 IDLE_WORKER = """

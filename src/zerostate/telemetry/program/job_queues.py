@@ -160,8 +160,8 @@ def _fail_celery_attempt(sender: Any, reason: Any, **_: Any) -> None:
     if getattr(reason, "exc", None) is None:
         return  # the task has merely postponed itself
     error, handled = reason.exc, reason.__context__
-    if error.__traceback__ is None and repr(handled) == reason.excs:
-        error = handled  # Celery has replaced an exception that cannot be pickled
+    if import_module("kombu.utils.encoding").safe_repr(handled) == reason.excs:
+        error = handled  # Celery replaces an exception that cannot be pickled
     if not isinstance(error, tuple(sender.throws)):
         record_failure(error)
 
