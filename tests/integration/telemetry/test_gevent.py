@@ -13,6 +13,7 @@ from kit.systems import needs_fork
 # `patch_all` in the worker.
 PROGRAM = """
 import os, signal, sys
+from opentelemetry import trace
 from zerostate import TelemetryConfig, init_tracer
 
 telemetry = init_tracer(TelemetryConfig(service_name="shop"))
@@ -38,7 +39,8 @@ gevent.joinall([gevent.spawn(serve, number) for number in range(3)])
 assert sorted(served) == [0, 1, 2]
 # Times out if the waiting encoder blocks all greenlets.
 assert telemetry.force_flush(4)
-gevent.spawn(serve, 3).join()
+with tracer.start_as_current_span("request") as request:
+    assert gevent.spawn(trace.get_current_span).get() is request
 assert telemetry.shutdown(4)
 assert telemetry.stats().destinations["otlp"].exported == 4
 """

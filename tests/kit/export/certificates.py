@@ -61,7 +61,21 @@ def _sign(name, key, issuer, issuer_key, *, is_ca: bool) -> x509.Certificate:
             critical=False,
         )
     )
-    if not is_ca:
+    if is_ca:
+        # Since Python 3.13, clients reject a CA without this extension.
+        usage = x509.KeyUsage(
+            digital_signature=False,
+            content_commitment=False,
+            key_encipherment=False,
+            data_encipherment=False,
+            key_agreement=False,
+            key_cert_sign=True,
+            crl_sign=False,
+            encipher_only=False,
+            decipher_only=False,
+        )
+        builder = builder.add_extension(usage, critical=True)
+    else:
         names = [
             x509.DNSName("localhost"),
             x509.IPAddress(ipaddress.ip_address("127.0.0.1")),
