@@ -1,4 +1,4 @@
-"""The program's metrics: aggregated by the SDK's meter provider, exported like spans.
+"""The export of the program's metrics, which works like that of spans.
 
 The SDK's exporter would need protobuf and requests in the program's environment, and
 would report its failures through the program's logs.
@@ -8,22 +8,27 @@ import atexit
 import functools
 import os
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from importlib import import_module
 from logging import DEBUG, Logger, LogRecord
-from struct import pack
 from time import time_ns
-from types import ModuleType, SimpleNamespace
+from types import ModuleType
 from typing import Any, Final, final
 
 from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLedger
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
+from zerostate.telemetry.metering.meters import Meters
+from zerostate.telemetry.metering.series import (
+    metric_field,
+    monotonic_sum_field,
+    number_point,
+    sum_field,
+)
 from zerostate.telemetry.program.process_metrics import SCOPE, process_metrics
 from zerostate.telemetry.recorder import RecorderProvider
-from zerostate.telemetry.recorder.wire import delimited, key_values, text_bytes
+from zerostate.telemetry.recorder.wire import delimited, key_values
 from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
@@ -32,11 +37,6 @@ DEFAULT_INTERVAL_MS: Final = 60_000
 
 PROCESS_EXIT_TIMEOUT_S: Final = 1.0
 """Maximum time that the exit waits if there are only process metrics."""
-
-_CUMULATIVE: Final = b"\x10\x02"
-_INT64: Final = range(-(1 << 63), 1 << 63)
-
-_Redact = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class _Limits:
 class MetricExport:
     """Exporter of the process metrics and of the instruments of the API's proxy provider.
 
-    It starts with the first span or instrument; only an instrument loads the SDK.
+    It starts with the first span or instrument.
     The global provider is left unset, so the program can still set its own, and the API
     then redirects every instrument to that.
     """
@@ -59,8 +59,8 @@ class MetricExport:
         self, recorder: RecorderProvider, destination: DestinationConfig, logger: Logger
     ) -> None:
         self._recorder, self._logger = recorder, logger
-        self._redact: _Redact = recorder.get_tracer(__name__).core.redactor.attributes
-        self._instruments: list[tuple[Any, Any]] = []
+        self._redact = recorder.get_tracer(__name__).core.redactor.attributes
+        self._meters = Meters(logger)
         self._ledger = SpanLedger("metrics")
         diagnostics = Logger(logger.name, logger.level)  # noqa: LOG001  # not shared
         diagnostics.addFilter(self._report)
@@ -76,8 +76,6 @@ class MetricExport:
         atexit.unregister(self._pipeline._at_exit)  # noqa: SLF001  # see above
         self._process_metrics = process_metrics()
         self._start_ns = time_ns()
-        self._provider: Any = None
-        self._reader: Any = None
         self._thread_pid = 0
         self._collector = 0, False
         when_imported("opentelemetry.metrics", self._patch)
@@ -95,7 +93,7 @@ class MetricExport:
 
     def _report(self, record: LogRecord) -> bool:
         # Many receivers accept only spans, which is no fault if the program has no metrics.
-        if self._instruments or self._logger.isEnabledFor(DEBUG):
+        if self._meters.instruments or self._logger.isEnabledFor(DEBUG):
             self._logger.handle(record)
         return False
 
@@ -119,50 +117,22 @@ class MetricExport:
         proxy = vars(internal["_PROXY_METER_PROVIDER"])
         proxy["force_flush"] = proxy["shutdown"] = self._flush
 
-    def _add(self, meter: object, instrument: object) -> None:
+    def _add(self, meter: Any, instrument: Any) -> None:  # noqa: ANN401  # private classes
         try:
-            if self._provider is None:
-                self._create_provider()
-                self._pipeline._exit_timeout_s = DEFAULT_EXIT_TIMEOUT_S  # noqa: SLF001  # these are worth the wait
-                self._start_thread()
-            self._bind(meter, instrument)
-        except ModuleNotFoundError:
-            if not self._instruments:
-                self._logger.warning(
-                    "metrics are not exported; run: pip install opentelemetry-sdk"
-                )
+            scope = meter.name, meter.version, meter.schema_url
+            instrument.on_meter_set(self._meters.get_meter(*scope))
+            self._pipeline._exit_timeout_s = DEFAULT_EXIT_TIMEOUT_S  # noqa: SLF001  # these are worth the wait
+            self._start_thread()
         except Exception as error:  # noqa: BLE001  # such as an invalid name, which the proxy accepts
             self._logger.warning("a metric is not exported: %s", error)
-        self._instruments.append((meter, instrument))
-
-    def _bind(self, meter: Any, instrument: Any) -> None:  # noqa: ANN401  # private classes
-        scope = meter.name, meter.version, meter.schema_url
-        instrument.on_meter_set(self._provider.get_meter(*scope))
-
-    def _create_provider(self) -> None:
-        sdk = import_module("opentelemetry.sdk.metrics")
-        readers = import_module("opentelemetry.sdk.metrics.export")
-        self._reader = readers.InMemoryMetricReader()
-        self._provider = sdk.MeterProvider(
-            [self._reader],
-            resource=self._recorder.resource,
-            exemplar_filter=sdk.AlwaysOffExemplarFilter(),
-            shutdown_on_exit=False,
-        )
 
     def _after_fork(self) -> None:
         self._start_ns = time_ns()
-        if self._provider is None:
-            return
         # The child would otherwise report the parent's measurements as its own.
-        self._create_provider()
-        for meter, instrument in self._instruments:
-            if meter._real_meter is None:  # noqa: SLF001  # as above
-                with suppress(Exception):  # reported in the parent
-                    self._bind(meter, instrument)
+        self._meters.reset()
 
     def _start_thread(self) -> None:
-        # Under eventlet, only a greenlet may take the SDK's locks.
+        # Under eventlet, only a greenlet may take the locks of callbacks and instruments.
         collector = os.getpid(), native.is_under_eventlet()
         if self._collector != collector:
             self._thread_pid, self._collector = os.getpid(), collector
@@ -194,8 +164,7 @@ class MetricExport:
     def collect(self) -> None:
         """Queue the current value of every metric."""
         try:
-            data = self._reader.get_metrics_data() if self._reader else None
-            for encoded in (*_scope_metrics(data, self._redact), *self._read_process()):
+            for encoded in (*self._meters.collect(self._redact), *self._read_process()):
                 self._ledger.started()
                 self._ledger.ended()
                 self._pipeline.put(encoded)
@@ -203,87 +172,21 @@ class MetricExport:
             self._logger.warning("cannot collect metrics: %s", error)
 
     def _read_process(self) -> Iterator[bytes]:
-        """Yield the process metrics like `_scope_metrics`, once the export has started."""
+        """Yield the process metrics like `Meters.collect`, once the export has started."""
         if self._thread_pid != os.getpid():
             return
-        times = {
-            "start_time_unix_nano": self._start_ns,
-            "time_unix_nano": time_ns(),
-        }
+        now_ns = time_ns()
         for metric in self._process_metrics:
             points = b"".join(
-                delimited(
-                    b"\x0a", _point(SimpleNamespace(value=v, **times), keys, "Sum")
-                )
-                for v, keys in metric.points()
+                number_point(value, attributes, self._start_ns, now_ns)
+                for value, attributes in metric.points()
             )
             if points:
-                body = _text(b"\x0a", metric.name) + _text(b"\x1a", metric.unit)
-                body += _sum(points, is_monotonic=metric.is_monotonic)
-                yield _in_scope(_text(b"\x0a", SCOPE), body)
+                field = monotonic_sum_field if metric.is_monotonic else sum_field
+                data = field(points)
+                yield metric_field((SCOPE, ""), metric.name, metric.unit, "", data)
 
     def _encode(self, metrics: Sequence[bytes]) -> Encoded:
         attributes = self._redact(self._recorder.resource_attributes)
         resource = delimited(b"\x0a", key_values(b"\x0a", attributes))
         return Encoded(delimited(b"\x0a", resource + b"".join(metrics)))
-
-
-def _scope_metrics(data: Any, redact: _Redact) -> Iterator[bytes]:  # noqa: ANN401  # the SDK's MetricsData
-    """Yield each metric as a ``ResourceMetrics.scope_metrics`` field (metrics.proto)."""
-    for block in data.resource_metrics if data else ():
-        for group in block.scope_metrics:
-            scope = _text(b"\x0a", group.scope.name) + _text(
-                b"\x12", group.scope.version
-            )
-            for metric in group.metrics:
-                body = (
-                    _text(b"\x0a", metric.name)
-                    + _text(b"\x12", metric.description)
-                    + _text(b"\x1a", metric.unit)
-                    + _data(metric.data, redact)
-                )
-                yield _in_scope(scope, body)
-
-
-def _in_scope(scope: bytes, metric: bytes) -> bytes:
-    return delimited(b"\x12", delimited(b"\x0a", scope) + delimited(b"\x12", metric))
-
-
-def _sum(points: bytes, *, is_monotonic: bool) -> bytes:
-    flag = b"\x18\x01" if is_monotonic else b""
-    return delimited(b"\x3a", points + _CUMULATIVE + flag)
-
-
-def _data(data: Any, redact: _Redact) -> bytes:  # noqa: ANN401  # the SDK's Sum, Gauge or Histogram
-    kind = type(data).__name__
-    points = b"".join(
-        delimited(b"\x0a", _point(point, redact(point.attributes or {}), kind))
-        for point in data.data_points
-    )
-    if kind == "Gauge":
-        return delimited(b"\x2a", points)
-    if kind == "Sum":
-        return _sum(points, is_monotonic=data.is_monotonic)
-    return delimited(b"\x4a", points + _CUMULATIVE)
-
-
-def _point(point: Any, attributes: Mapping[str, Any], kind: str) -> bytes:  # noqa: ANN401  # one of their points
-    start_ns = point.start_time_unix_nano or 0
-    times = pack("<BQBQ", 0x11, start_ns, 0x19, point.time_unix_nano)
-    if kind != "Histogram":
-        is_integer = isinstance(point.value, int) and point.value in _INT64
-        layout = ("<Bq", 0x31) if is_integer else ("<Bd", 0x21)
-        return times + pack(*layout, point.value) + key_values(b"\x3a", attributes)
-    counts, bounds = point.bucket_counts, point.explicit_bounds
-    return (
-        times
-        + pack("<BQBd", 0x21, point.count, 0x29, point.sum)
-        + delimited(b"\x32", pack(f"<{len(counts)}Q", *counts))
-        + delimited(b"\x3a", pack(f"<{len(bounds)}d", *bounds))
-        + key_values(b"\x4a", attributes)
-        + pack("<BdBd", 0x59, point.min, 0x61, point.max)
-    )
-
-
-def _text(tag: bytes, text: str | None) -> bytes:
-    return delimited(tag, text_bytes(text)) if text else b""

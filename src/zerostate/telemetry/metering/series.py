@@ -1,0 +1,144 @@
+"""The cumulative value of an instrument for one set of attributes, and its OTLP encoding.
+
+Field numbers follow ``metrics.proto``. The locks matter only without the GIL: no function
+is called while one is held, so no thread switch, signal handler or finaliser intervenes.
+"""
+
+from _thread import allocate_lock
+from bisect import bisect_left
+from collections.abc import Mapping
+from math import inf
+from struct import pack
+from time import time_ns
+from typing import Final, final
+
+from opentelemetry.util.types import AnyValue
+from typing_extensions import override
+
+from zerostate.telemetry.recorder.wire import delimited, key_values, text_bytes
+
+_INT64: Final = range(-(1 << 63), 1 << 63)
+_CUMULATIVE: Final = b"\x10\x02"
+
+
+class Series:
+    """A sum. Its subclasses aggregate in other ways."""
+
+    __slots__ = ("_lock", "attributes", "start_ns", "value")
+
+    def __init__(self, attributes: Mapping[str, AnyValue]) -> None:
+        self._lock: Final = allocate_lock()
+        self.attributes: Final = attributes
+        self.start_ns = time_ns()
+        self.value: float = 0
+
+    def update(self, amount: float) -> None:
+        with self._lock:
+            self.value += amount
+
+    def point(self, attributes: Mapping[str, AnyValue], now_ns: int) -> bytes:
+        """Return the ``data_points`` field, with the redacted `attributes`."""
+        return number_point(self.value, attributes, self.start_ns, now_ns)
+
+
+@final
+class LastValue(Series):
+    __slots__ = ()
+
+    @override
+    def update(self, amount: float) -> None:
+        self.value = amount
+
+    @override
+    def point(self, attributes: Mapping[str, AnyValue], now_ns: int) -> bytes:
+        return number_point(self.value, attributes, 0, now_ns)
+
+
+@final
+class Buckets(Series):
+    """A histogram, whose `value` is the sum of its measurements."""
+
+    __slots__ = ("_bounds", "_counts", "_max", "_min")
+
+    def __init__(
+        self, bounds: tuple[float, ...], attributes: Mapping[str, AnyValue]
+    ) -> None:
+        super().__init__(attributes)
+        self._bounds: Final = bounds
+        self._counts: Final = [0] * (len(bounds) + 1)
+        self._min, self._max = inf, -inf
+
+    @override
+    def update(self, amount: float) -> None:
+        index = bisect_left(self._bounds, amount)
+        with self._lock:
+            self._counts[index] += 1
+            self.value += amount
+            if amount < self._min:  # noqa: PLR1730  # `min` would be a call
+                self._min = amount
+            if amount > self._max:  # noqa: PLR1730  # likewise
+                self._max = amount
+
+    @override
+    def point(self, attributes: Mapping[str, AnyValue], now_ns: int) -> bytes:
+        counts: list[int] = []
+        with self._lock:
+            counts += self._counts  # a new list could start the garbage collector
+            total, lowest, highest = self.value, self._min, self._max
+        body = (
+            _times(self.start_ns, now_ns)
+            + pack("<BQBd", 0x21, sum(counts), 0x29, total)
+            + delimited(b"\x32", pack(f"<{len(counts)}Q", *counts))
+            + delimited(b"\x3a", pack(f"<{len(self._bounds)}d", *self._bounds))
+            + key_values(b"\x4a", attributes)
+            + pack("<BdBd", 0x59, lowest, 0x61, highest)
+        )
+        return delimited(b"\x0a", body)
+
+
+def number_point(
+    value: float, attributes: Mapping[str, AnyValue], start_ns: int, now_ns: int
+) -> bytes:
+    """Return the ``data_points`` field of a sum or a gauge."""
+    is_integer = isinstance(value, int) and value in _INT64
+    number = pack("<Bq", 0x31, value) if is_integer else pack("<Bd", 0x21, value)
+    body = _times(start_ns, now_ns) + number + key_values(b"\x3a", attributes)
+    return delimited(b"\x0a", body)
+
+
+def _times(start_ns: int, now_ns: int) -> bytes:
+    return pack("<BQBQ", 0x11, start_ns, 0x19, now_ns)
+
+
+def gauge_field(points: bytes) -> bytes:
+    return delimited(b"\x2a", points)
+
+
+def sum_field(points: bytes) -> bytes:
+    return delimited(b"\x3a", points + _CUMULATIVE)
+
+
+def monotonic_sum_field(points: bytes) -> bytes:
+    return delimited(b"\x3a", points + _CUMULATIVE + b"\x18\x01")
+
+
+def histogram_field(points: bytes) -> bytes:
+    return delimited(b"\x4a", points + _CUMULATIVE)
+
+
+def metric_field(
+    scope: tuple[str, str], name: str, unit: str, description: str, data: bytes
+) -> bytes:
+    """Return one metric as a ``ResourceMetrics.scope_metrics`` field.
+
+    Args:
+        scope: Name and version of the meter.
+    """
+    meter = _text(b"\x0a", scope[0]) + _text(b"\x12", scope[1])
+    metric = _text(b"\x0a", name) + _text(b"\x12", description) + _text(b"\x1a", unit)
+    body = delimited(b"\x0a", meter) + delimited(b"\x12", metric + data)
+    return delimited(b"\x12", body)
+
+
+def _text(tag: bytes, text: str) -> bytes:
+    return delimited(tag, text_bytes(text)) if text else b""
