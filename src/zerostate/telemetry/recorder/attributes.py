@@ -35,6 +35,25 @@ MAX_ITEMS: Final = 16_384
 """Maximum number of values in one nested attribute, across all levels."""
 
 
+@final
+class PlainAttributes(dict[str, AnyValue]):
+    """Attributes that spans may copy without inspecting them, because many share them.
+
+    Create them with `plain_attributes`, and do not modify them.
+    """
+
+    __slots__ = ()
+
+
+def plain_attributes(attributes: Mapping[str, AnyValue]) -> Mapping[str, AnyValue]:
+    """Return `attributes` as `PlainAttributes`, unless they need to be normalised."""
+    is_plain = all(
+        type(key) is str and key and type(value) in PLAIN_TYPES
+        for key, value in attributes.items()
+    )
+    return PlainAttributes(attributes) if is_plain else attributes
+
+
 def clean_value(value: object, max_chars: int | None) -> AnyValue:
     """Return a normalised copy of `value` that uses only exact built-in types.
 

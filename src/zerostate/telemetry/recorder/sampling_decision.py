@@ -13,6 +13,7 @@ from zerostate.telemetry.sampling import (
     KEEP,
     AlwaysOff,
     AlwaysOn,
+    ConsistentProbability,
     Decision,
     ParentBased,
     Query,
@@ -58,6 +59,10 @@ class SamplingDecider:
         """Whether every root span without links is recorded."""
         self.leaves_out_roots: Final = self._for_roots is DROP
         """Whether every root span without links is dropped."""
+        self.root_probability: Final = (
+            root._root_rule if isinstance(root, ConsistentProbability) else None  # noqa: SLF001  # not for users
+        )
+        """The rule for root spans without links, if only their trace id decides."""
         self.records_children: Final = self._for_children is KEEP
         """Whether every child of a span without a tracestate is recorded."""
 

@@ -15,7 +15,13 @@ from opentelemetry.util.types import AnyValue, Attributes
 from typing_extensions import override
 
 from zerostate.telemetry.export.snapshot import DropReason
-from zerostate.telemetry.recorder.attributes import clean_mapping, evict, store
+from zerostate.telemetry.recorder.attributes import (
+    PLAIN_TYPES,
+    PlainAttributes,
+    clean_mapping,
+    evict,
+    store,
+)
 from zerostate.telemetry.recorder.bits import (
     DISCARDED,
     ENDING,
@@ -69,6 +75,8 @@ class RecordedSpan(RewritableView, Span):
                 # Re-insert the key so that `evict` treats it as newest. No thread
                 # switch can occur before the store.
                 del attributes[key]
+                attributes[key] = value
+                return
             attributes[key] = value
             if len(attributes) > origin.max_attributes:
                 self._evict()
@@ -94,12 +102,22 @@ class RecordedSpan(RewritableView, Span):
     def set_attributes(self, attributes: Mapping[str, AnyValue]) -> None:
         if self.end_time is not None and self._warn_if_ended("set_attributes"):
             return
-        cleaned, dropped = clean_mapping(
-            attributes, sys.maxsize, self.origin.core.limits.max_value_chars
-        )
-        if dropped:
-            self._ensure_detail().dropped_attributes += dropped
-        self._merge(cleaned)
+        origin = self.origin
+        if type(attributes) is PlainAttributes and origin.plain_types is PLAIN_TYPES:
+            cleaned: dict[str, AnyValue] = attributes
+        else:
+            cleaned, dropped = clean_mapping(
+                attributes, sys.maxsize, origin.core.limits.max_value_chars
+            )
+            if dropped:
+                self._ensure_detail().dropped_attributes += dropped
+        present = self.raw_attributes
+        if present.keys().isdisjoint(cleaned):
+            present |= cleaned
+            if len(present) > origin.max_attributes:
+                self._evict()
+        else:
+            self._merge(cleaned)
 
     @override
     def add_event(

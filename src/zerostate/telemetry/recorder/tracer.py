@@ -29,6 +29,7 @@ from zerostate.telemetry.recorder.sampling_decision import (
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan
 from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
+from zerostate.telemetry.sampling.otel_state import RANDOMNESS_MASK
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ class RecorderTracer(Tracer):
         "origin",
         "records_children",
         "records_roots",
+        "root_probability",
         "verdicts",
     )
 
@@ -67,6 +69,7 @@ class RecorderTracer(Tracer):
         self.follows_parent: Final = verdicts.follows_parent
         self.records_roots: Final = verdicts.records_roots
         self.leaves_out_roots: Final = verdicts.leaves_out_roots
+        self.root_probability: Final = verdicts.root_probability
         self.records_children: Final = verdicts.records_children
 
     @override
@@ -150,6 +153,16 @@ class RecorderTracer(Tracer):
             return self._unrecorded_span(
                 parent.trace_id, parent.bits, parent.trace_state
             )
+        elif parent is None and links is None and (rule := self.root_probability):
+            trace_id = random_bits(TRACE_ID_BITS) or 1
+            if trace_id & RANDOMNESS_MASK < rule.threshold:
+                return self._unrecorded_span(trace_id, RANDOM, None)
+            span = RecordedSpan()
+            span.trace_id = trace_id
+            span.parent_id = 0
+            span.bits = _ROOT_BITS
+            span.trace_state = rule.trace_state
+            span.given_parent = None
         else:
             verdict = self.verdicts.decide(parent, name, kind, attributes, links or ())
             if not verdict.is_recorded:
@@ -191,13 +204,15 @@ class RecorderTracer(Tracer):
     def _unrecorded_span(
         self, trace_id: int, bits: int, trace_state: "TraceState | None"
     ) -> UnrecordedSpan:
-        self.core.count_sampled_out()
+        count = self.core.count_sampled_out
+        count()
         span: UnrecordedSpan = UnrecordedSpan.__new__(UnrecordedSpan)
         span.trace_id = trace_id
         span.span_id = random_bits(SPAN_ID_BITS) or 1
         span.bits = bits
         span.trace_state = trace_state
         span.built_context = None
+        span.count_child = count if self.follows_parent else None
         return span
 
     def _links(self, links: Sequence[Link]) -> InitialLinks | None:

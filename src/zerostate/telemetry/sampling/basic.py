@@ -1,9 +1,9 @@
 """Basic samplers: always on, always off, probability and parent-based."""
 
 from collections.abc import Mapping, Sequence
-from typing import final
+from typing import NamedTuple, final
 
-from opentelemetry.trace import Link, SpanContext, SpanKind
+from opentelemetry.trace import Link, SpanContext, SpanKind, TraceState
 from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
@@ -31,6 +31,13 @@ from zerostate.telemetry.sampling.otel_state import (
 from zerostate.telemetry.sampling.restart import restart_randomness
 
 _ALWAYS = Intent(0)
+
+
+class _RootRule(NamedTuple):
+    """The least randomness of a sampled root span, and the tracestate that it gets."""
+
+    threshold: int
+    trace_state: TraceState
 
 
 @final
@@ -99,9 +106,11 @@ class ConsistentProbability(ComposableSampler):
         self.rate = rate
         threshold = threshold_of(rate)
         self._intent = NEVER if threshold is None else Intent(threshold)
-        self._threshold = MAX_THRESHOLD if threshold is None else threshold
-        state = with_otel_state(None, OtelState(threshold=threshold))
-        self._sampled_decision = KEEP._replace(trace_state=state)
+        self._root_rule = _RootRule(
+            MAX_THRESHOLD if threshold is None else threshold,
+            with_otel_state(None, OtelState(threshold=threshold)),
+        )
+        self._sampled_decision = KEEP._replace(trace_state=self._root_rule.trace_state)
 
     @override
     def intent(self, query: Query) -> Intent:
@@ -123,7 +132,7 @@ class ConsistentProbability(ComposableSampler):
             # Fast path for the common case of a root span without links.
             return (
                 self._sampled_decision
-                if trace_id & RANDOMNESS_MASK >= self._threshold
+                if trace_id & RANDOMNESS_MASK >= self._root_rule.threshold
                 else DROP
             )
         query = Query(parent, trace_id, name, kind, attributes, links)

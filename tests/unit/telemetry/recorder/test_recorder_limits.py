@@ -3,6 +3,7 @@ from opentelemetry.trace import SpanContext
 
 from zerostate.errors import ConfigError
 from zerostate.telemetry.recorder import SpanLimits
+from zerostate.telemetry.recorder.attributes import plain_attributes
 
 LINKED = SpanContext(7, 8, True)
 
@@ -121,3 +122,25 @@ def test_invalid_variable_is_named_in_error(text):
 def test_all_negative_limits_are_reported():
     with pytest.raises(ConfigError, match=r"(?s)max_events.*max_value_chars"):
         SpanLimits(max_events=-1, max_value_chars=-2)
+
+
+@pytest.mark.parametrize("max_value_chars", [None, 3])
+@pytest.mark.parametrize(
+    "attributes",
+    [{"c": "long text", "d": 4}, {"c": 3, "a": "again"}, {"c": [1], "": 2}],
+)
+def test_shared_attributes_obey_the_limits_like_single_ones(
+    make_recording, attributes, max_value_chars
+):
+    limits = SpanLimits(max_attributes=3, max_value_chars=max_value_chars)
+    tracer = make_recording(limits=limits).tracer
+    actual, expected = (
+        tracer.start_span("n", attributes={"a": 1, "b": 2}) for _ in "12"
+    )
+
+    actual.set_attributes(plain_attributes(attributes))
+    for key, value in attributes.items():
+        expected.set_attribute(key, value)
+
+    assert list(actual.attributes.items()) == list(expected.attributes.items())
+    assert actual.dropped_attributes == expected.dropped_attributes

@@ -34,6 +34,7 @@ SAMPLERS = [
     ParentBased(AlwaysOn(), local_parent_sampled=AlwaysOff()),
     ConsistentProbability(1),
     ConsistentProbability(0),
+    ParentBased(ConsistentProbability(0.5)),
 ]
 STATES = [None, "v=1", "ot=th:8", "ot=th:8;rv:ffffffffffffff"]
 PARENTS = [
@@ -47,6 +48,22 @@ PARENTS = [
     for is_remote, flags, state in itertools.product((True, False), (0, 1, 3), STATES)
 ]
 LINKS = [(), (Link(PARENTS[-1], {}),)]
+
+
+@pytest.mark.parametrize("below", [0, 1])
+def test_root_span_is_sampled_from_the_threshold(make_recording, monkeypatch, below):
+    trace_id = (1 << 100 | 1 << 55) - below
+    monkeypatch.setattr(
+        "zerostate.telemetry.recorder.tracer.random_bits",
+        lambda bits: trace_id if bits == 128 else 1,
+    )
+    tracer = make_recording(sampler=ParentBased(ConsistentProbability(0.5))).tracer
+
+    context = tracer.start_span("n").get_span_context()
+
+    assert context.trace_id == trace_id
+    assert context.trace_flags == (2 if below else 3)
+    assert context.trace_state.get("ot") == (None if below else "th:8")
 
 
 @pytest.mark.parametrize("sampler", SAMPLERS, ids=repr)
