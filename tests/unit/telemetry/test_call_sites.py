@@ -13,7 +13,7 @@ from zerostate.telemetry.sanitising import SanitiseConfig
 
 
 def query():
-    return call_sites._application_frames()
+    return call_sites._application_frames(sys._getframe(1))
 
 
 def invocation_of(function, frames):
@@ -129,6 +129,23 @@ def test_stack_sampling_adds_the_innermost_line_to_a_call():
         "code.line.number": attributes_of.__code__.co_firstlineno + 3,
         "code.function.name": "attributes_of",
     }
+
+
+def test_cached_line_follows_the_caller_of_library_and_generated_code():
+    source = "lambda tracer: tracer.start_span('SELECT', kind=SpanKind.CLIENT)"
+    with init_tracer(TelemetryConfig(stack_sampling=True)) as telemetry:
+        tracer = telemetry.get_tracer("tests")
+        for file in (bdb.__file__, "<generated>"):
+            call = eval(compile(source, file, "eval"))  # a constant
+            for _ in range(2):
+                line = sys._getframe().f_lineno
+                first = call(tracer)
+                second = call(tracer)
+
+                assert first.raw_attributes["code.line.number"] == line + 1
+                assert second.raw_attributes["code.line.number"] == line + 2
+                first.end()
+                second.end()
 
 
 def test_line_is_added_only_to_calls_and_only_with_stack_sampling():

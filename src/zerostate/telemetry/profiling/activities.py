@@ -73,7 +73,10 @@ def current_owner() -> tuple[int | None, "weakref.ref[Any] | None"]:
     except (AttributeError, TypeError):  # a partial import, or an unusual task class
         return None, None
     # Only a token refers to the context itself; `copy_context` would be a snapshot.
-    context = _context_in(_PROBE.set(None))
+    token = _PROBE.set(None)
+    context: object = gc.get_referents(token)[0]
+    if type(context) is not contextvars.Context:
+        context = _context_in(token)
     return get_ident(), None if context is None else weakref.ref(context)
 
 

@@ -5,20 +5,23 @@ import inspect
 import itertools
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import FrameType, ModuleType
 from typing import Any, Final, NamedTuple, TypeAlias, final
 
 from opentelemetry.trace import SpanKind
+from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.profiling.stacks import (
     MAX_SITES,
+    Site,
     is_application_file,
     relative_path,
     site_of,
 )
+from zerostate.telemetry.recorder.attributes import plain_attributes
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
@@ -27,6 +30,9 @@ MAX_FRAMES: Final = 16
 
 MAX_STACKS: Final = 1024
 """Stacks whose attributes are cached, at about 2 KB each. A test repeats far fewer."""
+
+MAX_LINES: Final = 4096
+"""Innermost lines whose attributes are cached, at about 300 bytes each."""
 
 _FILE: Final = "code.file.path"
 _CALL_KINDS: Final = (SpanKind.CLIENT, SpanKind.PRODUCER)
@@ -51,12 +57,18 @@ _Reader: TypeAlias = Callable[[FrameType, list[_Frame]], bool]
 
 _numbers: Final = itertools.count(1)
 _readers: Final[dict[str, _Reader | None]] = {}
+_library_files: Final[set[str]] = set()
+"""The keys of `_readers` that have no reader."""
+_lines: Final[dict[Site | None, Mapping[str, AnyValue]]] = {}
+"""The result of `current_line` for the application's innermost instruction."""
 _cached_path: Final = functools.lru_cache(MAX_SITES)(relative_path)
 
 
 def add_call_site(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that is starting
     """Add the application's frames to a call, unless it has a location."""
-    if not _lacks_location(span) or not (frames := _application_frames()):
+    if span.kind not in _CALL_KINDS or _FILE in span.raw_attributes:
+        return
+    if not (frames := _application_frames(sys._getframe(1))):  # noqa: SLF001  # documented
         return
     if len(frames) > MAX_FRAMES:
         del frames[MAX_FRAMES // 2 : -MAX_FRAMES // 2]
@@ -68,17 +80,35 @@ def add_call_site(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that i
 def add_call_line(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that is starting
     """Add only the innermost line to a call, which is cheap enough for production."""
     # Most instrumentations reveal that a call is a query only after starting its span.
-    if _lacks_location(span) and "code.filepath" not in span.raw_attributes:
-        span.set_attributes(current_line())
-
-
-def _lacks_location(span: Any) -> bool:  # noqa: ANN401  # a `RecordedSpan`
-    return span.kind in _CALL_KINDS and _FILE not in span.raw_attributes
+    if span.kind not in _CALL_KINDS:
+        return
+    if _FILE in span.raw_attributes or "code.filepath" in span.raw_attributes:
+        return
+    # Each frame that is visited becomes an object, so those of the recorder are skipped.
+    frame: FrameType | None = sys._getframe(2).f_back  # noqa: SLF001  # documented
+    library_files = _library_files
+    while frame is not None and frame.f_code.co_filename in library_files:
+        frame = frame.f_back
+    site = None if frame is None else site_of(frame)
+    line = _lines.get(site)
+    if line is None:
+        line = _innermost_line(frame)
+        # The line of any other frame depends on its variables or its callers.
+        reader = site and site.is_application and _readers.get(site.code.co_filename)
+        if reader is _read_application:
+            if len(_lines) >= MAX_LINES:
+                _lines.clear()
+            _lines[site] = plain_attributes(line)
+    span.set_attributes(line)
 
 
 def current_line() -> dict[str, str | int]:
     """Return the attributes of the application's innermost line, if there is one."""
-    if not (frames := _application_frames(only_innermost=True)):
+    return _innermost_line(sys._getframe(1))  # noqa: SLF001  # documented
+
+
+def _innermost_line(start: FrameType | None) -> dict[str, str | int]:
+    if not (frames := _application_frames(start, only_innermost=True)):
         return {}
     file, line, function, _ = frames[0]
     return {
@@ -124,7 +154,7 @@ def _patch(name: str, module: ModuleType) -> None:
     def submit(self: object, fn: Any, /, *args: object, **kw: object) -> object:  # noqa: ANN401  # any callable
         # The jobs of a subinterpreter are pickled.
         if type(self).__name__ != "InterpreterPoolExecutor":
-            fn = _Job(fn, _application_frames())
+            fn = _Job(fn, _application_frames(sys._getframe(1)))  # noqa: SLF001  # documented
         return original(self, fn, *args, **kw)
 
     kind.submit = submit
@@ -140,14 +170,23 @@ class _Job(NamedTuple):
             return self.function(*args, **kwargs)
 
 
-def _application_frames(*, only_innermost: bool = False) -> list[_Frame]:
-    """Return the current frames of the application, from the innermost."""
+def _application_frames(
+    frame: FrameType | None, *, only_innermost: bool = False
+) -> list[_Frame]:
+    """Return the application's frames from `frame` outwards.
+
+    None stands for the end of the current greenlet's stack.
+    """
     # SQLAlchemy's asyncio extension runs each query in a greenlet, whose stack ends there.
     current = getattr(sys.modules.get("greenlet"), "getcurrent", None)
     greenlet = current and current()
     frames: list[_Frame] = []
-    frame: FrameType | None = sys._getframe(2)  # noqa: SLF001  # documented
-    while frame is not None:
+    while True:
+        if frame is None and greenlet is not None:
+            greenlet = greenlet.parent
+            frame = getattr(greenlet, "gr_frame", None)
+        if frame is None:
+            return frames
         file = frame.f_code.co_filename
         try:
             reader = _readers[file]
@@ -156,12 +195,8 @@ def _application_frames(*, only_innermost: bool = False) -> list[_Frame]:
         if reader is not None:
             is_complete = reader(frame, frames)
             if is_complete or (only_innermost and frames):
-                break
+                return frames
         frame = frame.f_back
-        if frame is None and greenlet is not None:
-            greenlet = greenlet.parent
-            frame = getattr(greenlet, "gr_frame", None)
-    return frames
 
 
 def _choose_reader(file: str) -> _Reader | None:
@@ -179,7 +214,10 @@ def _choose_reader(file: str) -> _Reader | None:
         reader = _read_application
     if len(_readers) >= MAX_SITES:
         _readers.clear()
+        _library_files.clear()
     _readers[file] = reader
+    if reader is None:
+        _library_files.add(file)
     return reader
 
 
