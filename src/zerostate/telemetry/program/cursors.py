@@ -5,13 +5,16 @@
 import functools
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import Any, Final, cast
+from typing import Any, Final, cast, final
 
 from opentelemetry.trace import SpanKind
+from opentelemetry.util.types import AnyValue
 
-from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.recorder.attributes import plain_attributes
+from zerostate.telemetry.recorder.unrecorded import skip_child
+from zerostate.telemetry.runtime.hidden_frame import hide_frame
 
 TRACER: Final = "_zerostate_tracer"
 """Attribute of a traced connection that holds the instrumentation's ``CursorTracer``."""
@@ -19,6 +22,13 @@ TRACER: Final = "_zerostate_tracer"
 MAX_CLASSES: Final = 256
 """Traced subclasses to cache. A program may define a class for each connection."""
 
+MAX_STATEMENTS: Final = 256
+MAX_STATEMENT_CHARS: Final = 8192
+"""Limits of the cache of described statements, which together allow about 2 MB."""
+
+_DESCRIBER: Final = "_zerostate_describer"
+_CLIENT: Final = SpanKind.CLIENT
+_NO_SPAN: Final = nullcontext()
 _METHODS: Final = ("execute", "executemany", "executescript", "callproc", "copy_expert")
 _COPIES: Final = {"copy_from": "COPY {} FROM STDIN", "copy_to": "COPY {} TO STDOUT"}
 _PARAMETERS: Final = ("query", "sql", "statement", "procname")
@@ -34,27 +44,80 @@ def query_span(
     tracer = getattr(cursor.connection, TRACER, None)
     # The program has applied the instrumentation to this connection itself.
     if tracer is None or type(cursor).__name__.startswith("TracedCursor"):
-        return nullcontext()
-    if method in _COPIES:
-        query: object = _COPIES[method].format(
+        return _NO_SPAN
+    integration = tracer._db_api_integration
+    is_measured = getattr(integration, "_meter", None) is not None
+    if not is_measured and skip_child():
+        return _NO_SPAN
+    if args and method not in _COPIES:
+        query: object = args[0]
+    elif method in _COPIES:
+        query = _COPIES[method].format(
             args[1] if len(args) > 1 else kwargs.get("table")
         )
     else:
-        query = (
-            args[0] if args else next(filter(None, map(kwargs.get, _PARAMETERS)), "")
-        )
+        query = next(filter(None, map(kwargs.get, _PARAMETERS)), "")
     statement = query if isinstance(query, str) else _text(tracer, cursor, query)
-    integration = tracer._db_api_integration
-    operation = cast("re.Match[str]", _OPERATION.match(statement))[1]
+    describer = getattr(tracer, _DESCRIBER, None) or _describer_of(tracer)
+    is_cached = type(statement) is str and len(statement) <= MAX_STATEMENT_CHARS
+    describe = _describe if is_cached else _describe.__wrapped__
+    operation, attributes = describe(describer, statement)
     name = operation or integration.database or integration.name
     # Not made current, because the program runs during a `copy` or a `stream`.
-    span: AbstractContextManager[object] = integration._tracer.start_span(
-        name, kind=SpanKind.CLIENT
-    )
-    tracer._populate_span(span, cursor, statement)
-    if getattr(integration, "_meter", None) is None:
-        return span
-    return _measured(span, functools.partial(tracer._record_metrics, cursor, operation))
+    span = integration._tracer.start_span(name, None, _CLIENT)
+    span.set_attributes(attributes)
+    if is_measured:
+        return _measured(
+            span, functools.partial(tracer._record_metrics, cursor, operation)
+        )
+    return span  # type: ignore[no-any-return]  # the instrumentation's tracer is untyped
+
+
+@final
+class _Attributes(dict[str, AnyValue]):
+    """A stand-in for a span, which collects what the instrumentation would record."""
+
+    set_attribute = dict.__setitem__
+    set_attributes = dict.update
+
+    def is_recording(self) -> bool:
+        return True
+
+
+@final
+class _Describer:
+    """The ``CursorTracer`` of a connection, which also serves those with its attributes."""
+
+    def __init__(self, tracer: Any) -> None:
+        self._tracer = tracer
+
+    def attributes(self, statement: str) -> dict[str, AnyValue]:
+        attributes = _Attributes()
+        self._tracer._populate_span(attributes, None, statement)
+        return attributes
+
+
+_describers: Final[dict[tuple[type, str], _Describer]] = {}
+
+
+def _describer_of(tracer: Any) -> _Describer:
+    # Shared, because many applications open a connection for each request.
+    describer = _Describer(tracer)
+    if len(_describers) >= MAX_CLASSES:
+        _describers.clear()
+    key = type(tracer), repr(describer.attributes("?"))
+    describer = _describers.setdefault(key, describer)
+    setattr(tracer, _DESCRIBER, describer)
+    return describer
+
+
+@functools.lru_cache(MAX_STATEMENTS)
+def _describe(
+    describer: _Describer, statement: str
+) -> tuple[str, Mapping[str, AnyValue]]:
+    """Return the operation of a statement, and the attributes of its span."""
+    operation = cast("re.Match[str]", _OPERATION.match(statement))[1]
+    return operation, plain_attributes(describer.attributes(statement))
 
 
 def _text(tracer: Any, cursor: Any, query: Any) -> str:
@@ -93,8 +156,12 @@ def traced_class(kind: Any, metaclass: Method = type) -> Any:
     def inherited(name: str) -> Method:
         # Looked up at each call, because a test may patch the program's class.
         def call(self: Any, /, *args: Any, **kwargs: Any) -> Any:
-            with query_span(self, name, args, kwargs), HIDDEN_FRAME:
-                return getattr(super(traced, self), name)(*args, **kwargs)
+            with query_span(self, name, args, kwargs):
+                try:
+                    return getattr(super(traced, self), name)(*args, **kwargs)
+                except BaseException as error:
+                    hide_frame(error)
+                    raise
 
         # Tracebacks and stack samples show the names of the code.
         qualified = f"{kind.__name__}.{name}"

@@ -24,7 +24,7 @@ from zerostate.telemetry.program.cursors import (
     subclass,
     traced_class,
 )
-from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, hide_frame
 
 _IsWanted = Callable[[], bool]
 _Factory = tuple[int, str, type, Callable[[type], type]]
@@ -150,9 +150,12 @@ def _sqlite_factory(sqlite3: Any) -> _Factory:
     )
 
     def cursor(self: Any, factory: Any = untraced) -> Any:
-        with HIDDEN_FRAME:
+        try:
             kind = default if factory is untraced else traced_class(factory)
             return base.cursor(self, kind)
+        except BaseException as error:
+            hide_frame(error)
+            raise
 
     def shortcut(name: str) -> Method:
         # Like the original, this ignores a subclass's `cursor` method.

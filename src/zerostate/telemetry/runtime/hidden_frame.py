@@ -28,6 +28,14 @@ HIDDEN_FRAME: Final = _HiddenFrame()
 """Removes the frame of the ``with`` statement from an exception that leaves it."""
 
 
+def hide_frame(error: BaseException) -> None:
+    """Remove the frame that has caught `error` from it, before a bare ``raise``.
+
+    Unlike `HIDDEN_FRAME`, this costs nothing while no exception occurs.
+    """
+    HIDDEN_FRAME.__exit__(type(error), error, error.__traceback__)
+
+
 @final
 class _BuiltIn(staticmethod):  # type: ignore[type-arg]  # any signature
     """Like a built-in function, it is pickled by name and does not become a method."""

@@ -1,0 +1,98 @@
+"""The spans of traced cursors, compared with those of the DB-API instrumentation."""
+
+import sqlite3
+import traceback
+from contextlib import closing
+
+import pytest
+
+from kit.systems import needs_module
+from zerostate.telemetry.export.ledger import SpanLedger
+from zerostate.telemetry.program import cursors
+from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.sampling import AlwaysOff, AlwaysOn, ParentBased
+
+pytestmark = needs_module("opentelemetry.instrumentation.dbapi")
+
+
+class Connection(sqlite3.Connection):
+    pass
+
+
+class Database(list):
+    """A traced connection, and the list of its spans."""
+
+    put = list.append
+
+    def __init__(self, sampler=None, name="shop", host="a"):
+        from opentelemetry.instrumentation import dbapi
+
+        self.ledger = SpanLedger()
+        self.provider = RecorderProvider(
+            resource={},
+            sampler=sampler or AlwaysOn(),
+            sink=self,
+            ledger=self.ledger,
+            limits=SpanLimits(),
+        )
+        integration = dbapi.DatabaseApiIntegration(
+            "tests", "sqlite", tracer_provider=self.provider
+        )
+        integration.database = name
+        integration.span_attributes["net.peer.name"] = host
+        self.tracer = dbapi.CursorTracer(integration)
+
+    def execute(self, statement, *, by_instrumentation=False):
+        with closing(sqlite3.connect(":memory:", factory=Connection)) as connection:
+            if by_instrumentation:
+                cursor = connection.cursor()
+                self.tracer.traced_execution(cursor, cursor.execute, statement)
+            else:
+                setattr(connection, cursors.TRACER, self.tracer)
+                cursors.traced_class(sqlite3.Cursor)(connection).execute(statement)
+
+
+def test_cached_descriptions_match_the_instrumentation_for_each_connection():
+    long = f"SELECT '{'x' * cursors.MAX_STATEMENT_CHARS}'"
+    for settings in ({}, {"name": "other"}, {"host": "b"}, {}):
+        actual, expected = Database(**settings), Database(**settings)
+        for statement in ("SELECT 1", "/* hint */ VALUES (2)", "SELECT 1", long):
+            actual.execute(statement)
+            expected.execute(statement, by_instrumentation=True)
+
+        assert len(expected) == 4
+        for ours, theirs in zip(actual, expected, strict=True):
+            assert (ours.name, ours.kind) == (theirs.name, theirs.kind)
+            assert list(ours.attributes.items()) == list(theirs.attributes.items())
+
+
+@pytest.mark.parametrize(
+    ("sampler", "recorded"),
+    [
+        (ParentBased(AlwaysOff()), 0),
+        (ParentBased(AlwaysOff(), local_parent_not_sampled=AlwaysOn()), 1),
+    ],
+    ids=["follows parent", "overrides parent"],
+)
+def test_query_of_an_unsampled_request_is_left_to_the_sampler(sampler, recorded):
+    database = Database(sampler)
+
+    with database.provider.get_tracer("tests").start_as_current_span("request"):
+        database.execute("SELECT 1")
+
+    assert len(database) == recorded
+    assert database.ledger.snapshot().sampled_out == 2 - recorded
+
+
+def test_failed_query_has_no_frame_of_the_cursor():
+    database = Database()
+
+    with pytest.raises(sqlite3.OperationalError) as caught:
+        database.execute("SELECT missing")
+
+    files = {frame.filename for frame in traceback.extract_tb(caught.tb)}
+    assert files == {__file__}
+    ((event,),) = [span.events for span in database]
+    assert "cursors.py" not in event.attributes["exception.stacktrace"].replace(
+        __file__, ""
+    )
