@@ -54,6 +54,9 @@ _RECORD_ATTRIBUTES: Final = frozenset(
 ) | {"message", "asctime", "taskName", "_logger", "_name"}
 """Standard `LogRecord` attributes; all others were passed in ``extra``."""
 
+_PLAIN_RECORD_ATTRIBUTES: Final = _RECORD_ATTRIBUTES - {"_logger"}
+"""Those of a record that does not come from structlog."""
+
 _RESERVED: Final = frozenset(
     {"trace_id", "span_id", "trace_sampled", attr.ERROR_TYPE, "exception", "stack"}
 )
@@ -157,6 +160,8 @@ class LogValueNormaliser:
             return _NOT_SANITISED
         if cleaned is None:
             return None
+        if cleaned is value and type(value) is str and len(value) <= MAX_TEXT_CHARS:
+            return value
         plain = self._plain(cleaned)
         return (
             TruncatedStr(plain)
@@ -246,6 +251,22 @@ class JsonLineFormatter(logging.Formatter):
             return self._entry(record)
         except Exception as exc:  # noqa: BLE001  # a log call must not fail its caller
             return self._fallback_entry(record, exc)
+
+    def lone_message(self, record: logging.LogRecord) -> str | None:
+        """Return the message, or None if the line has further fields or a truncated one.
+
+        The fields that every line has, and those of the span, do not count.
+        """
+        if (
+            self._fields
+            or record.exc_info
+            or record.stack_info
+            or not _PLAIN_RECORD_ATTRIBUTES.issuperset(vars(record))
+            or bound_ids()
+        ):
+            return None
+        message = self._message(record, None)
+        return None if type(message) is TruncatedStr else message
 
     def _fallback_entry(
         self, record: logging.LogRecord, exc: Exception

@@ -1,3 +1,4 @@
+import json
 import logging
 from collections import deque
 
@@ -5,11 +6,19 @@ import pytest
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
 )
+from opentelemetry.trace import (
+    INVALID_SPAN,
+    NonRecordingSpan,
+    SpanContext,
+    TraceFlags,
+    use_span,
+)
 
 from kit.export.fakes import FakeTarget
 from zerostate.errors import ConfigError
 from zerostate.telemetry import TelemetryConfig
-from zerostate.telemetry.export import DestinationConfig
+from zerostate.telemetry.bound_ids import bind_ids
+from zerostate.telemetry.export import DestinationConfig, SpanLedger
 from zerostate.telemetry.export.batch import (
     ExportSuccess,
     PermanentFailure,
@@ -17,6 +26,9 @@ from zerostate.telemetry.export.batch import (
 )
 from zerostate.telemetry.log_export.otlp_log_handler import OtlpLogHandler
 from zerostate.telemetry.log_lines import JsonLineFormatter
+from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.sampling import parent_based
+from zerostate.telemetry.sanitising import build_sanitiser
 from zerostate.telemetry.settings.destinations import logs_target
 from zerostate.telemetry.settings.effective import resolve
 from zerostate.testing import SpanRecorder
@@ -78,6 +90,59 @@ def test_record_is_exported_redacted_with_span_ids(logger):
     }
     assert (third.severity_number, third.trace_id, third.flags) == (5, b"", 0)
     assert sender.ledger.snapshot().destinations["logs"].exported == 3
+
+
+@pytest.mark.parametrize("rate", [0, 1])
+def test_record_with_only_a_message_is_encoded_like_any_other(rate, monkeypatch):
+    def record(message, *args, level=logging.INFO, **fields):
+        made = logging.LogRecord("shop", level, "", 0, message, args, None)
+        vars(made).update(fields)
+        return made
+
+    records = [
+        record("order %d", 5),
+        record("password=%s \x1b[1m\ud800", "hunter2", level=35),
+        record("order %d", "not a number", level=1),
+        record(""),
+        record({"an": "object"}),
+        record("x" * 9000),
+        record(json.dumps(["x" * 100] * 100)),
+        record("extra", items=2),
+        record("stack", stack_info="line 1"),
+        record({"event": "paid", "items": 2}, _logger=None),
+    ]
+    recorder = RecorderProvider(
+        resource={},
+        sampler=parent_based(rate),
+        sink=None,
+        ledger=SpanLedger(),
+        limits=SpanLimits(),
+    )
+    span = recorder.get_tracer("test").start_span("order")
+    remote = NonRecordingSpan(SpanContext(5, 6, True, TraceFlags(rate)))
+
+    def exported():
+        target = FakeTarget()
+        sender = _sender(target, build_sanitiser())
+        for current in (span, remote, INVALID_SPAN):
+            with use_span(current):
+                for each in records:
+                    sender.emit(each)
+        with bind_ids(task_id="t1"):
+            sender.emit(records[0])
+        assert sender.pipeline.shutdown(10)
+        return [
+            each
+            for body in target.bodies
+            for group in ExportLogsServiceRequest.FromString(body).resource_logs
+            for each in group.scope_logs[0].log_records
+        ]
+
+    actual = exported()
+    monkeypatch.setattr(JsonLineFormatter, "lone_message", lambda *_: None)
+
+    assert len(actual) == 3 * len(records) + 1
+    assert actual == exported()
 
 
 @pytest.mark.parametrize(

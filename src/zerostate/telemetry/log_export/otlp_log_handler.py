@@ -1,12 +1,13 @@
 """Logging handler that exports log records over OTLP to the span receiver."""
 
+import functools
 import logging
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from struct import Struct
 from time import time_ns
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, TypeVar, final
 
 from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, get_value
 from opentelemetry.trace import SpanContext, get_current_span
@@ -17,6 +18,9 @@ from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLe
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.log_lines import JsonLineFormatter, JsonValue
+from zerostate.telemetry.recorder.bits import SAMPLED
+from zerostate.telemetry.recorder.span import RecordedSpan
+from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan
 from zerostate.telemetry.recorder.wire import (
     any_value,
     delimited,
@@ -26,6 +30,7 @@ from zerostate.telemetry.recorder.wire import (
 )
 from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.real_time import has_freezer
+from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
 from zerostate.units import NS_PER_S
 
 
@@ -45,6 +50,9 @@ _SEVERITIES: Final = (
 )
 """Minimum logging level of each ``SeverityNumber`` (OpenTelemetry, "Logs Data Model")."""
 
+_MAX_LEVELS: Final = 64
+"""Size of the cache of encoded levels; a program has about six."""
+
 _NOT_ATTRIBUTES: Final = frozenset(
     {"timestamp", "level", "logger", "message", "service", "exception"}
     | {"trace_id", "span_id", "trace_sampled"}
@@ -52,10 +60,11 @@ _NOT_ATTRIBUTES: Final = frozenset(
 """Log line fields that are not exported as attributes."""
 
 _pack_times: Final = Struct("<BQBQ").pack
-_pack_flags: Final = Struct("<BI").pack
+_pack_span: Final = Struct("<BI2s16s2s8s").pack
 
 
 _Scope = tuple[str, str]
+_Source = TypeVar("_Source")
 
 
 class LogEntry(NamedTuple):
@@ -106,21 +115,40 @@ class OtlpLogHandler(logging.Handler):
 
     @override
     def emit(self, record: logging.LogRecord) -> None:
-        self.put(lambda: _entry(record, self._lines.entry(record)))
+        self._put(self._encode_logged, record)
 
     def put(self, build: Callable[[], LogEntry]) -> None:
         """Queue the result of `build`; if it raises, count the record as dropped."""
+        self._put(_encode_built, build)
+
+    def _put(
+        self, encode: Callable[[_Source], tuple[_Scope, bytes]], source: _Source
+    ) -> None:
         if _is_export_thread():
             return
         self.ledger.started()
         self.ledger.ended()
         try:
-            entry = build()
-            encoded = entry.scope, _encode_record(entry)
+            encoded = encode(source)
         except Exception:  # noqa: BLE001  # a log call must not fail its caller; counted
             self.ledger.dropped(DropReason.ENCODING)
         else:
             self.pipeline.put(encoded)
+
+    def _encode_logged(self, record: logging.LogRecord) -> tuple[_Scope, bytes]:
+        # Most records have only a message, which takes a third of the time on its own.
+        message = self._lines.lone_message(record)
+        if message is None:
+            entry = _entry(record, self._lines.entry(record))
+            return entry.scope, _encode_record(entry)
+        created_ns = _created_ns(record)
+        body = (
+            _pack_times(0x09, created_ns, 0x59, created_ns)
+            + _level_fields(record.levelno, record.levelname)
+            + delimited(b"\x2a", any_value(message))
+            + _current_span_fields()
+        )
+        return (record.name, ""), delimited(b"\x12", body)
 
     def _encode(self, batch: Sequence[tuple[_Scope, bytes]]) -> Encoded:
         resource = delimited(b"\x0a", key_values(b"\x0a", self._resource()))
@@ -157,17 +185,54 @@ def _entry(record: logging.LogRecord, line: Mapping[str, JsonValue]) -> LogEntry
     }
     if isinstance(exception := line.get("exception"), Mapping):
         attributes |= {f"exception.{key}": value for key, value in exception.items()}
-    created_ns = time_ns() if has_freezer() else int(record.created * NS_PER_S)
+    created_ns = _created_ns(record)
     return LogEntry(
         scope=(record.name, ""),
         time_ns=created_ns,
         observed_time_ns=created_ns,
-        severity=next((n for level, n in _SEVERITIES if record.levelno >= level), 1),
+        severity=_severity(record.levelno),
         severity_text=record.levelname,
         body=str(line.get("message", "")),
         attributes=attributes,
         span=get_current_span().get_span_context(),
     )
+
+
+def _created_ns(record: logging.LogRecord) -> int:
+    return time_ns() if has_freezer() else int(record.created * NS_PER_S)
+
+
+def _severity(level: int) -> int:
+    return next((number for least, number in _SEVERITIES if level >= least), 1)
+
+
+@functools.lru_cache(_MAX_LEVELS)
+def _level_fields(level: int, name: str) -> bytes:
+    return b"\x10" + varint(_severity(level)) + _text(b"\x1a", name)
+
+
+def _current_span_fields() -> bytes:
+    span = get_context().get(SPAN_KEY)
+    # Their span context is built on demand, which takes longer than encoding it.
+    if type(span) is RecordedSpan or type(span) is UnrecordedSpan:
+        return _span_fields(span.trace_id, span.span_id, span.bits & SAMPLED)
+    return _context_fields(get_current_span().get_span_context())
+
+
+def _context_fields(span: SpanContext) -> bytes:
+    if not span.is_valid:
+        return b""
+    return _span_fields(span.trace_id, span.span_id, span.trace_flags.sampled)
+
+
+def _span_fields(trace_id: int, span_id: int, flags: int) -> bytes:
+    trace, span = trace_id.to_bytes(16, "big"), span_id.to_bytes(8, "big")
+    return _pack_span(0x45, flags, b"\x4a\x10", trace, b"\x52\x08", span)
+
+
+def _encode_built(build: Callable[[], LogEntry]) -> tuple[_Scope, bytes]:
+    entry = build()
+    return entry.scope, _encode_record(entry)
 
 
 def _encode_record(entry: LogEntry) -> bytes:
@@ -182,12 +247,7 @@ def _encode_record(entry: LogEntry) -> bytes:
     ]
     if entry.dropped_attributes:
         parts.append(b"\x38" + varint(entry.dropped_attributes))
-    if (span := entry.span).is_valid:
-        parts += [
-            _pack_flags(0x45, span.trace_flags.sampled),
-            delimited(b"\x4a", span.trace_id.to_bytes(16, "big")),
-            delimited(b"\x52", span.span_id.to_bytes(8, "big")),
-        ]
+    parts.append(_context_fields(entry.span))
     return delimited(b"\x12", b"".join(parts))
 
 
