@@ -4,11 +4,11 @@
 
 import functools
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, Final
 
 from opentelemetry import context
 
+from zerostate.telemetry.program.shortcuts import excludes_nothing, install_shortcuts
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
@@ -43,6 +43,7 @@ def guard_requests(
             reported.add(kind)
             note(f"a request is not fully traced: OpenTelemetry raised {kind.__name__}")
 
+    install_shortcuts()
     is_ours = functools.partial(is_automatic, _DJANGO)
     when_imported(_WSGI, functools.partial(_guard_wsgi, report))
     when_imported(
@@ -56,10 +57,11 @@ def _guard_wsgi(report: _Report, module: Any) -> None:
 
     @functools.wraps(collect)
     def collect_safely(environ: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
-        with suppress(Exception):  # reported below, unless the encoding is the cause
-            return collect(environ, *args, **kwargs)
         try:
-            return collect(_with_latin_1_path(environ), *args, **kwargs)
+            try:
+                return collect(environ, *args, **kwargs)
+            except Exception:  # noqa: BLE001  # reported below, unless the encoding is the cause
+                return collect(_with_latin_1_path(environ), *args, **kwargs)
         except Exception as error:  # noqa: BLE001  # third-party code; the request must still be served
             report(error)
             return {}
@@ -92,6 +94,9 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
         @functools.wraps(hook)
         def call(self: object, request: Any, *args: Any, **kwargs: Any) -> object:
             activation = request.META.get(activation_key)
+            skips_url = _discards_url(middleware, request)
+            if skips_url:
+                request.build_absolute_uri = lambda _: request._current_scheme_host  # noqa: SLF001  # still rejects an unknown host
             try:
                 return hook(self, request, *args, **kwargs)
             except Exception as error:
@@ -102,6 +107,9 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
                     return None
                 _end_span(activation, request.META.pop(token_key, None))
                 return args[0]
+            finally:
+                if skips_url:
+                    del request.build_absolute_uri
 
         return call
 
@@ -109,6 +117,20 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
         setattr(middleware, name, guarded(name, getattr(middleware, name)))
     key = middleware._environ_exception_key  # noqa: SLF001  # likewise
     when_imported("django.core.handlers.base", functools.partial(_keep_exceptions, key))
+
+
+def _discards_url(middleware: Any, request: Any) -> bool:
+    """Return whether a hook builds the request's URL only for an empty list of exclusions.
+
+    The URLs of its three hooks would take a quarter of the middleware's time.
+    """
+    return (
+        excludes_nothing(getattr(middleware, "_excluded_urls", None))
+        and getattr(middleware, "_otel_request_hook", True) is None
+        and getattr(middleware, "_otel_response_hook", True) is None
+        and hasattr(type(request), "_current_scheme_host")
+        and "build_absolute_uri" not in vars(request)
+    )
 
 
 def _keep_exceptions(key: str, module: Any) -> None:

@@ -1,0 +1,128 @@
+"""Shortcuts past needless work of the HTTP instrumentations.
+
+By default they exclude no URL and capture no header, but at each request they still build
+the URL, copy the headers and read several variables. Each shortcut leaves the telemetry
+unchanged, and is omitted if the instrumentation lacks the name that it replaces.
+"""
+
+# ruff: noqa: ANN401, SLF001  # the instrumentations are optional, and have no public hooks
+
+import copy
+import functools
+import os
+from collections.abc import Callable
+from typing import Any, Final
+
+from typing_extensions import override
+
+from zerostate.telemetry.runtime.import_hooks import when_imported
+
+_CAPTURED_HEADERS: Final = {
+    "collect_custom_request_headers_attributes": (
+        "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_REQUEST"
+    ),
+    "collect_custom_response_headers_attributes": (
+        "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_RESPONSE"
+    ),
+}
+"""Functions of the WSGI instrumentation, and the variable that lists their headers."""
+
+
+def install_shortcuts() -> None:
+    """Adapt the instrumentations when they are imported."""
+    when_imported("opentelemetry.instrumentation._semconv", _tabulate_conventions)
+    when_imported("opentelemetry.util.http", _read_variables_quickly)
+    when_imported("opentelemetry.instrumentation.wsgi", _skip_uncaptured_headers)
+    when_imported("opentelemetry.instrumentation.flask", _skip_flask_url)
+    when_imported("opentelemetry.instrumentation.flask", _bypass_flask_proxy)
+
+
+def _tabulate_conventions(module: Any) -> None:
+    """Replace the tests for old and new conventions, which run twice for each attribute."""
+    if not hasattr(module, "_StabilityMode"):
+        return
+    # An instrumentor has no mode until it is applied.
+    modes = (*module._StabilityMode, None)
+    for name in ("_report_old", "_report_new"):
+        if is_reported := getattr(module, name, None):
+            setattr(module, name, tuple(filter(is_reported, modes)).__contains__)
+
+
+def _quick_environ() -> Any:
+    """Return a live view of `os.environ` whose ``get`` raises no exceptions internally."""
+    environ: Any = os.environ
+    if not hasattr(environ, "_data"):  # the program has replaced it
+        return environ
+    data, encode = environ._data, functools.cache(environ.encodekey)
+
+    def get(name: str, default: object = None) -> object:
+        return environ.get(name, default) if encode(name) in data else default
+
+    view = copy.copy(environ)
+    view.get = get
+    return view
+
+
+def _read_variables_quickly(module: Any) -> None:
+    if getattr(module, "environ", None) is os.environ:
+        module.environ = _quick_environ()
+
+
+def _skip_uncaptured_headers(module: Any) -> None:
+    read = _quick_environ().get
+
+    def if_captured(collect: Callable[..., object], variable: str) -> object:
+        @functools.wraps(collect)
+        def collect_if_captured(*args: object, **kwargs: object) -> object:
+            # Further arguments may list the headers.
+            if len(args) == 1 and not kwargs and not read(variable):
+                return {}
+            return collect(*args, **kwargs)
+
+        return collect_if_captured
+
+    for name, variable in _CAPTURED_HEADERS.items():
+        if hasattr(module, name):
+            setattr(module, name, if_captured(getattr(module, name), variable))
+
+
+def excludes_nothing(exclude_list: object) -> bool:
+    """Return whether this is an empty ``ExcludeList`` of the instrumentations."""
+    return not getattr(exclude_list, "_excluded_urls", True)
+
+
+def _skip_flask_url(module: Any) -> None:
+    # For None, unlike for an empty list, the instrumentation does not build the URL.
+    if excludes_nothing(getattr(module, "_excluded_urls_from_env", None)):
+        module._excluded_urls_from_env = None
+
+
+def _bypass_flask_proxy(module: Any) -> None:
+    """Give the instrumentation the request itself, whose attributes it reads twenty times.
+
+    Through ``flask.request``, each access raises and catches an `AttributeError`.
+    """
+    flask: Any = getattr(module, "flask", None)
+    if not hasattr(flask, "request"):
+        return
+    proxy = flask.request
+    current_request = proxy._get_current_object
+
+    class Flask:
+        globals = flask.globals
+
+        @property
+        def request(self) -> object:
+            try:
+                return current_request()
+            except RuntimeError:  # outside a request, where the proxy is false
+                return proxy
+
+        def __getattr__(self, name: str) -> object:
+            return getattr(flask, name)
+
+        @override
+        def __setattr__(self, name: str, value: object) -> None:
+            setattr(flask, name, value)
+
+    module.flask = Flask()
