@@ -124,7 +124,7 @@ bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks
 	@echo "==> library.span_cost"
 	@PYTHONPATH=src $(BENCH)/bin/python -m benchmarks.library.span_cost
 
-# Other tracing libraries, which only benchmarks/library/span_cost.py needs.
+# Other tracing libraries and web servers, which only benchmarks/library needs.
 $(BENCH)/.installed: requirements-bench.lock $(FULL)
 	@$(VENV)/bin/python -m venv --clear $(BENCH)
 	@$(BENCH)/bin/python -m pip --disable-pip-version-check install --quiet \
