@@ -6,8 +6,8 @@
 Each option selects a part, and can be repeated. It needs Linux, ``redis-server``, and the
 right to create a network namespace, in which the tracers can reach only loopback.
 
-The servers of a framework run side by side and receive requests in turns, so that a change of
-the machine's speed affects them all. A figure is the median of the rounds. It covers every
+The servers of a framework share one core and receive requests in turns, so that a change of
+the core's speed affects them all. A figure is the median of the rounds. It covers every
 thread and process of the server, and includes export, but not the server's idle use.
 """
 
@@ -26,6 +26,7 @@ from pathlib import Path
 from benchmarks.library.request_cost.servers import (
     ENVIRONMENT,
     FRAMEWORKS,
+    SERVER_CORE,
     TRACERS,
     backends,
     serving,
@@ -35,7 +36,7 @@ REQUESTS = {"empty": "/ping", "queries": "/orders/{}"}
 OTHER_TRACERS = ("opentelemetry", "sentry", "ddtrace")
 WARM_UP_REQUESTS = 200
 TURNS = 5
-TURN_REQUESTS = 100
+TURN_REQUESTS = 80
 EXPORT_S = 1.5
 """Time after the last request within which every tracer has exported it."""
 IDLE_S = 10
@@ -152,6 +153,7 @@ def main():
     if not ENVIRONMENT.exists():
         sys.exit(f"{ENVIRONMENT} is missing; run: make .venv-bench/.installed")
     isolate_network()
+    os.sched_setaffinity(0, os.sched_getaffinity(0) - {SERVER_CORE} or {SERVER_CORE})
     sys.stdout.reconfigure(line_buffering=True)
     tracers = dict.fromkeys(["untraced", *(options.tracer or TRACERS)])
     with (

@@ -1,6 +1,7 @@
 """The servers of the benchmark: one for each framework and tracer, and Redis."""
 
 import http.client
+import os
 import socket
 import sqlite3
 import sys
@@ -17,6 +18,7 @@ HERE = Path(__file__).parent
 ENVIRONMENT = HERE.parents[2] / ".venv-bench"
 FRAMEWORKS = ("flask", "fastapi", "django")
 TIMEOUT_S = 180
+SERVER_CORE = max(os.sched_getaffinity(0))
 
 
 class Tracer(NamedTuple):
@@ -162,4 +164,6 @@ def serving(framework, tracer_name, directory, backend_variables):
         for name, value in tracer.variables.items():
             variables[name] = value.format(receiver=receiver.address)
         with _running(tracer.launcher + command, log, variables) as process:
+            # Virtual cores differ in speed, and a process tends to stay on its core.
+            process.cpu_affinity([SERVER_CORE])
             yield Server(process, port, log, receiver)
