@@ -84,6 +84,17 @@ def test_query_of_an_unsampled_request_is_left_to_the_sampler(sampler, recorded)
     assert database.ledger.snapshot().sampled_out == 2 - recorded
 
 
+def test_query_of_an_unsampled_request_is_still_measured():
+    database, operations = Database(ParentBased(AlwaysOff())), []
+    database.tracer._db_api_integration._meter = object()
+    database.tracer._record_metrics = lambda _, name, *__: operations.append(name)
+
+    with database.provider.get_tracer("tests").start_as_current_span("request"):
+        database.execute("SELECT 1")
+
+    assert operations == ["SELECT"]
+
+
 def test_failed_query_has_no_frame_of_the_cursor():
     database = Database()
 

@@ -26,12 +26,18 @@ from opentelemetry.instrumentation.django import DjangoInstrumentor
 from opentelemetry.instrumentation.flask import FlaskInstrumentor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
-from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 exporter, reader, tracers = InMemorySpanExporter(), InMemoryMetricReader(), TracerProvider()
 tracers.add_span_processor(SimpleSpanProcessor(exporter))
+class UrlReader(SpanProcessor):
+    def on_end(self, span):
+        urls.extend(request.build_absolute_uri("/next") for request in requests)
+        requests.clear()
+requests = []
+tracers.add_span_processor(UrlReader())
 providers = {"tracer_provider": tracers, "meter_provider": MeterProvider([reader])}
 built_urls, urls = [], []
 build = HttpRequest.build_absolute_uri
@@ -44,6 +50,7 @@ flask.Request.url = property(lambda self: built_urls.append("flask") or self.bas
 
 def view(request, name):
     urls.append(request.build_absolute_uri())
+    requests.append(request)
     return HttpResponse(headers={"X-Shelf": "7"})
 
 urlpatterns = [path("<name>", view)]

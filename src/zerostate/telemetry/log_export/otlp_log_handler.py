@@ -136,7 +136,7 @@ class OtlpLogHandler(logging.Handler):
             self.pipeline.put(encoded)
 
     def _encode_logged(self, record: logging.LogRecord) -> tuple[_Scope, bytes]:
-        # Most records have only a message, which takes a third of the time on its own.
+        # Most records have only a message, and need none of the other fields of a line.
         message = self._lines.lone_message(record)
         if message is None:
             entry = _entry(record, self._lines.entry(record))

@@ -96,7 +96,7 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
             activation = request.META.get(activation_key)
             skips_url = _discards_url(middleware, request)
             if skips_url:
-                request.build_absolute_uri = lambda _: request._current_scheme_host  # noqa: SLF001  # still rejects an unknown host
+                request.build_absolute_uri = functools.partial(_absolute_uri, request)
             try:
                 return hook(self, request, *args, **kwargs)
             except Exception as error:
@@ -120,10 +120,7 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
 
 
 def _discards_url(middleware: Any, request: Any) -> bool:
-    """Return whether a hook builds the request's URL only for an empty list of exclusions.
-
-    The URLs of its three hooks would take a quarter of the middleware's time.
-    """
+    """Return whether a hook builds the request's URL only for an empty list of exclusions."""
     return (
         excludes_nothing(getattr(middleware, "_excluded_urls", None))
         and getattr(middleware, "_otel_request_hook", True) is None
@@ -131,6 +128,13 @@ def _discards_url(middleware: Any, request: Any) -> bool:
         and hasattr(type(request), "_current_scheme_host")
         and "build_absolute_uri" not in vars(request)
     )
+
+
+def _absolute_uri(request: Any, location: object = None) -> object:
+    """Stand in for ``build_absolute_uri``, which the instrumentation calls with ``?``."""
+    if location == "?":
+        return request._current_scheme_host  # noqa: SLF001  # it too rejects an unknown host
+    return type(request).build_absolute_uri(request, location)
 
 
 def _keep_exceptions(key: str, module: Any) -> None:
