@@ -28,8 +28,9 @@ def test_every_variable_in_source_is_listed() -> None:
         )
     }
 
-    # SDK variables, which are set or read on the SDK's behalf.
-    sdk_variables = {name for name in named if name.startswith("OTEL_PYTHON_")}
+    # Variables of the SDK and the instrumentations, which are set or read on their behalf.
+    prefixes = "OTEL_PYTHON_", "OTEL_INSTRUMENTATION_"
+    sdk_variables = {name for name in named if name.startswith(prefixes)}
     sdk_variables |= {"OTEL_METRICS_EXPORTER", "OTEL_LOGS_EXPORTER", "OTEL_CONFIG_FILE"}
     sdk_variables |= {name for name in named if "_METRIC" in name and "OTEL_" in name}
     assert named - sdk_variables <= KNOWN_VARIABLES
@@ -70,6 +71,8 @@ def test_variables_for_other_programs_cause_no_warning() -> None:
         "OTEL_EXPORTER_PROMETHEUS_PORT",
         "OTEL_SEMCONV_STABILITY_OPT_IN",
         "OTEL_INSTRUMENTATION_HTTP_KNOWN_METHODS",
+        "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_CLIENT_REQUEST",
+        "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_REQUEST",
         "OTEL_PYTHON_LOG_CORRELATION",
         "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER",
         "OTEL_NODE_RESOURCE_DETECTORS",
