@@ -242,11 +242,15 @@ def _line(
 
 def _error(span: TraceSpan) -> str:
     text = "ERROR"
-    kind = span.attributes.get("error.type")
+    kind, message = span.attributes.get("error.type"), span.status_message
+    exceptions = [each.attributes for each in span.events if each.name == "exception"]
+    if exceptions and not message:
+        kind = exceptions[-1].get("exception.type") or kind
+        message = str(exceptions[-1].get("exception.message", ""))
     if isinstance(kind, str) and kind:
         text += f" {one_line(kind)}"
-    if span.status_message:
-        text += f": {one_line(span.status_message)[:_MAX_MESSAGE_CHARS]}"
+    if message:
+        text += f": {one_line(message)[:_MAX_MESSAGE_CHARS]}"
     return text
 
 

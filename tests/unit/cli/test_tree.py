@@ -3,7 +3,7 @@
 import re
 
 from zerostate.cli.tree import MAX_ROWS, path_shares, render_tree, title_lines
-from zerostate.verification.traces import SpanLink, Trace, TraceSpan
+from zerostate.verification.traces import SpanEvent, SpanLink, Trace, TraceSpan
 
 MS = 1_000_000
 
@@ -56,6 +56,16 @@ def test_error_span_shows_type_and_message():
 
     assert is_error
     assert line.endswith("ERROR trap: unreachable\\nexecuted")
+
+
+def test_error_span_without_a_message_shows_its_last_exception():
+    events = tuple(
+        SpanEvent("exception", 0, {"exception.type": kind, "exception.message": text})
+        for kind, text in [("OSError", "retried"), ("KeyError", "'sku'")]
+    )
+    failed = span("01", None, "GET", status="ERROR", events=events)
+
+    assert text_of(failed).endswith("ERROR KeyError: 'sku'")
 
 
 def test_orphans_are_grouped_under_missing_parent_row():
