@@ -6,6 +6,9 @@ The programs' environments have other releases of OpenTelemetry.
 import functools
 
 import pytest
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
+    ExportLogsServiceRequest,
+)
 
 from interop.run.environments import ZEROSTATE, install, received_spans, run_in
 from interop.run.test_instrumentations import received_metrics
@@ -165,6 +168,17 @@ def compare(environment, directory, source, **variables):
     return receiver
 
 
+def received_logs(receiver):
+    return [
+        record
+        for request in receiver.requests
+        if request.path == "/v1/logs"
+        for block in ExportLogsServiceRequest.FromString(request.payload).resource_logs
+        for scope in block.scope_logs
+        for record in scope.log_records
+    ]
+
+
 def scopes_of(receiver, kind):
     return [scope for scope, span in received_spans(receiver) if span.kind == kind]
 
@@ -243,3 +257,27 @@ def test_setting_of_the_fastapi_instrumentation_activates_it(tmp_path):
     )
 
     assert scopes_of(receiver, SERVER) == ["opentelemetry.instrumentation.fastapi"] * 2
+
+
+def test_exception_of_fastapi_belongs_to_its_request_in_every_signal(tmp_path):
+    # Like uvicorn, this logs the exception after the application has returned.
+    server = """
+import asyncio, logging
+async def receive(): return {"type": "http.request"}
+async def send(message): pass
+async def serve():
+    try:
+        await app({"type": "http", "method": "GET", "path": "/fail", "headers": [],
+                   "query_string": b""}, receive, send)
+    except KeyError:
+        logging.exception("failed")
+asyncio.run(serve())
+"""
+    receiver = compare("libraries", tmp_path, PATHS + FASTAPI + server)
+
+    [span] = [span for _, span in received_spans(receiver) if span.kind == SERVER]
+    [event] = [event for event in span.events if event.name == "exception"]
+    fields = {pair.key: pair.value.string_value for pair in event.attributes}
+    assert fields["exception.message"] == "'sku'"
+    assert "in fail" in fields["exception.stacktrace"]
+    assert [record.span_id for record in received_logs(receiver)] == [span.span_id] * 2

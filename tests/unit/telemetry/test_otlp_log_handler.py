@@ -1,3 +1,4 @@
+import contextvars
 import json
 import logging
 from collections import deque
@@ -24,6 +25,7 @@ from zerostate.telemetry.export.batch import (
     PermanentFailure,
     RetryableFailure,
 )
+from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.log_export.otlp_log_handler import OtlpLogHandler
 from zerostate.telemetry.log_lines import JsonLineFormatter
 from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
@@ -179,3 +181,25 @@ def test_logs_target_is_derived_from_traces_endpoint():
     environ = {"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "http://127.0.0.1/spans"}
     with pytest.raises(ConfigError, match="does not end in /v1/traces"):
         logs_target(resolve(config, environ))
+
+
+def test_record_outside_a_span_gets_the_span_that_its_exception_has_left(logger):
+    target = FakeTarget()
+    logger.addHandler(sender := _sender(target))
+    escaped, request = KeyError("sku"), SpanContext(1, 2, is_remote=False)
+
+    def serve():
+        note_escaped(escaped, request)
+        logger.error("same", exc_info=escaped)
+        logger.error("other", exc_info=KeyError("sku"))
+
+    contextvars.Context().run(serve)
+
+    assert sender.pipeline.shutdown()
+    span_ids = [
+        int.from_bytes(record.span_id)
+        for body in target.bodies
+        for block in ExportLogsServiceRequest.FromString(body).resource_logs
+        for record in block.scope_logs[0].log_records
+    ]
+    assert span_ids == [2, 0]

@@ -17,6 +17,7 @@ from typing_extensions import override
 from zerostate.telemetry.export import DestinationConfig, ExportPipeline, SpanLedger
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.export.snapshot import DropReason
+from zerostate.telemetry.log_export.escaped_errors import span_of
 from zerostate.telemetry.log_lines import JsonLineFormatter, JsonValue
 from zerostate.telemetry.recorder.bits import SAMPLED
 from zerostate.telemetry.recorder.span import RecordedSpan
@@ -194,7 +195,7 @@ def _entry(record: logging.LogRecord, line: Mapping[str, JsonValue]) -> LogEntry
         severity_text=record.levelname,
         body=str(line.get("message", "")),
         attributes=attributes,
-        span=get_current_span().get_span_context(),
+        span=span_of(record),
     )
 
 

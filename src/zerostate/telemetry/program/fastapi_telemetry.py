@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from opentelemetry import trace
 
+from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _FIRST_VERSION: Final = (0, 142)
@@ -39,6 +40,7 @@ def needs_instrumentation() -> bool:
 
 def adapt_fastapi() -> None:
     when_imported("fastapi.telemetry._asgi", _adapt_requests)
+    when_imported("fastapi.telemetry._asgi", _record_exceptions)
 
 
 def _adapt_requests(module: Any) -> None:
@@ -57,6 +59,29 @@ def _adapt_requests(module: Any) -> None:
         return (is_served and span.is_recording()) or has_middleware(stack)
 
     module._unconfigured, module._legacy_otel = is_unexported, is_traced
+
+
+def _record_exceptions(module: Any) -> None:
+    """Add an unhandled exception to the request's span; FastAPI only logs it.
+
+    A printed tree and the file of a run have no log records.
+    """
+    report = module._exception
+
+    def report_and_record(*, scope: dict[str, Any], exc: BaseException) -> None:
+        request = scope.get("fastapi.telemetry")
+        # FastAPI lists each exception once, and omits the normal end of a WebSocket.
+        reported = getattr(request, "_exceptions", ())
+        count = len(reported)
+        report(scope=scope, exc=exc)
+        span = getattr(request, "span", None)
+        if span is None or not isinstance(exc, Exception):
+            return
+        note_escaped(exc, span.get_span_context())
+        if len(reported) > count and span.is_recording():
+            span.record_exception(exc, escaped=True)
+
+    module._exception = report_and_record
 
 
 def prevent_second_export(is_exported: Callable[[], bool]) -> None:
