@@ -2,6 +2,7 @@
 
 import logging
 import random
+import sys
 from decimal import Decimal
 from http import HTTPStatus
 from importlib.metadata import version
@@ -267,3 +268,25 @@ def test_reset_forgets_measurements_but_keeps_callbacks():
     counter.add(1)
 
     assert [row[-1] for row in collected(ours)] == [["1"], ["7"]]
+
+
+@pytest.mark.parametrize("kind", ["counter", "histogram"])
+def test_collection_may_interrupt_a_measurement_like_a_signal_handler(kind):
+    ours = Ours()
+    instrument = getattr(ours.get_meter("shop"), f"create_{kind}")("orders")
+    instrument.add(1)
+    interruptions = []
+
+    def interrupt(frame, _event, _argument):
+        if frame.f_code.co_name == "update":
+            interruptions.append(collected(ours))
+        return interrupt
+
+    previous = sys.gettrace()
+    sys.settrace(interrupt)
+    try:
+        instrument.add(1)
+    finally:
+        sys.settrace(previous)
+
+    assert interruptions[0] != interruptions[-1] == collected(ours)

@@ -1,16 +1,18 @@
 """The cumulative value of an instrument for one set of attributes, and its OTLP encoding.
 
-Field numbers follow ``metrics.proto``. The locks matter only without the GIL: no function
-is called while one is held, so no thread switch, signal handler or finaliser intervenes.
+Field numbers follow ``metrics.proto``. No function is called between the accesses to a
+series, so with the GIL no thread switch, signal handler or finaliser intervenes.
 """
 
-from _thread import allocate_lock
+import sys
+from _thread import RLock
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from math import inf
 from struct import pack
 from time import time_ns
-from typing import Final, final
+from typing import Final, TypeVar, cast, final
 
 from opentelemetry.util.types import AnyValue
 from typing_extensions import override
@@ -19,22 +21,40 @@ from zerostate.telemetry.recorder.wire import delimited, key_values, text_bytes
 
 _INT64: Final = range(-(1 << 63), 1 << 63)
 _CUMULATIVE: Final = b"\x10\x02"
+_HAS_GIL: Final[bool] = getattr(sys, "_is_gil_enabled", lambda: True)()
+
+_Method = TypeVar("_Method", bound=Callable[..., object])
+
+
+def _atomic(method: _Method) -> _Method:
+    """Make a method of a series hold its lock, unless the GIL suffices.
+
+    Since Python 3.14, a signal handler can run right after a lock is acquired, and that
+    of SIGTERM collects the metrics. The lock is therefore re-entrant.
+    """
+
+    def locked(self: "Series", *args: object) -> object:
+        with self.lock:
+            return method(self, *args)
+
+    return method if _HAS_GIL else cast("_Method", locked)
 
 
 class Series:
     """A sum. Its subclasses aggregate in other ways."""
 
-    __slots__ = ("_lock", "attributes", "start_ns", "value")
+    __slots__ = ("attributes", "lock", "start_ns", "value")
 
     def __init__(self, attributes: Mapping[str, AnyValue]) -> None:
-        self._lock: Final = allocate_lock()
+        # eventlet warns about each re-entrant lock that it cannot replace.
+        self.lock: Final = nullcontext() if _HAS_GIL else RLock()
         self.attributes: Final = attributes
         self.start_ns = time_ns()
         self.value: float = 0
 
+    @_atomic
     def update(self, amount: float) -> None:
-        with self._lock:
-            self.value += amount
+        self.value += amount
 
     def point(self, attributes: Mapping[str, AnyValue], now_ns: int) -> bytes:
         """Return the ``data_points`` field, with the redacted `attributes`."""
@@ -69,22 +89,22 @@ class Buckets(Series):
         self._min, self._max = inf, -inf
 
     @override
+    @_atomic
     def update(self, amount: float) -> None:
         index = bisect_left(self._bounds, amount)
-        with self._lock:
-            self._counts[index] += 1
-            self.value += amount
-            if amount < self._min:  # noqa: PLR1730  # `min` would be a call
-                self._min = amount
-            if amount > self._max:  # noqa: PLR1730  # likewise
-                self._max = amount
+        self._counts[index] += 1
+        self.value += amount
+        if amount < self._min:  # noqa: PLR1730  # `min` would be a call
+            self._min = amount
+        if amount > self._max:  # noqa: PLR1730  # likewise
+            self._max = amount
 
     @override
+    @_atomic
     def point(self, attributes: Mapping[str, AnyValue], now_ns: int) -> bytes:
         counts: list[int] = []
-        with self._lock:
-            counts += self._counts  # a new list could start the garbage collector
-            total, lowest, highest = self.value, self._min, self._max
+        counts += self._counts  # a new list could start the garbage collector
+        total, lowest, highest = self.value, self._min, self._max
         body = (
             _times(self.start_ns, now_ns)
             + pack("<BQBd", 0x21, sum(counts), 0x29, total)
