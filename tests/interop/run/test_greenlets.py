@@ -220,7 +220,7 @@ telemetry.shutdown()
     assert done.stdout == "True True\n", done.stderr
 
 
-def test_eventlet_program_collects_its_metrics_in_a_greenlet(tmp_path):
+def test_callbacks_of_metrics_run_in_a_greenlet(library, tmp_path):
     source = """
 from opentelemetry import metrics
 collected = threading.Event()
@@ -231,7 +231,7 @@ def observe(_options):
 metrics.get_meter("shop").create_observable_gauge("stock", [observe])
 print(collected.wait(30))
 """
-    (tmp_path / "job.py").write_text(PATCHES["eventlet"] + PRELUDE + source)
+    (tmp_path / "job.py").write_text(PATCHES[library] + PRELUDE + source)
     command = [ZEROSTATE, "run", "job.py"]
     with Receiver() as receiver:
         done = run_in(

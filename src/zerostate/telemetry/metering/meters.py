@@ -74,6 +74,11 @@ class Meters:
             raise ValueError("the name of a meter must not be empty")
         return Meter(self, (str(name), str(version or "")), schema_url or "")
 
+    @property
+    def has_callbacks(self) -> bool:
+        instruments = self.instruments.copy().values()
+        return any(isinstance(each, ObservableInstrument) for each in instruments)
+
     def reset(self) -> None:
         """Forget all measurements."""
         for instrument in self.instruments.values():

@@ -7,6 +7,7 @@ would report its failures through the program's logs.
 import atexit
 import functools
 import os
+import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -78,6 +79,8 @@ class MetricExport:
         self._start_ns = time_ns()
         self._thread_pid = 0
         self._collector = 0, False
+        self._gevent_loop: Any = None
+        """The program's event loop, if its metrics have callbacks."""
         when_imported("opentelemetry.metrics", self._patch)
         # A forked child too gets its threads with its first span.
         previous = recorder.open_spans.on_first_span
@@ -128,10 +131,20 @@ class MetricExport:
 
     def _after_fork(self) -> None:
         self._start_ns = time_ns()
+        self._gevent_loop = None  # the child may replace its hub
         # The child would otherwise report the parent's measurements as its own.
         self._meters.reset()
 
+    def _find_gevent_loop(self) -> None:
+        library = native.green_library()
+        is_gevent = library is not None and library.__name__ == "gevent"
+        if is_gevent and self._gevent_loop is None and self._meters.has_callbacks:
+            hub = sys.modules["gevent"].get_hub()
+            if hub.main_hub:
+                self._gevent_loop = hub.loop
+
     def _start_thread(self) -> None:
+        self._find_gevent_loop()
         # Under eventlet, only a greenlet may take the locks of callbacks and instruments.
         collector = os.getpid(), native.is_under_eventlet()
         if self._collector != collector:
@@ -155,7 +168,12 @@ class MetricExport:
         interval_s = min(interval_ms / 1000, threading.TIMEOUT_MAX)
         # A greenlet continues in a forked child, which starts its own collector.
         while not wait(interval_s) and collector == self._collector:
-            self.collect()
+            # A callback may use one of the program's sockets. On another thread it would
+            # fail after sending, and leave its response to the program's next request.
+            if (loop := self._gevent_loop) is None:
+                self.collect()
+            else:
+                loop.run_callback_threadsafe(sys.modules["gevent"].spawn, self.collect)
 
     def _flush(self, timeout_millis: float = 10_000) -> bool:
         self.collect()
