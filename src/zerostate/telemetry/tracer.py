@@ -272,7 +272,8 @@ class TelemetryHandle:
         return self._is_flushed
 
     def _wait_for_shutdown(self, timeout_s: float) -> bool:
-        return self._ended.wait(_clamp_timeout_s(timeout_s)) and self._is_flushed
+        has_ended = self._ended.yield_until_set(_clamp_timeout_s(timeout_s))
+        return has_ended and self._is_flushed
 
     def __enter__(self) -> Self:
         return self

@@ -243,3 +243,23 @@ print(collected.wait(30))
         )
 
     assert done.stdout == "True\n", done.stderr
+
+
+def test_second_shutdown_lets_the_greenlet_of_the_first_finish(library, tmp_path):
+    source = """
+from opentelemetry.sdk.trace import SpanProcessor
+is_stopping, has_second = threading.Event(), threading.Event()
+class Waiting(SpanProcessor):
+    def shutdown(self):
+        is_stopping.set()
+        has_second.wait()
+telemetry.provider.add_span_processor(Waiting())
+green.spawn(telemetry.shutdown)
+is_stopping.wait()
+has_second.set()
+print(telemetry.shutdown(20))
+"""
+    with Receiver() as receiver:
+        done = run_library(library, tmp_path, source, receiver)
+
+    assert done.stdout == "True\n", done.stderr

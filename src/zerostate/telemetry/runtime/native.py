@@ -115,6 +115,10 @@ class Event:
     def wait(self, timeout_s: float | None = None) -> bool:
         return self._changed.wait_for(self.is_set, timeout_s)
 
+    def yield_until_set(self, timeout_s: float) -> bool:
+        """Like `wait`, for an event that another greenlet of this thread may set."""
+        return self._changed.yield_until(self.is_set, timeout_s)
+
 
 def waking_ref(owner: _T, event: Event) -> "weakref.ref[_T]":
     """Return a weak reference that sets `event` when `owner` is collected."""
