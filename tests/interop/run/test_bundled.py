@@ -226,15 +226,18 @@ except Exception as error:
     compare("libraries", tmp_path, source)
 
 
-def test_fastapi_in_a_traced_application_starts_no_second_trace(tmp_path):
+@pytest.mark.parametrize(("sampler", "spans"), [("always_on", 1), ("always_off", 0)])
+def test_fastapi_in_a_traced_application_adds_no_telemetry(sampler, spans, tmp_path):
     outer = """
 from starlette.applications import Starlette
 from starlette.routing import Mount
 app = Starlette(routes=[Mount("", app)])
 """
-    receiver = compare("libraries", tmp_path, FASTAPI + outer + ASGI_CLIENT)
+    source = FASTAPI + outer + ASGI_CLIENT
+    receiver = compare("libraries", tmp_path, source, OTEL_TRACES_SAMPLER=sampler)
 
-    assert len(scopes_of(receiver, SERVER)) == 1
+    assert len(scopes_of(receiver, SERVER)) == spans
+    assert sum(key[-1].endswith("duration") for key in received_metrics(receiver)) == 1
 
 
 def test_fastapi_adds_no_exporter_for_the_same_endpoint(tmp_path):

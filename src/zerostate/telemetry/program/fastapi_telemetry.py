@@ -3,6 +3,8 @@
 # ruff: noqa: ANN401, SLF001  # FastAPI is optional, and has no public hooks
 
 import os
+import sys
+import traceback
 from collections.abc import Callable
 from importlib import metadata
 from typing import Any, Final
@@ -13,6 +15,8 @@ from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
 _FIRST_VERSION: Final = (0, 142)
+
+_ASGI_MIDDLEWARE: Final = "opentelemetry.instrumentation.asgi"
 
 _PROVIDER_OPTIONS: Final = ("tracer_provider", "meter_provider", "logger_provider")
 
@@ -54,11 +58,21 @@ def _adapt_requests(module: Any) -> None:
 
     def is_traced(stack: object) -> bool:
         # Mounted in a traced application, FastAPI would start a second trace.
-        span = trace.get_current_span()
-        is_served = getattr(span, "kind", None) is trace.SpanKind.SERVER
-        return (is_served and span.is_recording()) or has_middleware(stack)
+        return _is_served() or has_middleware(stack)
 
     module._unconfigured, module._legacy_otel = is_unexported, is_traced
+
+
+def _is_served() -> bool:
+    """Return whether the current span is that of a request in progress."""
+    span = trace.get_current_span()
+    if span.is_recording():
+        return getattr(span, "kind", None) is trace.SpanKind.SERVER
+    # An unsampled span reveals neither its kind nor its end.
+    return span is not trace.INVALID_SPAN and any(
+        frame.f_globals.get("__name__") == _ASGI_MIDDLEWARE
+        for frame, _ in traceback.walk_stack(sys._getframe())
+    )
 
 
 def _record_exceptions(module: Any) -> None:
