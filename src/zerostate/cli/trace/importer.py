@@ -43,6 +43,7 @@ from zerostate.errors import (
     TraceFileError,
 )
 from zerostate.stack.otlp import Span, TraceBatch, read_export_response, read_status
+from zerostate.stack.otlp.validation import NO_SPANS
 from zerostate.stack.trace_files import (
     Portion,
     latest_time_ns,
@@ -102,6 +103,9 @@ class ImportedFile:
         for span in _spans(portion):
             if len(self.trace_ids) < MAX_COUNTED_TRACES:
                 self.trace_ids[span.trace_id.hex()] = None
+        if self.trace_ids:
+            # One empty request is no mistake: a run lists its instrumentations in one.
+            del self.left_out["span", NO_SPANS]
 
     @property
     def is_empty(self) -> bool:

@@ -184,6 +184,14 @@ def test_importing_nothing_is_an_error(tmp_path, content):
     assert imported.failure.message.endswith("no spans or log records were imported")
 
 
+def test_request_without_spans_is_reported_only_if_the_file_has_none(tmp_path):
+    scopes = '{"resourceSpans": [{"scopeSpans": [{"scope": {"name": "flask"}}]}]}\n'
+    receiver = _Receiver(httpx.Response(200))
+
+    assert _imported(tmp_path, receiver, scopes)[0].left_out
+    assert not _imported(tmp_path, receiver, scopes + _LINE)[0].left_out
+
+
 def test_shift_to_now_applies_one_offset_to_all_inputs(tmp_path, monkeypatch, capsys):
     receiver = _Receiver(httpx.Response(200))
     monkeypatch.setattr(importer, "open_sender", lambda _: nullcontext(receiver.sender))
