@@ -49,6 +49,33 @@ def test_idle_encoder_sleeps_and_exports_the_next_span(sleepers, monkeypatch):
             sleepers.get(timeout=TIMEOUT_S)
 
 
+def test_span_that_ends_while_the_encoder_falls_asleep_is_exported(monkeypatch):
+    sent, send, clear = queue.SimpleQueue(), FakeTransport.send, native.Event.clear
+    late_spans = [1]
+
+    def clear_after_a_span(event):
+        if late_spans and sys._getframe(1).f_code.co_name == "_wait_for_work":
+            put_all(pipeline, ledger, [late_spans.pop()])
+        clear(event)
+
+    monkeypatch.setattr(FakeTransport, "send", lambda *a: sent.put(a[1]) or send(*a))
+    monkeypatch.setattr(native.Event, "clear", clear_after_a_span)
+    with pipeline_to(FakeTarget(), limits=Limits(delay_s=0.001)) as (pipeline, ledger):
+        pipeline._start()
+
+        assert int(sent.get(timeout=TIMEOUT_S)) == 1
+
+
+def new_provider():
+    return RecorderProvider(
+        resource={},
+        sampler=AlwaysOn(),
+        sink=None,
+        ledger=SpanLedger(),
+        limits=SpanLimits(),
+    )
+
+
 def start_sampler(provider):
     stacks = StackSampler(LOGGER)
     stacks.watch(provider.open_spans)
@@ -68,13 +95,7 @@ def test_thread_sleeps_between_spans_and_ends_with_its_owner(
     monkeypatch.setattr(running, "SCAN_INTERVAL_S", 0.001)
     monkeypatch.setattr(sampler, "_QUIET_S", 0.001)
     monkeypatch.setattr(sampler, "THRESHOLD_S", 0.001)
-    provider = RecorderProvider(
-        resource={},
-        sampler=AlwaysOn(),
-        sink=None,
-        ledger=SpanLedger(),
-        limits=SpanLimits(),
-    )
+    provider = new_provider()
     owner = start(provider)
     for _ in range(2):
         provider.get_tracer("tests").start_span("request").end()
@@ -87,3 +108,14 @@ def test_thread_sleeps_between_spans_and_ends_with_its_owner(
         gc.collect()
 
     assert thread.join(TIMEOUT_S)
+
+
+def test_reporter_stays_awake_for_a_span_that_is_too_young_to_report(monkeypatch):
+    monkeypatch.setattr(running, "SCAN_INTERVAL_S", 3600)  # the test scans instead
+    provider = new_provider()
+    reporter = start_reporter(provider)
+
+    with provider.get_tracer("tests").start_span("job"):
+        assert reporter.next_work().is_set()
+    assert not reporter.next_work().is_set()
+    reporter.shutdown(1)

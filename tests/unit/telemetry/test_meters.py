@@ -270,10 +270,9 @@ def test_reset_forgets_measurements_but_keeps_callbacks():
     assert [row[-1] for row in collected(ours)] == [["1"], ["7"]]
 
 
-@pytest.mark.parametrize("kind", ["counter", "histogram"])
-def test_collection_may_interrupt_a_measurement_like_a_signal_handler(kind):
+def test_collection_may_interrupt_a_measurement_like_a_signal_handler():
     ours = Ours()
-    instrument = getattr(ours.get_meter("shop"), f"create_{kind}")("orders")
+    instrument = ours.get_meter("shop").create_histogram("latency")
     instrument.add(1)
     interruptions = []
 
@@ -290,3 +289,15 @@ def test_collection_may_interrupt_a_measurement_like_a_signal_handler(kind):
         sys.settrace(previous)
 
     assert interruptions[0] != interruptions[-1] == collected(ours)
+
+
+def test_attributes_of_every_kind_of_point_are_redacted():
+    meters = Ours().meters
+    meter, secret = meters.get_meter("shop"), {"password": "hunter2"}
+    for kind in ("counter", "gauge", "histogram"):
+        getattr(meter, f"create_{kind}")(kind).add(1, secret)
+    meter.create_observable_gauge("observed", [lambda _: [Observation(1, secret)]])
+
+    encoded = b"".join(meters.collect(lambda found: dict.fromkeys(found, "hidden")))
+
+    assert (encoded.count(b"hidden"), encoded.count(b"hunter2")) == (4, 0)

@@ -58,6 +58,19 @@ def test_children_wait_for_an_unresponsive_receiver_once_a_minute(monkeypatch):
     assert [exit_job(bench) for _ in range(2)] == pytest.approx([5, 0.05])
 
 
+def test_children_wait_in_full_once_an_unresponsive_receiver_has_recovered():
+    outage = Outage()
+    outage.after_fork()
+    outage.start_attempt(0)
+    outage.end_attempt(NS_PER_S, is_failed=True)
+    assert outage.limit_deadline_ns(EXIT_NS, NS_PER_S) < EXIT_NS
+
+    outage.start_attempt(NS_PER_S)
+    outage.end_attempt(2 * NS_PER_S, is_failed=False)
+
+    assert outage.limit_deadline_ns(EXIT_NS, 2 * NS_PER_S) == EXIT_NS
+
+
 @needs_fork
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_failure_in_one_child_is_known_to_the_next():
