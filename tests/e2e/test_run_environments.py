@@ -52,6 +52,25 @@ print(again is dbapi, dbapi.MINE, utils.MINE, opentelemetry.semconv.MINE)
     assert re.search(r"2 spans\njob.py .*\n└─ SELECT", done.stderr), done.stderr
 
 
+@pytest.mark.parametrize("name", ["typing_extensions", "wrapt"])
+def test_program_keeps_a_dependency_that_is_too_old_for_the_tracer(
+    name, packages, tmp_path
+):
+    (packages / f"{name}-1.0.0.dist-info").mkdir()
+    # The last import is of a module that the tracer has not loaded.
+    source = f"""
+import {name} as first
+{QUERY}
+import opentelemetry.sdk.trace, {name} as second
+print(first is second, second.MINE)
+"""
+    files = {packages / f"{name}.py": "MINE = 1", "job.py": source}
+    done = run(tmp_path, files, VIRTUAL_ENV=str(tmp_path / "env"))
+
+    assert done.stdout == "True 1\n"
+    assert re.search(r"2 spans\njob.py .*\n└─ SELECT", done.stderr), done.stderr
+
+
 @pytest.mark.skipif(IS_WINDOWS, reason="the command is an executable there")
 def test_environment_with_only_the_library_gets_the_instrumentations(
     packages, tmp_path

@@ -6,7 +6,13 @@ frozen, which no file of the program can shadow.
 
 import os
 import sys
-from _frozen_importlib_external import PathFinder, SourceFileLoader
+from _frozen_importlib_external import (
+    EXTENSION_SUFFIXES,
+    ExtensionFileLoader,
+    FileFinder,
+    PathFinder,
+    SourceFileLoader,
+)
 from _thread import RLock
 
 TYPE_CHECKING = False
@@ -15,6 +21,7 @@ if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
     from importlib.metadata import Distribution
     from types import ModuleType
+    from typing import Any
 
 _DEPENDENCIES = frozenset(
     {"asgiref", "deprecated", "importlib_metadata", "packaging"}
@@ -22,7 +29,15 @@ _DEPENDENCIES = frozenset(
 )
 """Pure Python packages that OpenTelemetry and its instrumentations import."""
 
-_API = "opentelemetry_api-"
+_OLDEST = {
+    "asgiref": [3],
+    "packaging": [21],
+    "typing_extensions": [4, 6],
+    "wrapt": [1, 14],  # earlier releases do not support Python 3.11
+}
+"""The oldest release of each dependency that the tracer can share with the program."""
+
+_API = "opentelemetry_api"
 
 _INSTRUMENTATION = "opentelemetry.instrumentation"
 _SUPPORT = ("opentelemetry.semconv", "opentelemetry.util.http")
@@ -36,7 +51,7 @@ def prepare() -> "Isolation":
     homes = os.environ.get("_ZEROSTATE_RUN_PATH", "").split(os.pathsep)
     others = [home for home in homes if home not in sys.path]
     # An environment with its own ZeroState may still lack the instrumentations.
-    if _api_version(others) or not any(
+    if _version(_API, others) or not any(
         finder.find_spec("zerostate", None)
         for finder in sys.meta_path
         if hasattr(finder, "find_spec")
@@ -52,10 +67,41 @@ class _Fallback:
         self._homes = homes
         # OpenTelemetry's packages work only with others of the same release, except
         # that a later API is compatible.
-        theirs, ours = _api_version(sys.path), _api_version(homes)
+        theirs, ours = _version(_API, sys.path), _version(_API, homes)
         has_only_api = not any(_listing(sys.path, "opentelemetry_semantic_conv"))
         is_compatible = not theirs or theirs == ours or (theirs > ours and has_only_api)
         self._own_release = None if is_compatible else _from_other_release(homes)
+        outdated = {
+            name
+            for name, oldest in _OLDEST.items()
+            if [] < _version(name, sys.path) < oldest <= _version(name, homes)
+        }
+        self._own_dependencies = Isolation(outdated, homes)
+        if outdated:
+            sys.path_hooks.insert(0, self._directory_finder)
+
+    def _directory_finder(self, directory: str) -> FileFinder:
+        """Return a finder whose modules import ZeroState's copy of an outdated package.
+
+        The program may import them at any time, so they cannot rely on the isolation of
+        the start-up.
+        """
+        if not any(
+            directory == home
+            or f"{directory}{os.sep}".startswith(f"{home}{os.sep}{package}{os.sep}")
+            for home in self._homes
+            for package in ("opentelemetry", "zerostate")
+        ):
+            raise ImportError(directory)  # the next hook applies
+
+        def loader(name: str, path: str) -> _IsolatedLoader:
+            return _IsolatedLoader(name, path, self._own_dependencies)
+
+        loaders: list[tuple[Any, list[str]]] = [
+            (ExtensionFileLoader, EXTENSION_SUFFIXES),
+            (loader, [".py"]),
+        ]
+        return FileFinder(directory, *loaders)
 
     def find_spec(
         self, name: str, _path: object = None, _target: object = None, /
@@ -71,7 +117,9 @@ class _Fallback:
             return None
         spec = _find(name, self._homes)
         if spec and spec.origin:
-            spec.loader = _IsolatedLoader(name, spec.origin, self._own_release)
+            spec.loader = _IsolatedLoader(
+                name, spec.origin, self._own_dependencies, self._own_release
+            )
         elif spec:
             spec.submodule_search_locations = []  # so that its modules come here too
         return spec
@@ -92,15 +140,20 @@ class _Fallback:
 
 
 class _IsolatedLoader(SourceFileLoader):
-    """Loader of a module whose imports follow the rules of an `Isolation`."""
+    """Loader of a module whose imports follow the rules of each `Isolation`."""
 
-    def __init__(self, name: str, path: str, isolation: "Isolation") -> None:
+    def __init__(self, name: str, path: str, *isolations: "Isolation") -> None:
         super().__init__(name, path)
-        self._isolation = isolation
+        self._isolations = isolations
 
     def exec_module(self, module: "ModuleType") -> None:  # type: ignore[explicit-override]  # `override` cannot be imported yet
-        with self._isolation:
+        for isolation in self._isolations:
+            isolation.__enter__()
+        try:
             super().exec_module(module)
+        finally:
+            for isolation in reversed(self._isolations):
+                isolation.__exit__()
 
 
 def _find(name: str, directories: "Sequence[str]") -> "ModuleSpec | None":
@@ -127,9 +180,10 @@ def _listing(
                 yield directory, name
 
 
-def _api_version(directories: "Sequence[str]") -> "list[int]":
-    for _, name in _listing(directories, _API):
-        return [int(n) for n in name[len(_API) :].split(".")[:2] if n.isdigit()]
+def _version(project: str, directories: "Sequence[str]") -> "list[int]":
+    """Return the major and minor version of `project`, or nothing if it is missing."""
+    for _, name in _listing(directories, f"{project}-"):
+        return [int(n) for n in name.partition("-")[2].split(".")[:2] if n.isdigit()]
     return []
 
 
