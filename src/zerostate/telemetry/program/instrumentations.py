@@ -235,7 +235,12 @@ def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  
         del instrumentor.instrument
         AUTOMATIC.discard(module)
         if getattr(instrumentor, "is_instrumented_by_opentelemetry", False):
-            instrumentor.uninstrument()
+            # The new options apply only to later applications, so the others keep ours.
+            instrumentor.uninstrument_app = lambda _: None
+            try:
+                instrumentor.uninstrument()
+            finally:
+                del instrumentor.uninstrument_app
         return instrument(**options)
 
     def for_one_object(name: str, original: Callable[..., object]) -> object:
@@ -262,7 +267,11 @@ def _uninstrument_app(instrumentor: Any, app: Any) -> None:  # noqa: ANN401  # t
         for function in getattr(app, "teardown_request_funcs", {}).get(None, ()):
             if function.__module__ == type(instrumentor).__module__:
                 vars(app).setdefault("_teardown_request", function)
+        has_started = getattr(app, "middleware_stack", True) is not None
         instrumentor.uninstrument_app(app)
+        if not has_started:
+            # That has built Starlette's stack, after which no middleware can be added.
+            app.middleware_stack = None
 
 
 def _before_setup(django: Any, activate: Callable[[], None]) -> None:  # noqa: ANN401  # a module
