@@ -36,3 +36,29 @@ def test_application_accepts_middleware_and_has_one_span_per_request(call, tmp_p
 
     assert "access-control-allow-origin" in done.stdout, done.stderr
     assert len(re.findall(r"GET /items/{item} +\d", done.stderr)) == 1, done.stderr
+
+
+def test_flask_keeps_the_middleware_that_precedes_instrument_app(tmp_path):
+    source = """
+import flask
+from opentelemetry import metrics
+from opentelemetry.instrumentation.flask import FlaskInstrumentor
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from werkzeug.middleware.proxy_fix import ProxyFix
+
+reader = InMemoryMetricReader()
+metrics.set_meter_provider(MeterProvider([reader]))
+app = flask.Flask("job")
+app.wsgi_app = ProxyFix(app.wsgi_app)
+FlaskInstrumentor().instrument_app(app)
+app.add_url_rule("/scheme", "view", lambda: flask.request.scheme)
+print(app.test_client().get("/scheme", headers={"X-Forwarded-Proto": "https"}).text)
+(resource,) = reader.get_metrics_data().resource_metrics
+found = [metric for scope in resource.scope_metrics for metric in scope.metrics]
+print(sum(p.count for m in found if "duration" in m.name for p in m.data.data_points))
+"""
+    done = run(tmp_path, {"job.py": source})
+
+    assert done.stdout == "https\n1\n", done.stderr
+    assert len(re.findall(r"GET /scheme +\d", done.stderr)) == 1, done.stderr

@@ -47,6 +47,7 @@ _OPTIONS: Final[dict[str, dict[str, object]]] = {
     "celery": {"use_span_links": True},
 }
 
+_LAYER: Final = "_zerostate_wsgi_layer"
 
 _Guard = Callable[[], AbstractContextManager[object]]
 
@@ -255,8 +256,33 @@ def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  
         return staticmethod(functools.wraps(original)(instrument_object))
 
     instrumentor.instrument = instrument_again
+    if flask := getattr(sys.modules.get(module), "_InstrumentedFlask", None):
+        _make_removable(flask)
     for name in [name for name in vars(kind) if name.startswith("instrument_")]:
         setattr(kind, name, for_one_object(name, getattr(instrumentor, name)))
+
+
+@final
+class _WsgiLayer:
+    """The instrumentation's layer of an application, below the program's middleware."""
+
+    def __init__(self, application: Callable[..., object]) -> None:
+        self.application = application
+
+    def __call__(self, *args: object, **kwargs: object) -> object:
+        return self.application(*args, **kwargs)
+
+
+def _make_removable(flask: Any) -> None:  # noqa: ANN401  # third-party class
+    initialise = flask.__init__
+
+    @functools.wraps(initialise)
+    def initialise_with_layer(app: Any, *args: object, **kwargs: object) -> None:  # noqa: ANN401  # likewise
+        with HIDDEN_FRAME:
+            initialise(app, *args, **kwargs)
+        app.wsgi_app = vars(app)[_LAYER] = _WsgiLayer(app.wsgi_app)
+
+    flask.__init__ = initialise_with_layer
 
 
 def _uninstrument_app(instrumentor: Any, app: Any) -> None:  # noqa: ANN401  # third-party classes
@@ -267,6 +293,10 @@ def _uninstrument_app(instrumentor: Any, app: Any) -> None:  # noqa: ANN401  # t
         for function in getattr(app, "teardown_request_funcs", {}).get(None, ()):
             if function.__module__ == type(instrumentor).__module__:
                 vars(app).setdefault("_teardown_request", function)
+        if layer := vars(app).pop(_LAYER, None):
+            # Restoring the original would discard the middleware that was added since.
+            layer.application = vars(app)["_original_wsgi_app"]
+            vars(app)["_original_wsgi_app"] = app.wsgi_app
         has_started = getattr(app, "middleware_stack", True) is not None
         instrumentor.uninstrument_app(app)
         if not has_started:
