@@ -5,6 +5,7 @@ import re
 import pytest
 
 from e2e.test_run_transparency import run
+from kit.export.receiver import Receiver
 from kit.systems import needs_module
 
 pytestmark = pytest.mark.e2e
@@ -62,3 +63,29 @@ print(sum(p.count for m in found if "duration" in m.name for p in m.data.data_po
 
     assert done.stdout == "https\n1\n", done.stderr
     assert len(re.findall(r"GET /scheme +\d", done.stderr)) == 1, done.stderr
+
+
+@needs_module("httpx")
+@pytest.mark.parametrize(
+    "client",
+    [
+        "httpx.Client(); HTTPXClientInstrumentor.instrument_client(own, None, None, rename)",
+        "httpx.Client(transport=SyncOpenTelemetryTransport(httpx.HTTPTransport()))",
+    ],
+    ids=["instrument_client", "transport"],
+)
+def test_client_has_one_span_per_call_whoever_instruments_it(client, tmp_path):
+    with Receiver() as receiver:
+        source = f"""
+import httpx
+from opentelemetry.instrumentation.httpx import *
+def rename(span, _): span.update_name("POST order")
+own = {client}
+own.post("http://127.0.0.1:{receiver.port}/v1/traces")
+httpx.post("http://127.0.0.1:{receiver.port}/v1/traces")
+"""
+        done = run(tmp_path, {"job.py": source})
+
+    assert re.search(r"3 spans\njob.py .*\n├─ POST.*\n└─ POST", done.stderr), (
+        done.stderr
+    )

@@ -11,6 +11,8 @@ from importlib import import_module, metadata
 from importlib.machinery import PathFinder
 from typing import Any, Final, final
 
+from opentelemetry import trace
+
 from zerostate.telemetry import run_file
 from zerostate.telemetry.program import fastapi_telemetry
 from zerostate.telemetry.program.advice import (
@@ -21,6 +23,7 @@ from zerostate.telemetry.program.advice import (
     is_installed,
 )
 from zerostate.telemetry.program.celery_app import on_celery_app
+from zerostate.telemetry.program.client_spans import YieldingProvider
 from zerostate.telemetry.program.request_guards import guard_requests
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
@@ -179,6 +182,11 @@ class _Activator:
             instrumentor = entry.load()()
             if not getattr(instrumentor, "is_instrumented_by_opentelemetry", False):
                 options = self._options | _OPTIONS.get(entry.name, {})
+                if hasattr(instrumentor, "instrument_client"):
+                    provider: Any = options.get("tracer_provider")
+                    options["tracer_provider"] = YieldingProvider(
+                        provider or trace.get_tracer_provider(), is_automatic
+                    )
                 instrumentor.instrument(skip_dep_check=True, **options)
                 _yield_to_program(instrumentor, entry.module)
                 if entry.name in _DRIVERS:
@@ -258,7 +266,7 @@ def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  
     instrumentor.instrument = instrument_again
     if flask := getattr(sys.modules.get(module), "_InstrumentedFlask", None):
         _make_removable(flask)
-    for name in [name for name in vars(kind) if name.startswith("instrument_")]:
+    for name in [name for name in dir(kind) if name.startswith("instrument_")]:
         setattr(kind, name, for_one_object(name, getattr(instrumentor, name)))
 
 

@@ -1,0 +1,63 @@
+"""One span per call of a client that the program has instrumented too.
+
+An instrumentation patches a library's classes for us, and may also wrap a single client
+for the program. The program's span then encloses ours, which is omitted.
+"""
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from typing import Any, final
+
+from opentelemetry import trace
+from opentelemetry.trace import NonRecordingSpan, Span, SpanKind
+from typing_extensions import override
+
+
+@final
+class YieldingProvider(trace.TracerProvider):
+    """Provider whose tracers do not repeat the current span of their instrumentation.
+
+    Args:
+        is_automatic: Whether the program has not called the instrumentor of a scope.
+    """
+
+    def __init__(
+        self, provider: trace.TracerProvider, is_automatic: Callable[[str], bool]
+    ) -> None:
+        self._provider, self._is_automatic = provider, is_automatic
+
+    @override
+    def get_tracer(self, name: str, *args: Any, **kwargs: Any) -> trace.Tracer:  # type: ignore[override]  # called positionally
+        tracer = self._provider.get_tracer(name, *args, **kwargs)
+        return _YieldingTracer(tracer, name, self._is_automatic)
+
+
+@final
+class _YieldingTracer(trace.Tracer):
+    def __init__(
+        self, tracer: trace.Tracer, scope: str, is_automatic: Callable[[str], bool]
+    ) -> None:
+        self._tracer, self._scope, self._is_automatic = tracer, scope, is_automatic
+
+    @override
+    def start_span(self, name: str, *args: Any, **kwargs: Any) -> Span:
+        return self._substitute(name) or self._tracer.start_span(name, *args, **kwargs)
+
+    @override
+    def start_as_current_span(self, name: str, *args: Any, **kwargs: Any) -> Any:
+        if span := self._substitute(name):
+            return nullcontext(span)
+        return self._tracer.start_as_current_span(name, *args, **kwargs)
+
+    def _substitute(self, name: str) -> Span | None:
+        """Return a span that records nothing, if the current one describes this call."""
+        current: Any = trace.get_current_span()
+        if (
+            getattr(current, "kind", None) is SpanKind.CLIENT
+            and current.is_recording()
+            and getattr(current.instrumentation_scope, "name", None) == self._scope
+            # Another name means a further call, unless the program's hook has chosen it.
+            and (current.name == name or not self._is_automatic(self._scope))
+        ):
+            return NonRecordingSpan(current.get_span_context())
+        return None
