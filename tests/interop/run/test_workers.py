@@ -243,6 +243,51 @@ def test_celery_attempt_that_is_retried_fails_with_its_exception(
         assert "in charge" in values["exception.stacktrace"]
 
 
+# The first attempt ends only after the second has started, and before it.
+OVERLAPPING_TASKS = """
+import os, signal, threading, celery
+app = celery.Celery("overlapping", broker="redis+socket://" + os.environ["SOCKET"])
+has_started, has_ended = threading.Event(), threading.Event()
+
+@app.task(bind=True)
+def charge(self):
+    if self.request.retries == 0:
+        retry = self.retry(exc=KeyError("card"), countdown=0, throw=False)
+        has_started.wait()
+        raise retry
+    has_started.set()
+    has_ended.wait()
+    os.kill(os.getpid(), signal.SIGTERM)
+
+celery.signals.task_postrun.connect(lambda **_: has_ended.set(), weak=False)
+charge.delay()
+"""
+
+
+@pytest.mark.parametrize("pool", ["threads", "gevent", "eventlet"])
+def test_celery_attempts_that_overlap_keep_their_own_spans(
+    pool, redis_socket, tmp_path
+):
+    (tmp_path / "tasks.py").write_text(OVERLAPPING_TASKS)
+    command = [ZEROSTATE, "run", *CELERY_WORKER.split(), "-c", "2", "-P", pool]
+    with Receiver() as receiver:
+        done = run_in(
+            install("workers"), tmp_path, command, receiver, SOCKET=redis_socket
+        )
+
+    assert "Failed to detach" not in done.stderr
+    attempts = [span for _, span in received_spans(receiver) if span.links]
+    attempts.sort(key=lambda span: span.start_time_unix_nano)
+    states = [
+        pair.value.string_value
+        for span in attempts
+        for pair in span.attributes
+        if pair.key == "celery.state"
+    ]
+    assert states == ["RETRY", "SUCCESS"]
+    assert [span.status.message for span in attempts] == ["KeyError", ""]
+
+
 FORKING_WORKER = """
 import os, redis, rq
 queue = rq.Queue(connection=redis.from_url("unix://" + os.environ["SOCKET"]))

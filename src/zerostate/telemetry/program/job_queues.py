@@ -22,6 +22,7 @@ from opentelemetry import trace
 
 from zerostate.telemetry.program import instrumentations, job_spans
 from zerostate.telemetry.program.celery_app import on_celery_app
+from zerostate.telemetry.program.celery_attempts import separate_attempts
 from zerostate.telemetry.program.job_spans import (
     Headers,
     Job,
@@ -153,6 +154,7 @@ def _adapt_celery() -> None:
         signals.task_failure.connect(excuse, weak=False)
         signals.task_retry.connect(_fail_celery_attempt, weak=False)
         when_imported("celery.worker.request", _adapt_celery_request)
+        separate_attempts()
 
 
 def _fail_celery_attempt(sender: Any, reason: Any, **_: Any) -> None:
