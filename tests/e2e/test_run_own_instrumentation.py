@@ -10,6 +10,8 @@ from kit.systems import needs_module
 
 pytestmark = pytest.mark.e2e
 
+TWO_CALLS = r"3 spans\njob.py .*\n├─ POST.*\n└─ POST"
+
 APPLICATION = """
 import asyncio
 import starlette.applications
@@ -86,6 +88,21 @@ httpx.post("http://127.0.0.1:{receiver.port}/v1/traces")
 """
         done = run(tmp_path, {"job.py": source})
 
-    assert re.search(r"3 spans\njob.py .*\n├─ POST.*\n└─ POST", done.stderr), (
-        done.stderr
-    )
+    assert re.search(TWO_CALLS, done.stderr), done.stderr
+
+
+@needs_module("aiohttp")
+def test_aiohttp_session_with_its_own_trace_config_has_one_span_per_call(tmp_path):
+    with Receiver() as receiver:
+        source = f"""
+import asyncio, aiohttp
+from opentelemetry.instrumentation.aiohttp_client import create_trace_config
+async def main():
+    for configs in ([create_trace_config()], [aiohttp.TraceConfig()]):
+        async with aiohttp.ClientSession(trace_configs=configs) as session:
+            await session.post("http://127.0.0.1:{receiver.port}/v1/traces")
+asyncio.run(main())
+"""
+        done = run(tmp_path, {"job.py": source})
+
+    assert re.search(TWO_CALLS, done.stderr), done.stderr

@@ -4,13 +4,45 @@ An instrumentation patches a library's classes for us, and may also wrap a singl
 for the program. The program's span then encloses ours, which is omitted.
 """
 
+import functools
 from collections.abc import Callable
 from contextlib import nullcontext
+from importlib import import_module
 from typing import Any, final
 
 from opentelemetry import trace
 from opentelemetry.trace import NonRecordingSpan, Span, SpanKind
 from typing_extensions import override
+
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+
+
+def yield_to_trace_configs(scope: str) -> None:
+    """Omit the instrumentation's trace config from an aiohttp session that has one already.
+
+    Two would end their spans in the wrong order, which leaves one of them current. Call
+    this before the activation, so that it sees what the instrumentation appends.
+    """
+    session = import_module("aiohttp").ClientSession
+    initialise = session.__init__
+
+    @functools.wraps(initialise)
+    def initialise_with_one(*args: object, **kwargs: Any) -> None:  # noqa: ANN401  # third-party signature
+        configs = kwargs.get("trace_configs") or ()
+        if any(
+            getattr(callback, "__module__", None) == scope
+            for config in filter(_is_from_program, configs)
+            for callback in config.on_request_start
+        ):
+            kwargs["trace_configs"] = list(filter(_is_from_program, configs))
+        with HIDDEN_FRAME:
+            initialise(*args, **kwargs)
+
+    session.__init__ = initialise_with_one
+
+
+def _is_from_program(config: object) -> bool:
+    return not getattr(config, "_is_instrumented_by_opentelemetry", False)
 
 
 @final

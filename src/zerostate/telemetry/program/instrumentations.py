@@ -23,7 +23,10 @@ from zerostate.telemetry.program.advice import (
     is_installed,
 )
 from zerostate.telemetry.program.celery_app import on_celery_app
-from zerostate.telemetry.program.client_spans import YieldingProvider
+from zerostate.telemetry.program.client_spans import (
+    YieldingProvider,
+    yield_to_trace_configs,
+)
 from zerostate.telemetry.program.request_guards import guard_requests
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
@@ -187,6 +190,8 @@ class _Activator:
                     options["tracer_provider"] = YieldingProvider(
                         provider or trace.get_tracer_provider(), is_automatic
                     )
+                if entry.name == "aiohttp-client":
+                    yield_to_trace_configs(entry.module)
                 instrumentor.instrument(skip_dep_check=True, **options)
                 _yield_to_program(instrumentor, entry.module)
                 if entry.name in _DRIVERS:
