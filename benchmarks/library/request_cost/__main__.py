@@ -35,8 +35,8 @@ from benchmarks.library.request_cost.servers import (
 REQUESTS = {"empty": "/ping", "queries": "/orders/{}"}
 OTHER_TRACERS = ("opentelemetry", "sentry", "ddtrace")
 WARM_UP_REQUESTS = 200
-TURNS = 5
-TURN_REQUESTS = 80
+TURNS = 4
+TURN_REQUESTS = 100
 EXPORT_S = 1.5
 """Time after the last request within which every tracer has exported it."""
 IDLE_S = 10
