@@ -1,10 +1,10 @@
 """CPU time per request, idle use and memory of real servers under several tracers.
 
-    make .venv-bench/.installed
     python -m benchmarks.library.request_cost [--framework F] [--request R] [--tracer T]
 
-Each option selects a part, and can be repeated. It needs Linux, ``redis-server``, and the
-right to create a network namespace, in which the tracers can reach only loopback.
+Each option selects a part, and can be repeated. The other tracers are installed into
+``.venv-bench``. It needs Linux, ``redis-server``, iproute2 and the right to create
+a network namespace, in which the tracers can reach only loopback.
 
 The servers of a framework share one core and receive requests in turns, so that a change of
 the core's speed affects them all. A figure is the median of the rounds. It covers every
@@ -150,8 +150,8 @@ def main():
     parser.add_argument("--tracer", action="append", choices=TRACERS)
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
-    if not ENVIRONMENT.exists():
-        sys.exit(f"{ENVIRONMENT} is missing; run: make .venv-bench/.installed")
+    target = f"{ENVIRONMENT.name}/.installed"
+    subprocess.run(["make", "--silent", target], cwd=ENVIRONMENT.parent, check=True)
     isolate_network()
     os.sched_setaffinity(0, os.sched_getaffinity(0) - {SERVER_CORE} or {SERVER_CORE})
     sys.stdout.reconfigure(line_buffering=True)
