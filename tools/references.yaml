@@ -164,10 +164,12 @@ variables:
     OTEL_CONFIG_FILE: ["", "Configuration file of the OpenTelemetry SDK; needs `opentelemetry-configuration`."]
     OTEL_METRIC_EXPORT_INTERVAL: ["`60000`", "Milliseconds between exports of metrics."]
     OTEL_EXPORTER_OTLP_METRICS_PROTOCOL: ["that of spans", "Protocol of the SDK's metric exporter, which this or any other OTLP variable for metrics selects."]
+    OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_REQUEST: ["", "Request headers to record."]
+    OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_RESPONSE: ["", "Response headers to record."]
   Under opentelemetry-instrument:
     OTEL_PYTHON_CONFIGURATOR: ["`zerostate`", "Configurator that starts tracing."]
-    OTEL_METRICS_EXPORTER: ["", "Metric exporters, which the OpenTelemetry SDK runs. Under `zerostate run` the default is `otlp`, and `none` disables metrics."]
-    OTEL_LOGS_EXPORTER: ["", "Log exporters, which the OpenTelemetry SDK runs."]
+    OTEL_METRICS_EXPORTER: ["", "The SDK's metric exporters. `zerostate run` defaults to `otlp`; `none` disables metrics."]
+    OTEL_LOGS_EXPORTER: ["", "The SDK's log exporters."]
     OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED: ["`false`", "`true` attaches the SDK's handler to the root logger."]
 
 examples:
