@@ -1,6 +1,6 @@
 """The evidence that a caller is at fault for what its calls lost."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -16,7 +16,12 @@ from zerostate.trace_analysis.incidents.blame import (
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.impact import Loss, new_demand
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.statistics import median, quantile
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import (
+    evidence,
+    median,
+    quantile,
+)
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.saturation import STALLING
 from zerostate.trace_analysis.incidents.search.places import place_of_caller
@@ -30,6 +35,7 @@ from zerostate.trace_analysis.incidents.symptoms import (
 from zerostate.trace_analysis.incidents.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
+    MIN_PERIOD_EVIDENCE,
     MIN_REQUEST_SLOWDOWN,
     MINOR_RATIO,
 )
@@ -167,7 +173,7 @@ def _is_stalled(scene: Scene, loss: Loss) -> bool:
     # A few milliseconds elsewhere do not clear a callee whose calls each lost far more.
     is_material = (
         server == service
-        or any(parts[e].waits_like(main) for e in slow)
+        or any(parts[e].is_shifted and parts[e].waits_like(main) for e in slow)
         or MINOR_RATIO * sum(parts[e].added_s for e in slow) >= main.added_s
     )
     return bool(slow) and len(slow) >= len(spared) and is_material
@@ -177,19 +183,19 @@ class _Slowdown(NamedTuple):
     """The median time that a part of the requests lost: in all, per usual time and per call.
 
     Attributes:
-        slower_share: The share of its observations that took longer than the usual median.
+        is_shifted: Whether most observations exceed the usual median, and not by chance.
     """
 
     added_s: float
     ratio: float
     per_call_s: float
-    slower_share: float
+    is_shifted: bool
 
     def is_like(self, other: "_Slowdown") -> bool:
         """A lack of CPU time multiplies all durations, or adds a wait to each call."""
         # The wait that multiplies the time of a query is a fraction of that of a remote call.
         is_slower = self.ratio >= 1 or (
-            1 + self.ratio >= MIN_REQUEST_SLOWDOWN and self.slower_share >= _MOST_SHARE
+            1 + self.ratio >= MIN_REQUEST_SLOWDOWN and self.is_shifted
         )
         return is_slower and (
             self.ratio >= max(1, other.ratio / _MAX_DELAY_RATIO)
@@ -203,6 +209,7 @@ class _Slowdown(NamedTuple):
 def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
     """Compare each part of a service's requests during a loss with the time before it."""
     timeline, parts = scene.timeline, defaultdict(list)
+    usual_counts = Counter[str]()
     operations = {each.series.operation for each in loss.symptoms}
     for code, series in enumerate(timeline.series):
         if series.service != loss.series.service or series.signal not in _PARTS:
@@ -212,7 +219,9 @@ def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
             rows = rows[np.isin(rows["request"], loss.rows["request"])]
         elif series.server in (series.service, loss.series.server):
             continue
-        if usual_s := median(scene.before(code, loss)["time_s"]):
+        before = scene.before(code, loss)
+        if usual_s := median(before["time_s"]):
+            usual_counts[series.server] += len(before)
             rows = rows[~(np.isnan(rows["time_s"]) | rows["is_background"])]
             added_s = rows["time_s"] - usual_s
             calls = (
@@ -223,10 +232,21 @@ def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
             )
     joined = {name: np.hstack(own) for name, own in parts.items()}
     return {
-        name: _Slowdown._make([*map(median, columns), float(np.mean(columns[0] > 0))])
+        name: _Slowdown._make(
+            [*map(median, columns), _is_shifted(columns[0], usual_counts[name])]
+        )
         for name, columns in joined.items()
         if len(columns[0]) >= MIN_AFFECTED
     }
+
+
+def _is_shifted(added_s: Array, usual_count: int) -> bool:
+    """Apply the median test, because the median of a few varied calls often moves by chance."""
+    slower, count = int(np.count_nonzero(added_s > 0)), len(added_s)
+    return bool(
+        slower >= _MOST_SHARE * count
+        and evidence(slower, count, usual_count / 2, usual_count) >= MIN_PERIOD_EVIDENCE
+    )
 
 
 def _waits_for_pool(timeline: Timeline, loss: Loss) -> bool:

@@ -188,6 +188,29 @@ def test_wait_that_every_call_suffers_clears_the_callee_with_most_calls(
     assert ("slowed down together" in incident["summary"]) is is_minor
 
 
+@pytest.mark.parametrize(
+    ("usual_s", "during_s"),
+    [((0.03, 0.16, 0.29), (0.03, 0.22, 0.25, 0.29)), ((0.02, 0.02, 0.2), (0.02, 0.2))],
+    ids=["higher median", "doubled median"],
+)
+def test_jitter_of_another_call_does_not_clear_a_slow_database(usual_s, during_s):
+    spans = Recording()
+    for number, at in enumerate(range(0, 460, 5)):
+        query_s, times_s = (0.062, during_s) if 300 <= at < 360 else (0.002, usual_s)
+        remote_s = times_s[number % len(times_s)]
+        top = spans.add("web GET", at, 0.01 + remote_s + 20 * query_s)
+        fields = {"parent": top, "kind": SpanKind.CLIENT}
+        remote = {"server.address": "rates", "http.request.method": "GET"}
+        spans.add("web GET", at, remote_s, facts=remote, **fields)
+        for query in range(20):
+            start_s = at + 0.005 + remote_s + query * query_s
+            spans.add("web SELECT", start_s, query_s, facts=MYSQL, **fields)
+
+    [incident] = spans.incidents(460)
+
+    assert (causes(incident)[0], incident["minor"]) == ("mysql", False)
+
+
 @pytest.mark.parametrize("factors", [(1, 5), (3, 15)], ids=["idle", "loaded"])
 def test_slow_instance_is_named_whatever_the_load_of_the_fleet(factors):
     [incident] = _fleet(dict(zip("ab", factors, strict=True)))
