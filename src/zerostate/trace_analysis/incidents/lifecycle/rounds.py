@@ -86,7 +86,7 @@ class Record:
         marks: Hashes of its cause and its tracks, by which a replay's incident is recognised.
         origin: The id of the incident from which it was split.
         reported: Its severity at the last transition.
-        reported_failures: Its failed requests when it opened.
+        reported_failures: Its failed requests at that transition, until failures are relieved.
         topics: Hashes of the causes and reasons that its transitions have announced.
         due: The transition that is due, since `due_s`.
         relieved_s: Since when it has been far less severe than reported, or 0.
@@ -259,6 +259,7 @@ class Round:
         return replace(
             self._transition(record, kind),
             reported=reported.at_least(now),
+            reported_failures=incident.requests[1],
             topics=tuple(dict.fromkeys([*record.topics, incident.topic])),
         )
 
@@ -275,7 +276,8 @@ class Round:
         )
         if self._now_s - since_s < SETTLE_S * 2 ** max(0, relapses - 2):
             return replace(record, relieved_s=since_s)
-        return replace(record, reported=now, relieved_s=0)
+        failures = 0 if record.reported.is_failing else record.reported_failures
+        return replace(record, reported=now, reported_failures=failures, relieved_s=0)
 
     def _missing(self, record: Record, incident: Incident | None) -> Record:
         if incident:
@@ -332,7 +334,7 @@ def _worsening(reported: Severity, now: Severity) -> Kind | None:
 
 
 def _has_same_failures(record: Record, incident: Incident) -> bool:
-    """Return whether a slowdown is now titled by the failures with which it opened."""
+    """Return whether a slowdown is now titled by failures that were reported already."""
     reported, failed = record.reported_failures, incident.requests[1]
     is_same = 0 < reported <= failed < reported + MIN_AFFECTED
     is_retitled = incident.main.effect in FAILURES and not record.reported.is_failing

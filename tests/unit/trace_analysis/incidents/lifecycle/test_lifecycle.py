@@ -243,3 +243,22 @@ def test_failures_that_were_reported_with_a_slowdown_are_no_escalation(failed, k
     lifecycle.play(100, lambda at: [_incident(at, **later, **_FAILING)])
 
     assert lifecycle.kinds(key) == ["opened", *kinds]
+
+
+def test_failures_that_were_reported_with_an_update_are_no_escalation():
+    lifecycle, key = _opened(delay_s=1, requests=12)
+    failures = {"requests": 30, "failed_requests": 5}
+    lifecycle.play(100, lambda at: [_incident(at, delay_s=5, **failures)])
+
+    lifecycle.play(100, lambda at: [_incident(at, **failures, **_FAILING)])
+
+    assert lifecycle.kinds(key) == ["opened", "worsened"]
+
+
+def test_slowdown_with_reported_failures_can_worsen():
+    failures = {"requests": 12, "failed_requests": 5}
+    lifecycle, key = _opened(delay_s=1, **failures)
+
+    lifecycle.play(100, lambda at: [_incident(at, delay_s=5, **failures)])
+
+    assert lifecycle.kinds(key) == ["opened", "worsened"]
