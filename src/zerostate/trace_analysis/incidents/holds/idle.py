@@ -51,12 +51,8 @@ def judge(situation: Situation) -> Excuse | None:
     presence_s = min(situation.activity.active_s, thresholds.DAY_S)
     until_s = change.start_s + change.wait_s + max(_HOUR_S, presence_s)
     reason = _REASON(has_callers=is_called)
-    # If all telemetry has stopped, missing health checks say nothing about this service.
-    is_observed = is_called and (
-        situation.signs.of_environment
-        or any(map(around.continues, around.others.values()))
-    )
-    stop = Stop.IN_PRODUCTION if is_observed else Stop.WITH_PROBES
+    # If it was shut down together with its callers, their own silence is judged instead.
+    stop = Stop.IN_PRODUCTION if around.has_running_caller else Stop.WITH_PROBES
     for step_s, last_s in ((60, change.start_s + _HOUR_S), (PAST_STEP_S, until_s)):
         if returned_s := _return_s(situation, groups, step_s, last_s):
             return Excuse(Hold("idle", reason, returned_s), stop=stop)

@@ -77,6 +77,17 @@ class Surroundings:
         }
 
     @property
+    def has_running_caller(self) -> bool:
+        """Whether a service that called it still serves other requests or health checks."""
+        callers = {each.service for each in self.calls}
+        served = {
+            e
+            for e in self.before
+            if e.signal is Signal.REQUEST and e.service in callers
+        }
+        return self.continues(served - self.demand)
+
+    @property
     def attempts(self) -> set[Series]:
         """The calls to the service, including those without a server span."""
         addresses = {(*each[:2], each.address) for each in self.calls}

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kit.stack.incidents import body_of, briefs, causes, watched
-from kit.stack.recording import Recording, gauge, http
+from kit.stack.recording import JOBS, Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import retired, rules
@@ -111,6 +111,34 @@ def test_service_without_demand_is_reported_if_its_health_checks_stop(
     incidents = spans.incidents(1_200, metrics=[gauge(range(0, 1_200, 30), "api")])
 
     assert _notified(incidents) == notified
+
+
+def _send(spans, top, at, **fields):
+    sent = spans.add(
+        "web send", at, 0.002, parent=top, kind=SpanKind.PRODUCER, facts=JOBS, **fields
+    )
+    spans.add("mail send", at + 0.01, parent=sent, kind=SpanKind.CONSUMER, facts=JOBS)
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_shop", "metered", "notified"),
+    [
+        (SpanKind.INTERNAL, True, [], []),
+        (SpanKind.SERVER, False, [], []),
+        (SpanKind.SERVER, False, ["collector"], ["web"]),
+    ],
+    ids=["script", "everything", "all but metrics"],
+)
+def test_consumer_that_stops_with_its_producer_is_not_reported(
+    kind, has_shop, metered, notified
+):
+    spans = _shop(2_000 * has_shop, "")
+    spans.serve("mail GET /healthz", range(900, 1_500, 5))
+    for at in range(900, 1_500, 3):
+        _send(spans, spans.add("web work", at, kind=kind), at)
+    metrics = [gauge(range(0, 2_000, 30), each) for each in metered]
+
+    assert _notified(spans.incidents(2_000, metrics=metrics)) == notified
 
 
 def test_stored_hold_of_a_retired_rule_survives_an_upgrade(monkeypatch):
