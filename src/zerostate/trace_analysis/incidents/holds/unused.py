@@ -26,7 +26,7 @@ def judge(situation: Situation) -> Excuse | None:
     # One operation follows its callers, and the queue shows a consumer that has stopped.
     if operation or all(each.signal is Signal.RECEIPT for each in around.calls):
         hold = Hold("unused", _REASON(), change.alarm_s, is_final=True)
-        return Excuse(hold, stop=Stop.IN_PRODUCTION)
+        return _excuse(hold, is_released=_has_released_caller(situation))
     if around.rates(around.attempts)[1:].any() or not around.continues(around.demand):
         return None
     is_alive = situation.is_alive
@@ -35,6 +35,10 @@ def judge(situation: Situation) -> Excuse | None:
     # Its metrics and logs need some time to show whether it is running.
     until_s = max(change.alarm_s, change.start_s + SIGNS_S[0]) + SIGNS_S[1]
     hold = Hold("unused", reason, until_s, is_final=is_alive or is_released)
+    return _excuse(hold, is_released=is_released)
+
+
+def _excuse(hold: Hold, *, is_released: bool) -> Excuse:
     # A service that a release has made obsolete is shut down, with its health checks.
     return Excuse(hold, stop=Stop.WITH_PROBES if is_released else Stop.IN_PRODUCTION)
 

@@ -141,6 +141,20 @@ def test_consumer_that_stops_with_its_producer_is_not_reported(
     assert _notified(spans.incidents(2_000, metrics=metrics)) == notified
 
 
+@pytest.mark.parametrize(("version", "notified"), [("2", []), ("1", ["mail"])])
+def test_consumer_may_lose_its_health_checks_after_a_release_of_its_producer(
+    version, notified
+):
+    spans = Recording().serve("mail GET /healthz", range(0, 600, 5))
+    for at in range(0, 1_200, 3):
+        resource = {"service.version": "1" if at < 600 else version}
+        top = spans.add("web GET /cart", at, resource=resource)
+        if at < 600:
+            _send(spans, top, at, resource=resource)
+
+    assert _notified(spans.incidents(1_200)) == notified
+
+
 def test_stored_hold_of_a_retired_rule_survives_an_upgrade(monkeypatch):
     spans = _shop(2_400).serve("web GET /cart", range(900, 1_500, 2))
     reason = retired.REASONS["held_as_short_lived"](length_s=600)
