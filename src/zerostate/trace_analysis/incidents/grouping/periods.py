@@ -210,7 +210,8 @@ def _is_step(
         return False
     if valley_chances.sum() < MAX_SPARED:
         # The few requests that the fault could have hit are no strays if it did hit them.
-        hits = np.count_nonzero(valley.requests["delay_s"] >= peak.level_s / 2)
+        delays_s = valley.requests["delay_s"][valley_chances > 0]
+        hits = np.count_nonzero(delays_s >= peak.level_s / 2)
         is_spared = hits <= valley_chances.sum() / 2
         return bool(is_spared and peak.level_s > MINOR_RATIO * valley.level_s)
     # Over equally many requests on both sides, a steady rise reaches a ratio of at most 3.

@@ -64,3 +64,21 @@ def test_failures_and_delays_of_different_routes_are_two_incidents(
     found = briefs(spans.incidents(later_s + 120))
 
     assert [each[1:3] for each in found] == [("ongoing", 300), ("ongoing", later_s)]
+
+
+@pytest.mark.parametrize(
+    ("route", "at_s", "period_s"),
+    [("a", 401, (600, 661)), ("a", 901, (600, 661)), ("b", 560, (560, 661))],
+    ids=["earlier outlier", "later outlier", "same route"],
+)
+def test_lone_slow_request_extends_only_a_fault_of_its_route(route, at_s, period_s):
+    spans = Recording()
+    for at in range(0, 1_100, 2):
+        spans.query("web GET /a", at, 0.15 if 300 <= at < 1_000 else 0.02)
+    for at in [*range(0, 290, 5), *range(600, 660, 3), *range(1_020, 1_100, 5)]:
+        spans.query("web GET /b", at, 4.2 if 600 <= at < 660 else 0.02)
+    spans.query(f"web GET /{route}", at_s, 3)
+
+    found = briefs(each for each in spans.incidents(1_100) if not each["minor"])
+
+    assert [(each.start_s, each.end_s) for each in found] == [period_s]
