@@ -160,13 +160,13 @@ def test_exception_blames_the_dependency_whose_address_it_has(port, cause, is_lo
     assert (found.records if is_logged else found.traces)("exception") == list(FAULT)
 
 
-def _wrapped(root):
-    message = "Connection to db:5432 refused."
+def _wrapped(root, address="db:5432"):
+    message = f"Connection to {address} refused."
     stack = (
         f"org.example.PoolException: {message}\n\tat org.example.Pool.get(Pool.java:1)\n"
         f"Caused by: {root}\n\tat java.base/sun.nio.ch.Net.connect(Net.java:2)"
     )
-    return thrown("org.example.PoolException", message, stack).attributes
+    return thrown("org.example.PoolException", message, stack)
 
 
 def test_logged_root_exception_is_placed_but_not_counted_by_its_wrapper():
@@ -178,13 +178,15 @@ def test_logged_root_exception_is_placed_but_not_counted_by_its_wrapper():
             spans.query("web GET", at, facts=_query())
     logs = [
         logged(
-            "failed", [FAULT[0] - 60], facts=_wrapped("java.io.EOFException: closed")
+            "failed",
+            [FAULT[0] - 60],
+            facts=_wrapped("java.io.EOFException: closed").attributes,
         ),
         logged(
             "failed",
             FAULT,
             traces=traces,
-            facts=_wrapped("java.net.ConnectException: refused"),
+            facts=_wrapped("java.net.ConnectException: refused").attributes,
         ),
     ]
 
@@ -193,6 +195,23 @@ def test_logged_root_exception_is_placed_but_not_counted_by_its_wrapper():
     assert found.cause == _DATABASE
     assert f"names the address of {_DATABASE}" in found.incident["summary"]
     assert "before" not in found.incident["summary"]
+
+
+@pytest.mark.parametrize(
+    ("usual", "first", "cause"),
+    [("db:5432", "mail:25", _DATABASE), ("mail:25", "db:5432", "web")],
+)
+def test_wrapper_of_one_failure_does_not_place_the_others(usual, first, cause):
+    spans = Recording()
+    for at in TIMES:
+        if at in FAULT:
+            address = first if at == FAULT[0] else usual
+            event = _wrapped("java.net.ConnectException: refused", address)
+            spans.add("web GET", at, error="", facts=http(500), events=[event])
+        else:
+            spans.query("web GET", at, facts=_query())
+
+    assert examine(spans).cause == cause
 
 
 def test_warning_does_not_precede_an_error():

@@ -33,16 +33,16 @@ def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
     quoted = error.value("error") or error.value("message")
     exceptions = _exceptions_of_spans(case)
     logged = [
-        each.exception for each in case.logs if each.traces and any(each.exception)
+        each.exception for each in case.logs if any(each.exception) for _ in each.traces
     ]
-    text = " ".join([quoted, *_wrappers(quoted, [*exceptions, *logged])])
+    sources = [Counter([quoted]), *(_chains(quoted, e) for e in (exceptions, logged))]
     subsystems = defaultdict(set)
     for series in case.timeline.series:
         if series.service == own.service and series.signal is Signal.CALL:
             subsystems[series.server].add(series.subsystem)
     kind, named = (
         "dependency",
-        [each for each in subsystems if _has_address(text, each)],
+        [each for each in subsystems if any(_is_named(e, each) for e in sources)],
     )
     if not named:
         kind, raiser = "driver", _raiser(exceptions)
@@ -65,6 +65,12 @@ def _has_address(text: str, server: str) -> bool:
     return port.isdigit() and {host_of(server), port} <= set(_WORD.findall(text))
 
 
+def _is_named(texts: Counter[str], server: str) -> bool:
+    """Return whether most texts have the address, because many faults share a root exception."""
+    hits = sum(count for text, count in texts.items() if _has_address(text, server))
+    return 2 * hits > texts.total()
+
+
 def _exceptions_of_spans(case: Case) -> list[Sequence[str]]:
     """Return the exception of each failure whose spans were read, or empty fields."""
     rows = case.sample.affected
@@ -75,12 +81,13 @@ def _exceptions_of_spans(case: Case) -> list[Sequence[str]]:
     ]
 
 
-def _wrappers(error: str, exceptions: Sequence[Sequence[str]]) -> set[str]:
-    """Return the messages around a root exception. That of a socket rarely has an address."""
-    own = (
-        each for each in set(map(tuple, exceptions)) if exception_text(each) == error
-    )
-    return {wrapper for each in own for wrapper in root_cause(*each).wrappers}
+def _chains(error: str, exceptions: Sequence[Sequence[str]]) -> Counter[str]:
+    """Count a root exception by its wrappers. That of a socket rarely has an address."""
+    texts = Counter[str]()
+    for each, count in Counter(map(tuple, exceptions)).items():
+        if exception_text(each) == error:
+            texts[" ".join([error, *root_cause(*each).wrappers])] += count
+    return texts
 
 
 def _raiser(exceptions: Sequence[Sequence[str]]) -> str:
