@@ -113,6 +113,20 @@ def test_service_without_demand_is_reported_if_its_health_checks_stop(
     assert _notified(incidents) == notified
 
 
+def test_broken_exporter_excuses_missing_health_checks():
+    spans = Recording().serve("api GET /healthz", range(0, 600, 5))
+    for at in range(0, 1_200, 3):
+        top = spans.add("web GET /cart", at)
+        fields = {"kind": SpanKind.CLIENT, "facts": http(200)}
+        call = spans.add("web GET", at, 0.008, parent=top, **fields)
+        spans.add("api GET /price", at, 0.005, parent=call, is_exported=at < 600)
+
+    body = body_of(spans.batch(), now_s=1_200)
+
+    assert body["incidents"] == []
+    assert [each["rule"] for each in body["holds"]] == ["spans_missing"]
+
+
 def _send(spans, top, at, **fields):
     sent = spans.add(
         "web send", at, 0.002, parent=top, kind=SpanKind.PRODUCER, facts=JOBS, **fields

@@ -28,6 +28,17 @@ def test_total_excludes_healthy_probes():
     assert incident["summary"].startswith("20 of 20 requests failed.")
 
 
+def test_total_includes_all_probes_of_an_affected_route():
+    spans = _failing(range(300, 340))
+    for at in range(600):
+        is_failing = 300 <= at < 340 and at % 2 == 0
+        spans.query("web GET /healthz", at, error="refused" if is_failing else None)
+
+    [incident] = spans.incidents(600)
+
+    assert incident["summary"].startswith("40 of 59 requests failed.")
+
+
 def test_total_is_omitted_for_several_episodes():
     [incident] = _failing([*range(300, 340), *range(460, 500)]).incidents(600)
 
