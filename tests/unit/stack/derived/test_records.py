@@ -158,3 +158,11 @@ def test_released_rows_are_read_and_written_without_loss(directory, tmp_path):
     assert {"changes", "episodes"} <= dict(facts).keys()
     for pair in pairs:
         assert is_contained(*(msgspec.msgpack.decode(zlib.decompress(e)) for e in pair))
+
+
+def test_incident_without_reported_failures_is_read():
+    record = Record(id="a", start_s=1, end_s=2)
+    row = records.unpack(records.encode_record("incidents", record), dict)
+    del row["reported_failures"]
+
+    assert records.decode_record("incidents", records.pack(row), Record) == record
