@@ -70,7 +70,8 @@ def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
         if each.series.signal in (Signal.CALL, Signal.CONNECTION)
     ]
     proven: dict[Loss, Blame] = {}
-    for loss in calls:
+    # Misses can only overload a database. One that fails no longer refills the cache.
+    for loss in (each for each in calls if each.is_delay):
         for symptom in sorted(loss.symptoms, key=lambda each: -each.impact):
             if missed := _missed_cache(scene.timeline, symptom):
                 cache, proof = missed
@@ -81,7 +82,8 @@ def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
     yield from proven.items()
     # The other users of the database suffer too.
     for (loss, blame), other in product(proven.items(), calls):
-        if other.series.server == loss.series.server and other.coincides(loss):
+        is_same_database = other.series.server == loss.series.server
+        if is_same_database and other.coincides(loss) and loss.may_cause(other):
             yield other, Blame(other.main, blame.server, Mechanism.CACHE_MISSES)
 
 
