@@ -281,10 +281,6 @@ def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
         codes = {value: code for code, value in enumerate(values)}
         pairs = np.array(list({(each.row, codes[each.value]) for each in entries}))
         chosen = [values[code] for code in typical_values(sample.requests, *pairs.T)]
-        processes = {each.origin for each in entries}
-        is_of_process = key.scope == "span" and len({e[2:] for e in entries}) == len(
-            processes
-        )
         choices = [(chosen[0],), tuple(sorted(chosen, key=repr))]
         # An exact size only identifies a kind of request. A large one may explain something.
         is_size = (
@@ -294,7 +290,12 @@ def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
             own = [each for each in entries if each.value in wanted]
             # The spans of an error handler have other values than those of any healthy request.
             steps = {each.step for each in own}
-            masks = mask(own), has_key, mask([e for e in entries if e.step in steps])
+            alike = [each for each in entries if each.step in steps]
+            masks = mask(own), has_key, mask(alike)
+            # Other spans may use the key differently, as for the port of an outgoing socket.
+            processes = {each.origin for each in alike}
+            has_one_value = len({(e.origin, e.value) for e in alike}) == len(processes)
+            is_of_process = key.scope == "span" and has_one_value
             chance = chance_of(len(wanted), len(values))
             yield Candidate(key, "=", wanted, origin, *masks, chance, is_of_process)
         if _is_identifier(key.name, values):

@@ -73,6 +73,20 @@ def test_address_of_the_blamed_instance_is_not_named():
     assert list(examine(requests(fields)).reasons) == ["instance"]
 
 
+def test_port_of_a_new_process_is_not_named_although_its_sockets_use_the_key():
+    spans = Recording()
+    for at in TIMES:
+        port = 9_001 + (at >= FAULT[0])
+        fields = {"resource": {"process.pid": port}, **failing(at in FAULT)}
+        top = spans.add("web GET", at, facts={"net.host.port": port}, **fields)
+        if at % 10 == 0:
+            fields = {"resource": fields["resource"], "kind": SpanKind.INTERNAL}
+            facts = {"net.host.port": 40_000 + at}
+            spans.add("web tcp.connect", at, 0.001, parent=top, facts=facts, **fields)
+
+    assert examine(spans).reasons == {}
+
+
 def test_outcome_of_failures_is_no_surge():
     spans = Recording()
     for at in TIMES:
