@@ -18,6 +18,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     CERTAIN_SHARE,
     DAY_S,
     MIN_AFFECTED,
+    ONSET_S,
     RECURRENCE_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES
@@ -167,20 +168,22 @@ class Round:
         places: dict[str, int] = {}
         for at, derived in enumerate(keys):
             key = ids.get(derived)
-            if key and (key not in places or key == derived):
+            if not key or _is_namesake(self._old[key], incidents[at], incidents):
+                continue
+            if key not in places or key == derived:
                 places[key] = at
         owners = {at: key for key, at in places.items()}
         orphans = [e for e in live if e.id not in places and e.state != Kind.WITHDRAWN]
         for orphan in sorted(orphans, key=_seniority):
             if (found := _successor(orphan, incidents)) is None:
                 continue
-            if found in owners:
+            if found not in owners:
+                owners[found] = orphan.id
+            elif orphan.is_open or not _starts_later(incidents[found], orphan):
                 rivals = orphan, self.records[owners[found]]
                 survivor, merged = sorted(rivals, key=_seniority)
                 self._merge(merged, survivor)
                 owners[found] = survivor.id
-            else:
-                owners[found] = orphan.id
         return owners
 
     def _merge(self, merged: Record, survivor: Record) -> None:
@@ -378,27 +381,45 @@ def _overlaps(record: Record, incident: Incident) -> bool:
     )
 
 
+def _starts_with(record: Record, incident: Incident) -> bool:
+    """Return whether an incident has the subsystem and the start that a record last had."""
+    mark = short_hash(incident.main.environment, incident.main.subsystem)
+    return abs(incident.start_s - record.start_s) <= ONSET_S and mark in record.marks
+
+
+def _starts_later(incident: Incident, record: Record) -> bool:
+    return incident.start_s > record.start_s + AFTERMATH_S
+
+
+def _is_namesake(
+    record: Record, incident: Incident, incidents: Sequence[Incident]
+) -> bool:
+    """Return whether an incident only derives the id of a record that another one continues."""
+    return not _starts_with(record, incident) and any(
+        _starts_with(record, each) for each in incidents
+    )
+
+
 def _seniority(record: Record) -> tuple[bool, bool, float, str]:
     """Of two records of one incident, that which receivers know survives."""
     return not record.is_open, not record.state, record.start_s, record.id
 
 
 def _successor(record: Record, incidents: Sequence[Incident]) -> int | None:
-    """Return the index of the concurrent incident that shares most marks with a record."""
+    """Return the index of the incident that has a record's start, or else most of its marks."""
 
-    def candidates() -> Iterator[tuple[int, float, int]]:
+    def candidates() -> Iterator[tuple[bool, int, float, int]]:
         for at, incident in enumerate(incidents):
             # The link to a held incident must not lead to a fault that began later.
-            is_later = (
-                not record.state and incident.start_s > record.start_s + AFTERMATH_S
-            )
+            is_later = not record.state and _starts_later(incident, record)
             if is_later or not _overlaps(record, incident):
                 continue
             shared = len(set(record.marks).intersection(_marks(incident)))
             # Late spans may show that the supposed cause only suffers from another.
             names = (short_hash(incident.main.environment, e) for e in incident.names)
             if shared or record.marks[0] in names:
-                yield -shared, abs(incident.start_s - record.start_s), at
+                distance_s = abs(incident.start_s - record.start_s)
+                yield not _starts_with(record, incident), -shared, distance_s, at
 
     best = min(candidates(), default=None)
-    return best[2] if best else None
+    return best[-1] if best else None

@@ -135,6 +135,29 @@ def test_incidents_with_the_same_alarm_and_resource_get_different_ids():
     assert [lifecycle.kinds(each) for each in ids] == [["opened"]] * 2
 
 
+def test_earlier_incident_with_the_same_alarm_does_not_take_the_id():
+    lifecycle, key = _opened(start_s=30)
+
+    def found(at):
+        return [_incident(at, is_minor=True), _incident(at, start_s=30)]
+
+    ids = lifecycle.play(10, found)
+
+    assert ids[1] == key != ids[0]
+    assert lifecycle.play(100, found) == ids
+    assert lifecycle.kinds(key) == ["opened"]
+
+
+def test_closed_incident_that_vanishes_does_not_take_the_id_of_a_later_one():
+    lifecycle = _Lifecycle()
+    earlier = _incident(200, is_open=False)
+    later = _incident(200, alarm_s=150, is_open=False, start_s=150)
+    vanished, key = lifecycle.play(300, lambda _: [earlier, later])
+
+    assert lifecycle.play(10, lambda _: [later]) == [key]
+    assert lifecycle.kinds(vanished) == ["opened", "closed", "withdrawn"]
+
+
 @pytest.mark.parametrize("found", [[], [_incident(200, is_open=False)]])
 def test_nothing_ends_while_the_evaluation_lags(found):
     lifecycle, key = _opened()
