@@ -15,6 +15,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     MIN_BASELINE,
     MIN_GAP_RATIO,
     QUIET_S,
+    RECURRENCE_S,
     STALL_S,
 )
 from zerostate.trace_analysis.incidents.tracks import DELAYS
@@ -59,7 +60,7 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     """Judge an incident, given the earlier ones of its environment."""
     if not _is_mild(incident):
         return None
-    if incident.is_minor and incident.main.mechanism is not Mechanism.DEPLOYMENT:
+    if incident.is_minor:
         return _minor(incident, earlier[-_MAX_COMPARED:])
     lengths_s = [
         length_s
@@ -93,6 +94,9 @@ def _minor(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
         if each.is_minor and each.end_s < incident.start_s
     ]
     limit_s = float(np.clip(MIN_GAP_RATIO * max(usual_s, default=0), *_MINOR_LIMITS_S))
+    if incident.main.mechanism is Mechanism.DEPLOYMENT:
+        # A release stays slow, unlike a cold process or a host that was busy for a while.
+        limit_s = RECURRENCE_S
     if _longest_s(incident) > limit_s:
         return None
     until_s = incident.periods_s[-1][0] + limit_s

@@ -116,17 +116,18 @@ def test_minor_change_is_notified_only_well_beyond_the_usual_ones(
     assert (incident["minor"], "hold" in incident) == (True, is_held)
 
 
-def test_minor_change_of_a_release_is_notified():
+@pytest.mark.parametrize(("now_s", "is_held"), [(420, True), (640, False)])
+def test_minor_change_of_a_release_is_notified_if_it_lasts(now_s, is_held):
     def fields_at(at):
         version, time_s = ("2", 0.24) if at >= 300 else ("1", 0.08)
         return {"time_s": time_s, "resource": {"service.version": version}}
 
-    [incident] = _queries(fields_at, 420)
+    [incident] = _queries(fields_at, now_s)
 
     assert (incident["minor"], mechanism(incident), "hold" in incident) == (
         True,
         "deployment",
-        False,
+        is_held,
     )
 
 
