@@ -12,6 +12,8 @@ from types import ModuleType
 from typing import Final
 
 MODULES: Final = (
+    "zerostate.telemetry.profiling.frame_search",
+    "zerostate.telemetry.sanitising.plain_values",
     "zerostate.telemetry.recorder.wire",
     "zerostate.telemetry.recorder.sanitised_strings",
     "zerostate.telemetry.recorder.pairs",

@@ -14,8 +14,9 @@ from opentelemetry.util.types import AnyValue
 from typing_extensions import override
 
 from zerostate.telemetry.metering.series import Series
-from zerostate.telemetry.recorder.attributes import PLAIN_TYPES, clean_mapping
+from zerostate.telemetry.recorder.attributes import clean_mapping
 from zerostate.telemetry.recorder.warn_once import OnceLogger
+from zerostate.telemetry.sanitising.plain_values import PLAIN_TYPES
 
 MAX_SERIES: Final = 2000
 """The specification's cardinality limit. Further attribute sets share one series."""

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, final
 from opentelemetry.trace import SpanKind
 from opentelemetry.util.types import AnyValue
 
+from zerostate.telemetry.profiling.frame_search import first_frame_outside
 from zerostate.telemetry.profiling.stacks import (
     MAX_SITES,
     Site,
@@ -85,10 +86,7 @@ def add_call_line(span: Any) -> None:  # noqa: ANN401  # a `RecordedSpan` that i
     if _FILE in span.raw_attributes or "code.filepath" in span.raw_attributes:
         return
     # Each frame that is visited becomes an object, so those of the recorder are skipped.
-    frame: FrameType | None = sys._getframe(2).f_back  # noqa: SLF001  # documented
-    library_files = _library_files
-    while frame is not None and frame.f_code.co_filename in library_files:
-        frame = frame.f_back
+    frame = first_frame_outside(_library_files, sys._getframe(2).f_back)  # noqa: SLF001  # documented
     site = None if frame is None else site_of(frame)
     line = _lines.get(site)
     if line is None:

@@ -9,6 +9,7 @@ from typing import Final, final
 
 from opentelemetry.util.types import AnyValue
 
+from zerostate.telemetry.sanitising.plain_values import PLAIN_TYPES, is_plain
 from zerostate.telemetry.sanitising.truncation import (
     STACKTRACE_SUFFIXES,
     TRUNCATED_TYPES,
@@ -17,9 +18,6 @@ from zerostate.telemetry.sanitising.truncation import (
     truncate,
     truncate_middle,
 )
-
-PLAIN_TYPES: Final = frozenset((str, bool, int, float))
-"""Exact types that are stored unchanged (the fast path)."""
 
 NUMBER_TYPES: Final = frozenset((bool, int, float))
 """Fast-path types when a string length limit is set."""
@@ -47,11 +45,8 @@ class PlainAttributes(dict[str, AnyValue]):
 
 def plain_attributes(attributes: Mapping[str, AnyValue]) -> Mapping[str, AnyValue]:
     """Return `attributes` as `PlainAttributes`, unless they need to be normalised."""
-    is_plain = all(
-        type(key) is str and key and type(value) in PLAIN_TYPES
-        for key, value in attributes.items()
-    )
-    return PlainAttributes(attributes) if is_plain else attributes
+    plain = PlainAttributes(attributes)
+    return plain if is_plain(plain) else attributes
 
 
 def clean_value(value: object, max_chars: int | None) -> AnyValue:
@@ -107,6 +102,11 @@ def clean_mapping(
     Never raises: a non-mapping, or a mapping that fails during iteration, counts as one
     drop.
     """
+    if type(attributes) is dict and max_chars is None:
+        # Copied first, because another thread may modify the original.
+        copy = attributes.copy()
+        if len(copy) <= max_count and is_plain(copy):
+            return copy, 0
     cleaned: dict[str, AnyValue] = {}
     if attributes is None:
         return cleaned, 0

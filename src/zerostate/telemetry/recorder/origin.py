@@ -2,7 +2,8 @@
 
 from typing import TYPE_CHECKING, Final, final
 
-from zerostate.telemetry.recorder.attributes import NUMBER_TYPES, PLAIN_TYPES
+from zerostate.telemetry.recorder.attributes import NUMBER_TYPES
+from zerostate.telemetry.sanitising.plain_values import PLAIN_TYPES
 
 if TYPE_CHECKING:
     from zerostate.telemetry.recorder.core import RecorderCore

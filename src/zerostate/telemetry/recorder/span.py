@@ -16,7 +16,6 @@ from typing_extensions import override
 
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.recorder.attributes import (
-    PLAIN_TYPES,
     PlainAttributes,
     clean_mapping,
     evict,
@@ -37,6 +36,7 @@ from zerostate.telemetry.recorder.stacktrace import (
     message_of,
     qualified_name,
 )
+from zerostate.telemetry.sanitising.plain_values import PLAIN_TYPES
 
 if TYPE_CHECKING:
     from zerostate.telemetry.recorder.initial_links import InitialLinks

@@ -150,3 +150,21 @@ def test_value_that_raises_is_dropped_and_counted():
     cleaned = clean_mapping({"a": 1, "b": Broken(), "c": [Broken()]}, 128, None)
 
     assert cleaned == ({"a": 1}, 2)
+
+
+@pytest.mark.parametrize(
+    ("attributes", "expected", "dropped"),
+    [
+        ({"a": "x", "b": 1, "c": 0.5}, {"a": "x", "b": 1, "c": 0.5}, 0),
+        (dict.fromkeys("abcd", 1), dict.fromkeys("bcd", 1), 1),
+        ({"a": 1, "": 2}, {"a": 1}, 1),
+        ({7: 1}, {"7": 1}, 0),
+        ({"a": Colour.RED, "b": [1]}, {"a": "red", "b": (1,)}, 0),
+    ],
+    ids=["plain", "too many", "empty key", "other key", "other values"],
+)
+def test_dict_is_copied_unchanged_only_if_it_is_plain(attributes, expected, dropped):
+    result = clean_mapping(attributes, 3, None)
+
+    assert repr(result) == repr((expected, dropped))
+    assert result[0] is not attributes
