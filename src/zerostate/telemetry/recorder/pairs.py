@@ -33,7 +33,10 @@ At up to 300 bytes each, all caches together stay below 5 MB, and typically hold
 """
 
 MAX_CHARS: Final = 64
-"""Maximum length of a cached string; longer ones rarely repeat."""
+"""Maximum length of a string that is cached without counting its bytes."""
+
+MAX_LONG_BYTES: Final = 256 * 1024
+"""Total size of longer strings, such as statements, at which all strings are evicted."""
 
 _Clean = Callable[[str, AttributeValue], AttributeValue | None]
 
@@ -76,6 +79,7 @@ class AttributeEncoder:
         "_free_chars",
         "_ints",
         "_keys",
+        "_long_bytes",
         "_sanitise",
         "_strings",
         "truncated_keys",
@@ -97,6 +101,7 @@ class AttributeEncoder:
         # Separate caches per type, because 1, 1.0 and True are equal as dictionary
         # keys.
         self._strings: Final[_Fields] = {}
+        self._long_bytes = 0
         self._ints: Final[_Fields] = {}
         self._bools: Final[_Fields] = {}
         self._floats: Final[dict[str, bytes]] = {}
@@ -176,15 +181,23 @@ class AttributeEncoder:
         field = self.field(key, value)
         if self.truncated_keys:
             return field  # not cached, so that every truncation is counted
+        if isinstance(value, str) and len(value) > MAX_CHARS:
+            # The value stays in memory too, however short its redacted field is.
+            size_bytes = len(field) + len(value)
+            if size_bytes > MAX_LONG_BYTES // MAX_VALUES:
+                return field
+            self._long_bytes += size_bytes
+            if self._long_bytes > MAX_LONG_BYTES:
+                self._long_bytes = size_bytes
+                fields.clear()
         by_value = fields.get(key)
         if by_value is None:
             if len(fields) >= MAX_KEYS:
                 fields.clear()
             by_value = fields[key] = {}
-        if not isinstance(value, str) or len(value) <= MAX_CHARS:
-            if len(by_value) >= MAX_VALUES:
-                by_value.clear()
-            by_value[value] = field
+        if len(by_value) >= MAX_VALUES:
+            by_value.clear()
+        by_value[value] = field
         return field
 
     def _skips_sanitiser(self, key: str, value: AnyValue) -> bool:

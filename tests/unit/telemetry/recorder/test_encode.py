@@ -10,7 +10,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from opentelemetry.trace import SpanContext, StatusCode, TraceFlags, TraceState
 
 from zerostate.telemetry.recorder.encode import SpanEncoder
-from zerostate.telemetry.recorder.pairs import MAX_KEYS, MAX_VALUES
+from zerostate.telemetry.recorder.pairs import MAX_KEYS, MAX_LONG_BYTES, MAX_VALUES
 
 LINKED = SpanContext(7, 8, True, TraceFlags(1), TraceState([("v", "x")]))
 
@@ -156,6 +156,30 @@ def test_attribute_cache_is_bounded(recording):
     pairs = encoder._attribute_encoder
     assert len(pairs._ints) <= MAX_KEYS
     assert len(pairs._strings["k"]) <= MAX_VALUES
+
+
+def test_long_string_is_sanitised_once_unless_it_is_huge(recording):
+    statement, huge, seen = "x" * 1000, "x" * MAX_LONG_BYTES, []
+    for value in (statement, huge) * 2:
+        recording.tracer.start_span("n", attributes={"k": value}).end()
+
+    encoder = SpanEncoder({}, sanitise=lambda _, value: seen.append(value) or "clean")
+    decoded = spans_in(encoder.encode(recording.spans))
+
+    assert [attributes_in(span)["k"].string_value for span in decoded] == ["clean"] * 4
+    assert seen == [statement, huge, huge]
+
+
+def test_cache_of_long_strings_is_bounded_in_bytes(recording):
+    for number in range(MAX_LONG_BYTES // 500):
+        attributes = {f"k{number % 20}": f"{number:1000}"}
+        recording.tracer.start_span("n", attributes=attributes).end()
+
+    encoder = SpanEncoder({})
+    encoder.encode(recording.spans)
+
+    cached = encoder._attribute_encoder._strings.values()
+    assert 0 < sum(len(text) for texts in cached for text in texts) <= MAX_LONG_BYTES
 
 
 def test_concurrent_attribute_change_is_retried(recording):
