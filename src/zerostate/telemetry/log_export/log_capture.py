@@ -99,8 +99,9 @@ def _wrap_filter() -> None:
 def _is_silenced(logger: logging.Logger) -> bool:
     """Return whether propagation stops before the root logger and before any real handler."""
     while logger.parent is not None:
-        if not all(isinstance(h, logging.NullHandler) for h in logger.handlers):
-            return False
+        for handler in logger.handlers:
+            if not isinstance(handler, logging.NullHandler):
+                return False
         if not logger.propagate:
             return True
         logger = logger.parent

@@ -87,6 +87,7 @@ class RedactingLoggerProvider(api.LoggerProvider):
 
     def __init__(self) -> None:
         self.route: _Route | None = None
+        self._latest: _Logger | None = None
 
     @property
     def resource(self) -> object:
@@ -102,7 +103,11 @@ class RedactingLoggerProvider(api.LoggerProvider):
         schema_url: str | None = None,
         attributes: Attributes = None,
     ) -> api.Logger:
-        return _Logger(self, as_text(name), as_text(version or ""))
+        # FastAPI asks for its logger at each request.
+        scope, logger = (as_text(name), as_text(version or "")), self._latest
+        if logger is None or logger.scope != scope:
+            logger = self._latest = _Logger(self, *scope)
+        return logger
 
     def add_log_record_processor(self, log_record_processor: object) -> None:
         """Pass redacted records to an SDK processor, unless it duplicates our exporter."""
@@ -137,7 +142,7 @@ class _Logger(api.Logger):
     ) -> None:
         super().__init__(name, version)
         self._provider = provider
-        self._scope = name, version
+        self.scope: Final = name, version
 
     @property
     def resource(self) -> object:
@@ -148,7 +153,7 @@ class _Logger(api.Logger):
     def emit(self, record: Any = None, **fields: Any) -> None:
         route = self._provider.route
         if route is not None:
-            route.emit(self._scope, fields if record is None else _fields_of(record))
+            route.emit(self.scope, fields if record is None else _fields_of(record))
 
     @override
     def enabled(self, **_: object) -> bool:

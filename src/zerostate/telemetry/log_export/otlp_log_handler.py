@@ -9,7 +9,7 @@ from struct import Struct
 from time import time_ns
 from typing import Final, NamedTuple, TypeVar, final
 
-from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, get_value
+from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY
 from opentelemetry.trace import SpanContext, get_current_span
 from opentelemetry.util.types import AnyValue
 from typing_extensions import override
@@ -158,7 +158,7 @@ class OtlpLogHandler(logging.Handler):
 
 def _is_export_thread() -> bool:
     # Exporting the report of a failed export would cause the next one.
-    if not get_value(_SUPPRESS_INSTRUMENTATION_KEY):
+    if not get_context().get(_SUPPRESS_INSTRUMENTATION_KEY):
         return False
     name = threading.current_thread().name
     return native.is_own_thread() or name.startswith("zerostate-")
