@@ -8,13 +8,21 @@ import functools
 from collections.abc import Callable
 from contextlib import nullcontext
 from importlib import import_module
-from typing import Any, final
+from typing import Any, Final, final
 
 from opentelemetry import trace
 from opentelemetry.trace import NonRecordingSpan, Span, SpanKind
 from typing_extensions import override
 
+from zerostate.telemetry.recorder.unrecorded import skip_child
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
+
+_REDIS: Final = "opentelemetry.instrumentation.redis"
+"""It does not propagate its spans, so nothing needs the id of an unsampled one."""
+
+_CLIENT: Final = SpanKind.CLIENT
+_NO_SPAN: Final = nullcontext(trace.INVALID_SPAN)
 
 
 def yield_to_trace_configs(scope: str) -> None:
@@ -77,15 +85,17 @@ class _YieldingTracer(trace.Tracer):
 
     @override
     def start_as_current_span(self, name: str, *args: Any, **kwargs: Any) -> Any:
+        if self._scope == _REDIS and skip_child():
+            return _NO_SPAN
         if span := self._substitute(name):
             return nullcontext(span)
         return self._tracer.start_as_current_span(name, *args, **kwargs)
 
     def _substitute(self, name: str) -> Span | None:
         """Return a span that records nothing, if the current one describes this call."""
-        current: Any = trace.get_current_span()
+        current: Any = get_context().get(SPAN_KEY)
         if (
-            getattr(current, "kind", None) is SpanKind.CLIENT
+            getattr(current, "kind", None) is _CLIENT
             and current.is_recording()
             and getattr(current.instrumentation_scope, "name", None) == self._scope
             # Another name means a further call, unless the program's hook has chosen it.
