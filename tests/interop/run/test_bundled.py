@@ -240,6 +240,52 @@ app = Starlette(routes=[Mount("", app)])
     assert sum(key[-1].endswith("duration") for key in received_metrics(receiver)) == 1
 
 
+def test_fastapi_describes_cached_hosts_as_without_tracing(tmp_path):
+    source = """
+from fastapi.telemetry._asgi import _server_attributes
+hosts = [b"shop", b"SHOP:81", b"[::1]:82", b"a@shop", b"shop:x", b"", b"x" * 300]
+headers = [[], *([(b"accept", b"*"), (b"host", host), (b"host", b"b")] for host in hosts)]
+for scheme in ({}, {"scheme": "https"}, {"scheme": "ws"}, {}):
+    for each in headers:
+        attributes = _server_attributes({"headers": each, "server": ("a", 1), **scheme})
+        print(attributes)
+        attributes.clear()
+"""
+    compare("libraries", tmp_path, source)
+
+
+def test_unsampled_fastapi_request_keeps_its_trace_metrics_and_logs(tmp_path):
+    source = """
+import logging
+from fastapi.testclient import TestClient
+app.get("/log")(lambda: logging.getLogger("shop").warning("low stock"))
+for trace_id, flags in ((1, "01"), (2, "00")):
+    headers = {"traceparent": f"00-{trace_id:032}-{1:016}-{flags}"}
+    print(TestClient(app).get("/log", headers=headers))
+"""
+    receiver = compare("libraries", tmp_path, PATHS + FASTAPI + source)
+
+    spans = [span for scope, span in received_spans(receiver) if scope == "fastapi"]
+    assert [span.trace_id[-1] for span in spans] == [1] * 4
+    logs = [(log.trace_id[-1], log.flags) for log in received_logs(receiver)]
+    assert logs == [(1, 1), (2, 0)]
+    (duration,) = (
+        m for key, m in received_metrics(receiver).items() if "duration" in key[-1]
+    )
+    assert [point.count for point in duration.histogram.data_points] == [2]
+
+
+def test_unsampled_redis_command_is_unchanged(tmp_path):
+    source = f"""
+from opentelemetry import trace
+with trace.get_tracer("shop").start_as_current_span("request"):
+    {CLIENTS["redis"]}
+"""
+    sampler = {"OTEL_TRACES_SAMPLER": "parentbased_always_off"}
+
+    assert not received_spans(compare("libraries", tmp_path, source, **sampler))
+
+
 def test_fastapi_adds_no_exporter_for_the_same_endpoint(tmp_path):
     source = """
 from fastapi.testclient import TestClient

@@ -2,17 +2,27 @@
 
 # ruff: noqa: ANN401, SLF001  # FastAPI is optional, and has no public hooks
 
+import functools
 import os
 import sys
 import traceback
 from collections.abc import Callable
+from contextlib import nullcontext
 from importlib import metadata
 from typing import Any, Final
 
 from opentelemetry import trace
 
 from zerostate.telemetry.log_export.escaped_errors import note_escaped
+from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan, skip_child
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
+
+MAX_HOSTS: Final = 64
+MAX_HOST_BYTES: Final = 260
+"""Limits of the cache of Host headers, which together allow about 60 KB."""
+
+_NO_SPAN: Final = nullcontext()
 
 _FIRST_VERSION: Final = (0, 142)
 
@@ -45,26 +55,37 @@ def needs_instrumentation() -> bool:
 def adapt_fastapi() -> None:
     when_imported("fastapi.telemetry._asgi", _adapt_requests)
     when_imported("fastapi.telemetry._asgi", _record_exceptions)
+    when_imported("fastapi.telemetry._asgi", _cache_hosts)
+    when_imported("fastapi.telemetry._api", _skip_unsampled_operations)
 
 
 def _adapt_requests(module: Any) -> None:
     from opentelemetry.metrics import MeterProvider  # noqa: PLC0415  # FastAPI has imported it
 
     is_unconfigured, has_middleware = module._unconfigured, module._legacy_otel
+    plain_stack: object = None
 
     def is_unexported(provider: object) -> bool:
         # The global meter provider stays unset, although its metrics are exported.
-        return not isinstance(provider, MeterProvider) and is_unconfigured(provider)
+        return is_unconfigured(provider) and not isinstance(provider, MeterProvider)
 
     def is_traced(stack: object) -> bool:
+        nonlocal plain_stack
         # Mounted in a traced application, FastAPI would start a second trace.
-        return _is_served() or has_middleware(stack)
+        if _is_served():
+            return True
+        # An application builds a new stack when its middleware changes.
+        if stack is not plain_stack and not has_middleware(stack):
+            plain_stack = stack
+        return stack is not plain_stack
 
     module._unconfigured, module._legacy_otel = is_unexported, is_traced
 
 
 def _is_served() -> bool:
     """Return whether the current span is that of a request in progress."""
+    if SPAN_KEY not in get_context():
+        return False
     span = trace.get_current_span()
     if span.is_recording():
         return getattr(span, "kind", None) is trace.SpanKind.SERVER
@@ -73,6 +94,42 @@ def _is_served() -> bool:
         frame.f_globals.get("__name__") == _ASGI_MIDDLEWARE
         for frame, _ in traceback.walk_stack(sys._getframe())
     )
+
+
+def _cache_hosts(module: Any) -> None:
+    """Parse each Host header once, instead of at each request."""
+    describe = getattr(module, "_server_attributes", None)
+    if describe is None:
+        return
+
+    @functools.lru_cache(MAX_HOSTS)
+    def describe_host(host: bytes, scheme: str) -> Any:
+        return describe({"headers": [(b"host", host)], "scheme": scheme})
+
+    def describe_server(scope: dict[str, Any]) -> Any:
+        for name, value in scope["headers"]:
+            if name == b"host":
+                if type(value) is bytes and len(value) <= MAX_HOST_BYTES:
+                    return describe_host(value, scope.get("scheme", "http")).copy()
+                break
+        return describe(scope)
+
+    module._server_attributes = describe_server
+
+
+def _skip_unsampled_operations(module: Any) -> None:
+    """Start no spans for the dependencies, endpoint and response of an unsampled request."""
+    trace_operation = getattr(module, "_traced_operation", None)
+    if trace_operation is None:
+        return
+
+    def trace_if_sampled(*args: object, **kwargs: object) -> object:
+        span = getattr(kwargs.get("request_telemetry"), "span", None)
+        if type(span) is UnrecordedSpan and skip_child():
+            return _NO_SPAN
+        return trace_operation(*args, **kwargs)
+
+    module._traced_operation = trace_if_sampled
 
 
 def _record_exceptions(module: Any) -> None:
