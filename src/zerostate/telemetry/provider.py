@@ -171,6 +171,11 @@ class _DelegatingTracer(Tracer):
         self._tracer = self._switch.current.get_tracer(*self._scope)
         self._generation = generation
 
+    def delegate(self) -> Tracer:
+        if self._generation != self._switch.generation:
+            self._refresh()
+        return self._tracer
+
     @override
     def start_span(
         self,
@@ -222,6 +227,13 @@ class _DelegatingTracer(Tracer):
             set_status_on_exception,
             end_on_exit,
         )
+
+
+def delegate_of(tracer: object) -> object:
+    """Return the tracer that would start a span of `tracer` now."""
+    if type(tracer) is not _DelegatingTracer:
+        return tracer
+    return tracer.delegate()
 
 
 _SWITCH: Final = DelegatingTracerProvider()

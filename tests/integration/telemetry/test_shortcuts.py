@@ -4,10 +4,12 @@ import json
 import os
 import subprocess
 import sys
+from types import ModuleType
 
 import pytest
 
 from kit.systems import needs_module
+from zerostate.telemetry.program import fastapi_telemetry, shortcuts
 
 pytestmark = needs_module("django")
 
@@ -82,6 +84,61 @@ points = [
 print(json.dumps({"telemetry": [spans, points, urls], "built_urls": built_urls}))
 """
 
+RECORDED_PROGRAM = """
+import json, os, sys
+if sys.argv[1] == "shortcuts":
+    from zerostate.telemetry.program.request_guards import guard_requests
+    guard_requests(lambda note: None, lambda scope: True)
+
+import django
+from django.conf import settings
+from django.http import HttpResponse
+from django.test.client import Client
+from django.urls import path
+from opentelemetry.instrumentation.django import DjangoInstrumentor
+from opentelemetry.instrumentation.django.middleware import otel_middleware
+from opentelemetry.sdk.trace import SpanProcessor
+from zerostate.telemetry import sampling
+from zerostate.telemetry.export.ledger import SpanLedger
+from zerostate.telemetry.provider import DelegatingTracerProvider
+from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+
+class Spans(list):
+    put = list.append
+class ByName(sampling.Sampler):
+    description = "by name"
+    def decide(self, *, name, **_):
+        return sampling.KEEP if name == "GET <name>" else sampling.DROP
+class Rewriter(SpanProcessor):
+    def on_start(self, span, parent_context=None):
+        span.set_attribute("http.method", "changed")
+
+case, spans, resolved = os.environ["CASE"], Spans(), []
+sampler = ByName() if case == "sampler" else sampling.ParentBased(sampling.AlwaysOn())
+recorder = RecorderProvider(
+    resource={}, sampler=sampler, sink=spans, ledger=SpanLedger(), limits=SpanLimits()
+)
+if case == "processor":
+    recorder.add_span_processor(Rewriter())
+if case == "wrapper":
+    name_of = otel_middleware._DjangoMiddleware._get_span_name
+    otel_middleware._DjangoMiddleware._get_span_name = staticmethod(lambda r: name_of(r).lower())
+resolve = otel_middleware.resolve
+otel_middleware.resolve = lambda path: resolved.append(path) or resolve(path)
+
+urlpatterns = [path("<name>", lambda request, name: HttpResponse())]
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["testserver"], MIDDLEWARE=[])
+django.setup()
+provider = DelegatingTracerProvider()
+provider.switch(recorder)
+DjangoInstrumentor().instrument(tracer_provider=provider)
+Client().get("/cart?page=2")
+Client().get("/no/route")
+Client().get("/unsampled", headers={"traceparent": f"00-{1:032}-{1:016}-00"})
+telemetry = [(span.name, list(span.attributes.items())) for span in spans]
+print(json.dumps({"telemetry": telemetry, "resolved": resolved}))
+"""
+
 CAPTURE = "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER"
 LATER = {
     f"{CAPTURE}_REQUEST": "x-tenant",
@@ -90,8 +147,8 @@ LATER = {
 }
 
 
-def run(mode, variables):
-    command = [sys.executable, "-c", PROGRAM, mode]
+def run(mode, variables, program=PROGRAM):
+    command = [sys.executable, "-c", program, mode]
     done = subprocess.run(
         command, env=os.environ | variables, capture_output=True, text=True, check=False
     )
@@ -122,3 +179,42 @@ def test_shortcuts_leave_spans_and_metrics_unchanged(variables, evidence, skips_
     assert actual["telemetry"] == expected["telemetry"]
     assert {"django", "flask"} <= set(expected["built_urls"])
     assert (not actual["built_urls"]) is skips_urls
+
+
+@pytest.mark.parametrize(
+    ("variables", "resolves_unsampled"),
+    [
+        ({"CASE": "default"}, False),
+        ({"CASE": "default", "OTEL_PYTHON_DJANGO_TRACED_REQUEST_ATTRS": "path"}, False),
+        ({"CASE": "processor"}, False),
+        ({"CASE": "sampler"}, True),
+        ({"CASE": "wrapper"}, True),
+    ],
+    ids=["default", "request attributes", "processor", "sampler", "wrapper"],
+)
+def test_recorded_django_spans_are_unchanged(variables, resolves_unsampled):
+    expected = run("original", variables, RECORDED_PROGRAM)
+    actual = run("shortcuts", variables, RECORDED_PROGRAM)
+
+    assert expected["telemetry"][0][0].lower() == "get <name>"
+    assert actual["telemetry"] == expected["telemetry"]
+    assert actual["resolved"] == expected["resolved"][: 2 + resolves_unsampled]
+
+
+@pytest.mark.parametrize(
+    "adapt",
+    [
+        shortcuts._defer_django_names,
+        shortcuts._set_django_attributes_once,
+        shortcuts._read_variables_quickly,
+        fastapi_telemetry._cache_hosts,
+        fastapi_telemetry._skip_unsampled_operations,
+    ],
+)
+def test_shortcut_is_omitted_without_the_name_that_it_replaces(adapt):
+    module = ModuleType("later_release")
+    before = vars(module).copy()
+
+    adapt(module)
+
+    assert vars(module) == before

@@ -8,7 +8,11 @@ from typing import Any, Final
 
 from opentelemetry import context
 
-from zerostate.telemetry.program.shortcuts import excludes_nothing, install_shortcuts
+from zerostate.telemetry.program.shortcuts import (
+    DJANGO_MIDDLEWARE,
+    excludes_nothing,
+    install_shortcuts,
+)
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 
@@ -46,10 +50,7 @@ def guard_requests(
     install_shortcuts()
     is_ours = functools.partial(is_automatic, _DJANGO)
     when_imported(_WSGI, functools.partial(_guard_wsgi, report))
-    when_imported(
-        f"{_DJANGO}.middleware.otel_middleware",
-        functools.partial(_guard_django, report, is_ours),
-    )
+    when_imported(DJANGO_MIDDLEWARE, functools.partial(_guard_django, report, is_ours))
 
 
 def _guard_wsgi(report: _Report, module: Any) -> None:
@@ -89,12 +90,13 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
     middleware = module._DjangoMiddleware  # noqa: SLF001  # no public name
     activation_key = middleware._environ_activation_key  # noqa: SLF001  # likewise
     token_key = middleware._environ_token  # noqa: SLF001  # likewise
+    knows_host = hasattr(getattr(module, "HttpRequest", None), "_current_scheme_host")
 
     def guarded(name: str, hook: Callable[..., object]) -> Callable[..., object]:
         @functools.wraps(hook)
         def call(self: object, request: Any, *args: Any, **kwargs: Any) -> object:
             activation = request.META.get(activation_key)
-            skips_url = _discards_url(middleware, request)
+            skips_url = knows_host and _discards_url(middleware, request)
             if skips_url:
                 request.build_absolute_uri = functools.partial(_absolute_uri, request)
             try:
@@ -125,7 +127,6 @@ def _discards_url(middleware: Any, request: Any) -> bool:
         excludes_nothing(getattr(middleware, "_excluded_urls", None))
         and getattr(middleware, "_otel_request_hook", True) is None
         and getattr(middleware, "_otel_response_hook", True) is None
-        and hasattr(type(request), "_current_scheme_host")
         and "build_absolute_uri" not in vars(request)
     )
 

@@ -9,13 +9,21 @@ unchanged, and is omitted if the instrumentation lacks the name that it replaces
 
 import copy
 import functools
+import inspect
 import os
+import sys
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, final
 
 from typing_extensions import override
 
+from zerostate.telemetry.provider import delegate_of
+from zerostate.telemetry.recorder.tracer import RecorderTracer
 from zerostate.telemetry.runtime.import_hooks import when_imported
+
+DJANGO_MIDDLEWARE: Final = (
+    "opentelemetry.instrumentation.django.middleware.otel_middleware"
+)
 
 _CAPTURED_HEADERS: Final = {
     "collect_custom_request_headers_attributes": (
@@ -32,6 +40,10 @@ def install_shortcuts() -> None:
     """Adapt the instrumentations when they are imported."""
     when_imported("opentelemetry.instrumentation._semconv", _tabulate_conventions)
     when_imported("opentelemetry.util.http", _read_variables_quickly)
+    # FastAPI asks for the meter provider, which is unset, twice in each request.
+    when_imported("opentelemetry.metrics._internal", _read_variables_quickly)
+    when_imported(DJANGO_MIDDLEWARE, _defer_django_names)
+    when_imported(DJANGO_MIDDLEWARE, _set_django_attributes_once)
     when_imported("opentelemetry.instrumentation.wsgi", _skip_uncaptured_headers)
     when_imported("opentelemetry.instrumentation.flask", _skip_flask_url)
     when_imported("opentelemetry.instrumentation.flask", _bypass_flask_proxy)
@@ -49,17 +61,23 @@ def _tabulate_conventions(module: Any) -> None:
 
 
 def _quick_environ() -> Any:
-    """Return a live view of `os.environ` whose ``get`` raises no exceptions internally."""
+    """Return a live view of `os.environ` that raises nothing internally for an unset name."""
     environ: Any = os.environ
-    if not hasattr(environ, "_data"):  # the program has replaced it
+    if type(os.environ) is not os._Environ:  # the program has replaced it
         return environ
     data, encode = environ._data, functools.cache(environ.encodekey)
 
-    def get(name: str, default: object = None) -> object:
-        return environ.get(name, default) if encode(name) in data else default
+    class Environ(os._Environ):  # type: ignore[type-arg]  # not generic at run time
+        @override
+        def __contains__(self, name: object) -> bool:
+            return encode(name) in data
+
+        @override
+        def get(self, name: str, default: object = None) -> object:
+            return environ.get(name, default) if encode(name) in data else default
 
     view = copy.copy(environ)
-    view.get = get
+    view.__class__ = Environ
     return view
 
 
@@ -89,6 +107,68 @@ def _skip_uncaptured_headers(module: Any) -> None:
 def excludes_nothing(exclude_list: object) -> bool:
     """Return whether this is an empty ``ExcludeList`` of the instrumentations."""
     return not getattr(exclude_list, "_excluded_urls", True)
+
+
+@final
+class _DeferredName:
+    """A span name that is computed only if the recorder or its sampler needs it."""
+
+    __slots__ = ("_name", "_name_of", "_request")
+
+    def __init__(self, name_of: Callable[[Any], str], request: Any) -> None:
+        self._name_of, self._request = name_of, request
+        self._name: str | None = None
+
+    @override
+    def __str__(self) -> str:
+        if self._name is None:
+            try:
+                self._name = self._name_of(self._request)
+            except Exception:  # noqa: BLE001  # the program's converter, which Django calls again
+                self._name = str(self._request.method)
+        return self._name
+
+
+def _defer_django_names(module: Any) -> None:
+    """Do not resolve the URL a second time for the name of an unsampled span."""
+    middleware: Any = getattr(module, "_DjangoMiddleware", None)
+    name_of = getattr(middleware, "_get_span_name", None)
+    if name_of is None or not hasattr(middleware, "_tracer"):
+        return
+    if not isinstance(vars(middleware).get("_get_span_name"), staticmethod):
+        return
+    namespace = vars(module)
+
+    def name_when_needed(request: object) -> object:
+        # Other tracers need a string, as does a program that has wrapped this method.
+        if (
+            type(delegate_of(middleware._tracer)) is RecorderTracer
+            and sys._getframe(1).f_globals is namespace
+        ):
+            return _DeferredName(name_of, request)
+        return name_of(request)
+
+    middleware._get_span_name = staticmethod(name_when_needed)
+
+
+def _set_django_attributes_once(module: Any) -> None:
+    """Do not set each attribute again that the request's span has had from its start."""
+    middleware: Any = getattr(module, "_DjangoMiddleware", None)
+    extend = getattr(module, "extract_attributes_from_object", None)
+    if extend is None or not hasattr(middleware, "_tracer"):
+        return
+
+    def extend_if_needed(
+        obj: object, attributes: object, existing: object = None
+    ) -> object:
+        tracer = delegate_of(middleware._tracer)
+        # A processor may have changed them, and the SDK's sampler may have omitted them.
+        if attributes or type(tracer) is not RecorderTracer or tracer.core.processors:
+            return extend(obj, attributes, existing)
+        return {}
+
+    if tuple(inspect.signature(extend).parameters) == ("obj", "attributes", "existing"):
+        module.extract_attributes_from_object = extend_if_needed
 
 
 def _skip_flask_url(module: Any) -> None:

@@ -7,6 +7,7 @@ from opentelemetry.trace import Link, Span, SpanContext, SpanKind, TraceState
 from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.recorder.bits import FLAGS_MASK, PARENT_REMOTE, RANDOM, SAMPLED
+from zerostate.telemetry.recorder.coerce import as_text
 from zerostate.telemetry.recorder.ids import TRACE_ID_BITS, random_bits
 from zerostate.telemetry.sampling import (
     DROP,
@@ -86,7 +87,7 @@ class SamplingDecider:
             trace_id, flags = context.trace_id, int(context.trace_flags) & FLAGS_MASK
         decision = self._known(context, links)
         if decision is None:
-            query = Query(context, trace_id, name, kind, attributes, links)
+            query = Query(context, trace_id, as_text(name), kind, attributes, links)
             decision = self._call_sampler(query)
         state = decision.trace_state
         if state is None and context is not None:
