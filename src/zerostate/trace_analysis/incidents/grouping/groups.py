@@ -31,9 +31,10 @@ from zerostate.trace_analysis.incidents.thresholds import (
     MINOR_RATIO,
     ONSET_S,
     QUIET_S,
+    RECURRENCE_S,
     STALL_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS
+from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES
 
 
 def groups_of(
@@ -110,6 +111,8 @@ def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
     )
     if first.loss.is_delay is not second.loss.is_delay and second.is_beside(first):
         is_alike = False
+    if _outlasts_failures(group, new) or _outlasts_failures(new, group):
+        return False
     if not (is_one_period or (is_alike and second.start_s <= first.end_s + QUIET_S)):
         return False
     if is_of_network(timeline, new.loss.main):
@@ -137,3 +140,13 @@ def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
         and first.main.mechanism is not Mechanism.STALLED_CALLER
     )
     return is_escalation if first.loss.effect in DELAYS else has_same_error
+
+
+def _outlasts_failures(slowdown: Group, other: Group) -> bool:
+    """Return whether a slowdown goes on for too long after failures to be their recovery."""
+    failures = Loss([each for each in other.symptoms if each.effect in FAILURES])
+    if not (slowdown.loss.is_delay and failures.symptoms):
+        return False
+    # Timeouts are the longest waits of a slowdown, and belong to it however early they end.
+    are_timeouts = slowdown.loss.may_cause(failures)
+    return not are_timeouts and slowdown.end_s > failures.end_s + RECURRENCE_S

@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     QUIET_S,
     STALL_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
+from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect
 
 _MAX_ESCALATION_S: Final = 1_800
 
@@ -157,7 +157,16 @@ def _continues(last: Episode, end_s: float, later: Incident) -> bool:
     if episode.is_minor is not last.is_minor:
         # Nothing mild dates or prolongs something severe.
         return episode.is_minor and later.end_s <= end_s + QUIET_S
-    return _is_same_fault(last, episode, pause_s)
+    is_recovery = later.end_s <= end_s + thresholds.RECURRENCE_S
+    return _is_same_fault(last, episode, pause_s) and (
+        is_recovery or not _is_milder_sequel(last, episode)
+    )
+
+
+def _is_milder_sequel(last: Episode, episode: Episode) -> bool:
+    """Return whether failures gave way to a slowdown that no longer stalls most requests."""
+    is_moderate = episode.effect in DELAYS and episode.delay_s < STALL_S
+    return last.effect in FAILURES and is_moderate
 
 
 def _has_subject_of(episode: Episode, other: Episode) -> bool:

@@ -282,3 +282,23 @@ def test_errors_that_a_worker_logs_belong_to_the_outage_of_its_database():
     logs = [records("cannot connect", range(300, 400, 2), "worker")]
 
     assert [causes(each)[0] for each in spans.incidents(600, logs=logs)] == ["mysql"]
+
+
+@pytest.mark.parametrize(
+    ("slow_until_s", "titles"),
+    [
+        (400, ["mysql was failing"]),
+        (850, ["mysql was failing", "mysql was slow"]),
+    ],
+)
+def test_slowdown_after_failures_is_their_recovery_only_if_it_is_brief(
+    slow_until_s, titles
+):
+    def fields_at(at):
+        if 300 <= at < 360:
+            return {"error": "refused"}
+        return {"time_s": 0.6} if 360 <= at < slow_until_s else {}
+
+    incidents = _queries(fields_at, 1_000)
+
+    assert [each["title"] for each in incidents] == titles
