@@ -111,9 +111,8 @@ def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
     )
     if first.loss.is_delay is not second.loss.is_delay and second.is_beside(first):
         is_alike = False
-    if _outlasts_failures(group, new) or _outlasts_failures(new, group):
-        return False
-    if not (is_one_period or (is_alike and second.start_s <= first.end_s + QUIET_S)):
+    is_near = is_one_period or (is_alike and second.start_s <= first.end_s + QUIET_S)
+    if not is_near or _outlasts_failures(group, new) or _outlasts_failures(new, group):
         return False
     if is_of_network(timeline, new.loss.main):
         return continues_fault(
