@@ -1,7 +1,6 @@
 """The system calls that differ between platforms. These tests run on all of them."""
 
 import errno
-import mmap
 import os
 import subprocess
 import sys
@@ -175,14 +174,23 @@ def test_sqlite_connections_flush_the_drive():
     db.close()
 
 
-def test_used_bytes_follows_allocations():
-    # The allocator could reuse resident pages, but a new mapping cannot.
-    with mmap.mmap(-1, 100 * MB) as block:
-        before = memory.used_bytes()
-        for offset in range(0, len(block), mmap.PAGESIZE):
-            block[offset] = 1
+# The allocator could reuse resident pages, but a new mapping cannot.
+_ALLOCATION = f"""
+import mmap
+from zerostate._base.platform import memory
+with mmap.mmap(-1, {100 * MB}) as block:
+    before = memory.used_bytes()
+    for offset in range(0, len(block), mmap.PAGESIZE):
+        block[offset] = 1
+    print((memory.used_bytes() - before) / len(block))
+"""
 
-        assert 0.8 < (memory.used_bytes() - before) / len(block) < 1.5
+
+def test_used_bytes_follows_allocations():
+    # This process may release the memory of earlier tests at any moment.
+    ratio = float(subprocess.check_output([sys.executable, "-c", _ALLOCATION]))
+
+    assert 0.8 < ratio < 1.5
     assert memory.total_bytes() > memory.used_bytes()
 
 
