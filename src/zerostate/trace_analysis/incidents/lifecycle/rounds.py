@@ -395,9 +395,8 @@ def _is_namesake(
     record: Record, incident: Incident, incidents: Sequence[Incident]
 ) -> bool:
     """Return whether an incident only derives the id of a record that another one continues."""
-    return not _starts_with(record, incident) and any(
-        _starts_with(record, each) for each in incidents
-    )
+    has_other_start = abs(incident.start_s - record.start_s) > ONSET_S
+    return has_other_start and any(_starts_with(record, each) for each in incidents)
 
 
 def _seniority(record: Record) -> tuple[bool, bool, float, str]:
