@@ -114,6 +114,10 @@ def test_level_of_the_standard_logger_applies():
     assert [entry["message"] for entry in entries] == ["shown"]
 
 
+@pytest.mark.skipif(
+    not hasattr(structlog.make_filtering_bound_logger(0), "aexception"),
+    reason="this release of structlog has no asynchronous methods",
+)
 def test_asynchronous_method_keeps_its_exception(sink):
     chain = [processors.format_exc_info, processors.JSONRenderer()]
     log = structlog.make_filtering_bound_logger(0)(sink, chain, {})
