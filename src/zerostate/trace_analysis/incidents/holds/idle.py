@@ -39,6 +39,8 @@ def judge(situation: Situation) -> Excuse | None:
     is_called = bool(around.calls)
     if any(around.continues(each, of_successes=is_called) for each in groups):
         return None
+    if not change.is_open and any(_went_on(situation, each) for each in groups):
+        return None
     is_established = (
         situation.is_relapse or change.baseline_s >= thresholds.MIN_SERVICE_PRESENCE_S
     )
@@ -57,6 +59,24 @@ def judge(situation: Situation) -> Excuse | None:
         if returned_s := _return_s(situation, groups, step_s, last_s):
             return Excuse(Hold("idle", reason, returned_s), stop=stop)
     return Excuse(Hold("idle", reason, until_s, is_final=True), stop=stop)
+
+
+def _went_on(situation: Situation, group: set[Series]) -> bool:
+    """Return whether a group kept half of its rate during a brief silence that has ended.
+
+    A quiet service may have had no request in the wait for the alarm, merely by chance.
+    """
+    change, around = situation.change, situation.surroundings
+    step_s, is_called = change.step_s, bool(around.calls)
+    first_s = (change.start_s // step_s + 1) * step_s
+    end_s = change.progress.end_s // step_s * step_s
+    if not 0 < end_s - first_s <= thresholds.BASELINE_S:
+        return False
+    traffic = situation.traffic(step_s, first_s, end_s)
+    cells = cells_of(traffic, group, of_successes=is_called)
+    [count] = totals(cells, np.array([first_s, end_s]))
+    usual = around.rates(group, of_successes=is_called)[0] * (end_s - first_s)
+    return bool(count >= max(usual / 2, thresholds.MIN_AFFECTED))
 
 
 def _return_s(

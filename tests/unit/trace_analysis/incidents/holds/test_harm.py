@@ -169,6 +169,16 @@ def test_consumer_may_lose_its_health_checks_after_a_release_of_its_producer(
     assert _notified(spans.incidents(1_200)) == notified
 
 
+@pytest.mark.parametrize(("resumed_s", "count"), [(680, 1), (790, 0)])
+def test_quiet_service_witnesses_a_brief_outage_despite_a_gap_at_its_start(
+    resumed_s, count
+):
+    spans = Recording().serve("web GET", [*range(0, 600, 5), *range(800, 1_500, 5)])
+    spans.serve("shop GET", [*range(0, 600, 30), *range(resumed_s, 1_500, 30)])
+
+    assert [causes(each) for each in spans.incidents(1_500)] == [["web"]] * count
+
+
 def test_stored_hold_of_a_retired_rule_survives_an_upgrade(monkeypatch):
     spans = _shop(2_400).serve("web GET /cart", range(900, 1_500, 2))
     reason = retired.REASONS["held_as_short_lived"](length_s=600)
