@@ -13,6 +13,7 @@ from zerostate.errors import (
     PaymentError,
     PriceError,
     RemoteError,
+    StaleStateError,
     WireError,
 )
 from zerostate.evidence.channel import decode_state
@@ -356,12 +357,31 @@ class Payer:
         try:
             # Send the message in the first task's trace, whichever task triggered it.
             with self._party.tracer.told_within(TraceCarrier(*traceparents[:1])):
-                return await self._ctx.request(
-                    state.terms.payee, wire.PAYMENT_UPDATE, body
-                )
+                return await self._request_signature(state, body)
         except RemoteError:
             await self._ledger.mark_rejected(state, interim=interim, paid=paid)
             raise
+
+    async def _request_signature(self, state: ChannelState, body: bytes) -> bytes:
+        """Send an update, and again after a sync if the payee has an older state.
+
+        A party that runs on a copy of its data directory does not know that it is behind.
+
+        Raises:
+            StaleStateError: This peer was behind, and has adopted the payee's state.
+        """
+        payee = state.terms.payee
+        try:
+            return await self._ctx.request(payee, wire.PAYMENT_UPDATE, body)
+        except RemoteError as exc:
+            if exc.remote_code != StaleStateError.code:
+                raise
+        synced, _ = await compare(self._ctx, state)
+        if synced.agreed != state.agreed:
+            raise StaleStateError(
+                f"{payee} had a newer state of {state.channel_id}; retry the payment"
+            )
+        return await self._ctx.request(payee, wire.PAYMENT_UPDATE, body)
 
     def _check_expiry(self, state: ChannelState) -> None:
         life = state.life

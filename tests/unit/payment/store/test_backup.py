@@ -12,6 +12,7 @@ from zerostate._base.sqlite import open_database
 from zerostate.errors import (
     ChannelFrozenError,
     ConfigError,
+    StaleStateError,
     StoreCorruptError,
     StoreLockedError,
     ZeroStateError,
@@ -132,6 +133,28 @@ async def test_restored_party_adopts_latest_state_and_resumes(tmp_path, behind):
         assert await pay(pair, channel_id, 3) == 3
         for manager in (pair.payer, pair.payee):
             assert (await manager.get(channel_id)).balance_payee == 15
+
+
+@pytest.mark.parametrize("behind", ["payer", "payee"])
+async def test_payment_succeeds_once_after_a_stale_copy_takes_over(tmp_path, behind):
+    async with open_pair(tmp_path) as pair:
+        channel_id = await pair.payer.open_channel(PAYEE.peer_id, Minor(1000))
+    shutil.copytree(tmp_path / behind, tmp_path / "copy")
+    async with open_pair(tmp_path) as pair:
+        await pay(pair, channel_id, 5)
+    shutil.rmtree(tmp_path / behind)
+    shutil.move(tmp_path / "copy", tmp_path / behind)
+
+    async with open_pair(tmp_path) as pair:
+        task_id, receipt = pair.issue(3)
+        task = {"task_id": task_id, "receipt": receipt}
+        if behind == "payer":
+            with pytest.raises(StaleStateError, match="retry"):
+                await pair.payer.pay(channel_id, Minor(3), **task)
+        await pair.payer.pay(channel_id, Minor(3), **task)
+
+        for manager in (pair.payer, pair.payee):
+            assert (await manager.get(channel_id)).balance_payee == 8
 
 
 async def test_restore_does_not_replace_existing_store(backed_up):
