@@ -99,7 +99,7 @@ def attributes_module(registry: Registry) -> str:
     for layer in LAYERS:
         lines = list(constants(registry, layer))
         if lines:
-            parts += [f"# {layer}\n", *lines]
+            parts += [f"# {layer}\n", "".join(lines)]
     return "\n".join(parts)
 
 

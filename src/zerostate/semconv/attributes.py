@@ -9,52 +9,38 @@ from typing import Final
 
 PEER_ID: Final = "peer.id"
 """The libp2p id of the remote peer. On a resource, the id of the local peer."""
-
 PEER_NAME: Final = "peer.name"
 """The name of the remote peer in the roster of a private group."""
-
 PEER_SHARES_SPANS: Final = "peer.shares_spans"
 """Set to false by a task's requester if the remote peer does not return the parent
 span."""
-
 REPORTED_BY: Final = "zerostate.reported.by"
 """The peer that signed these spans and returned them to the requester, which exported
 them."""
-
 REPORTED_CLOCK_OFFSET_NS: Final = "zerostate.reported.clock_offset_ns"
 """The peer's clock minus the requester's. The requester subtracted it from all
 timestamps."""
-
 REPORTED_OMITTED_SPANS: Final = "zerostate.reported.omitted_spans"
 """The number of the task's spans that the peer had omitted, because of a limit or a
 failed send."""
-
 REPORTED_UNFINISHED: Final = "zerostate.reported.unfinished"
 """The span was still open when its requester stopped, and ends at the peer's last
 report."""
-
 GUILD_ID: Final = "guild.id"
 """The guild id."""
-
 TASK_ID: Final = "task.id"
 """The task id."""
-
 CHANNEL_ID: Final = "channel.id"
 """The payment channel id."""
-
 CANCELLED: Final = "zerostate.cancelled"
 """The operation was cancelled. A cancelled span is not an error."""
-
 BACKGROUND: Final = "zerostate.background"
 """The span was started by a timer, not by a request. Such root spans have a separate
 sampling rate."""
-
 LINK_AUTHOR: Final = "zerostate.link.author"
 """The id of the peer that signed the linked span context."""
-
 LINK_TRUST: Final = "zerostate.link.trust"
 """This peer's trust level for the author of the linked context."""
-
 ERROR_TYPE: Final = "error.type"
 """The error code, from ``zerostate.errors``."""
 
@@ -62,70 +48,53 @@ ERROR_TYPE: Final = "error.type"
 
 TASK_CANDIDATES: Final = "task.candidates"
 """The number of guild members that meet the task's requirements."""
-
 TASK_BIDS: Final = "task.bids"
 """The number of bids within the task's terms. A sole candidate's bid is the price with
 which it joined."""
-
 TASK_ASKED: Final = "task.asked"
 """The number of bidders that were offered the task until one accepted or none
 remained."""
-
 QUEUE_AHEAD: Final = "task.queue.ahead"
 """The number of the requester's tasks that were queued ahead of this one."""
-
 QUEUE_REASON: Final = "task.queue.reason"
 """Why the task was queued: ``earlier_tasks``, or the error code of the first
 rejection."""
-
 QUEUE_MESSAGE: Final = "task.queue.message"
 """The latest reason why the task has no executor, in human-readable form."""
-
 TRANSFER_SIZE: Final = "task.transfer.size"
 """The size of the transferred payload, in bytes."""
-
 TRANSFER_CACHED: Final = "task.transfer.cached"
 """The size of the module and files that the executor had cached, in bytes."""
-
 TASK_EXECUTOR: Final = "task.executor"
 """The peer id of the last executor that the task was offered to."""
-
 TASK_PRICE: Final = "task.price"
 """The amount due for the task's verified receipt, in minor units."""
-
 RERUN_COST: Final = "task.rerun.cost"
 """The amount due to other executors for spot checks of the task, in minor units."""
-
 RERUN_OF: Final = "task.rerun.of"
 """The id of the task whose result this task checks."""
-
 TASK_LABEL: Final = "task.label"
 """The name of the task's input in its job. All attempts have the same label."""
-
 TASK_ATTEMPT: Final = "task.attempt"
 """The number of the attempt at this input, starting at 1."""
-
 JOB_ID: Final = "job.id"
 """The job id, which a resumed job retains."""
-
 JOB_NAME: Final = "job.name"
 """The file name of the job's module or script."""
-
 JOB_INPUTS: Final = "job.inputs"
 """The number of the job's inputs, including those of earlier runs."""
-
 JOB_BUDGET: Final = "job.budget"
 """The limit on the job's cost, in minor units."""
-
 JOB_COMPLETED: Final = "job.completed"
 """The number of inputs that have an output, including those of earlier runs."""
-
 JOB_FAILED: Final = "job.failed"
 """The number of inputs whose last attempt in this run failed."""
-
+JOB_SUSPECT_OUTPUTS: Final = "job.suspect_outputs"
+"""The number of unchecked outputs of executors that failed a spot check."""
+JOB_SUSPECTS: Final = "job.suspects"
+"""The executors of the suspect outputs, separated by spaces."""
 JOB_COST: Final = "job.cost"
 """The total price of the job's tasks, including earlier runs, in minor units."""
-
 EVENT_TASK_DECLINED: Final = "task.declined"
 """A bidder did not accept the task. The next best bidder, if any, is tried. Recorded on
 ``task.run``."""
@@ -134,90 +103,67 @@ EVENT_TASK_DECLINED: Final = "task.declined"
 
 MESSAGE_TYPE: Final = "message.type"
 """The message type. Peers reject messages of unknown types."""
-
 CONNECTION_CLOSE_REASON: Final = "connection.close_reason"
 """The reason why the connection was closed."""
-
 CONNECTION_STOOD_S: Final = "connection.stood_s"
 """The duration of the connection, in seconds."""
-
 RELAY_DIRECTION: Final = "relay.direction"
 """This peer's role in the relayed connection."""
-
 RELAY_SOURCE: Final = "relay.src_peer"
 """The initiating peer; reported by the relay until the handshake completes."""
-
 RELAY_DESTINATION: Final = "relay.dst_peer"
 """The destination peer; for a reservation, the relay."""
-
 RELAY_VIA: Final = "relay.peer.id"
 """The relay's peer id."""
-
 GOSSIP_SEQUENCE: Final = "gossip.sequence"
 """The message's sequence number per author and topic, starting at 1."""
-
 GOSSIP_FORWARDER: Final = "gossip.forwarder.peer.id"
 """The neighbour that forwarded the message."""
-
 GOSSIP_SKEWED_LATENCY_NS: Final = "gossip.skewed_latency_ns"
 """Nanoseconds since the author signed the message. Includes clock skew, so it may be
 negative."""
-
 MESSAGE_ATTEMPT: Final = "message.attempt"
 """The attempt number, starting at 2 for the first retry."""
-
 DHT_OPERATION: Final = "dht.operation"
 """The operation on the distributed hash table."""
-
 DHT_KEY: Final = "dht.key"
 """The DHT key; for a peer lookup, the peer id."""
-
 DHT_RECORD: Final = "dht.record"
 """The type of the DHT record."""
-
 DHT_PEERS: Final = "dht.peers"
 """The number of other peers that store the value or provider record; for a provider
 lookup, the number of providers found."""
-
 DHT_FOUND: Final = "dht.found"
 """Whether the lookup returned a result."""
-
 GOSSIP_PEERS: Final = "gossip.peers"
 """The number of neighbours for which the message was queued."""
-
+HEALTH_IS_REPORT: Final = "p2p.health.is_report"
+"""Whether a periodic check reports that the connection is still open, which exempts it
+from sampling."""
+PEER_IS_DUPLICATED: Final = "p2p.peer.is_duplicated"
+"""Whether several running processes use the remote peer's identity."""
 ROUND_TRIP_NS: Final = "p2p.round_trip_ns"
 """The round-trip time of a ping, in nanoseconds."""
-
 CLOCK_OFFSET_NS: Final = "p2p.clock.offset_ns"
 """The remote peer's reported clock minus the local clock, in nanoseconds."""
-
 CLOCK_ERROR_NS: Final = "p2p.clock.error_ns"
 """The true offset is within this many nanoseconds of ``p2p.clock.offset_ns``."""
-
 MESSAGING_SYSTEM: Final = "messaging.system"
 """Always ``libp2p``, a custom value, which the convention allows."""
-
 MESSAGING_BODY_SIZE: Final = "messaging.message.body.size"
 """Size of the message's body, in bytes."""
-
 MESSAGING_MESSAGE_ID: Final = "messaging.message.id"
 """The message id (32 hex digits), chosen and signed by the author."""
-
 MESSAGING_OPERATION_NAME: Final = "messaging.operation.name"
 """The ZeroState name of the messaging operation."""
-
 MESSAGING_OPERATION_TYPE: Final = "messaging.operation.type"
 """The OpenTelemetry type of the messaging operation."""
-
 MESSAGING_DESTINATION_NAME: Final = "messaging.destination.name"
 """The gossip topic."""
-
 NETWORK_TRANSPORT: Final = "network.transport"
 """Currently always ``tcp``."""
-
 NETWORK_PEER_ADDRESS: Final = "network.peer.address"
 """The dialled IP address; for a relayed connection, the relay's."""
-
 EVENT_MESSAGE_SENT_AGAIN: Final = "message.sent_again"
 """The request was retried after a failed attempt. Recorded on
 ``p2p.message.client``."""
@@ -226,22 +172,16 @@ EVENT_MESSAGE_SENT_AGAIN: Final = "message.sent_again"
 
 GUILD_MAX_MEMBERS: Final = "guild.max_members"
 """The maximum number of members."""
-
 GUILD_CAPABILITIES: Final = "guild.capabilities"
 """The capabilities required of members."""
-
 GUILD_EPOCH: Final = "guild.epoch"
 """The guild key epoch, incremented on each join, leave and eviction."""
-
 GUILD_KEY_RECIPIENTS: Final = "guild.key.recipients"
 """The number of members for whom the key was wrapped."""
-
 MESSAGE_RECIPIENTS: Final = "message.recipients"
 """The number of recipients of the message."""
-
 LEAVE_REASON: Final = "leave.reason"
 """The reason why the member left."""
-
 DISSOLVE_REASON: Final = "dissolve.reason"
 """The reason why the guild was dissolved."""
 
@@ -249,128 +189,89 @@ DISSOLVE_REASON: Final = "dissolve.reason"
 
 MODULE_SHA256: Final = "wasm.module.sha256"
 """The module's SHA-256, 64 hex digits."""
-
 MODULE_SIZE: Final = "wasm.module.size"
 """The module's size, in bytes."""
-
 ENTRY_POINT: Final = "wasm.entry_point"
 """The exported function that is called."""
-
 ENGINE_VERSION: Final = "wasm.engine.version"
 """The name and version of the WebAssembly engine."""
-
 TRAP_KIND: Final = "wasm.trap"
 """The engine's name for the trap."""
-
 FUEL_USED: Final = "wasm.fuel.used"
 """Fuel billed; the full budget if the actual usage is unknown."""
-
 FUEL_LIMIT: Final = "wasm.fuel.limit"
 """The task's fuel budget."""
-
 MEMORY_PEAK: Final = "wasm.memory.peak"
 """Peak size of linear memory, in bytes."""
-
 MEMORY_LIMIT: Final = "wasm.memory.limit"
 """The task's linear memory limit, in bytes."""
-
 CPU_TIME_NS: Final = "process.cpu.time_ns"
 """Worker CPU time for this task, including compilation, in nanoseconds."""
-
 WALL_TIME_NS: Final = "task.wall_time_ns"
 """Time from the start of compilation to the end of the run, in nanoseconds."""
-
 INPUT_SIZE: Final = "task.input.size"
 """The input's size, in bytes."""
-
 OUTPUT_SHA256: Final = "task.output.sha256"
 """The output's SHA-256, 64 hex digits."""
-
 OUTPUT_SIZE: Final = "task.output.size"
 """The output's size, in bytes."""
-
 OUTCOME: Final = "task.outcome"
 """The task's outcome, either ``ok`` or an error code."""
-
 MANIFEST_NAME: Final = "manifest.name"
 """The task name from the manifest."""
-
 MANIFEST_SHA256: Final = "manifest.sha256"
 """The manifest's SHA-256, 64 hex digits."""
-
 RECEIPT_SHA256: Final = "receipt.sha256"
 """The signed receipt's SHA-256, 64 hex digits."""
-
 RECEIPT_ENVELOPE: Final = "receipt.envelope"
 """The signed receipt (at most 4 KiB), for independent verification."""
-
 WRITTEN_SIZE: Final = "task.output.written_size"
 """Total output of the module, excluding standard error, in bytes."""
-
 CODE_ORIGIN: Final = "wasm.code.origin"
 """The source of the module's native code."""
-
 WORKER_BUSY_NS: Final = "worker.busy_time_ns"
 """Time that the phase spent inside worker processes, in nanoseconds."""
-
 LIMIT_USED_RATIO: Final = "limit.used_ratio"
 """The fraction of the limit that was used; at least 0.8."""
-
 STDERR: Final = "wasm.stderr"
 """The tail of the module's standard error."""
-
 RERUN_VERDICT: Final = "task.rerun.verdict"
 """The outcome of comparing a re-execution with the receipt."""
-
 MEMORY_USED: Final = "memory_used"
 """Peak size of linear memory, in bytes, like ``wasm.memory.peak``."""
-
 TASK_DURATION_MS: Final = "duration_ms"
 """Time from the start of compilation to the end of the run, in milliseconds."""
-
 PROGRAM_REPORTED: Final = "program.reported"
 """Marks a span or log record that the task's program reported, which is not
 evidence."""
-
 PROGRAM_FUEL: Final = "program.fuel"
 """Fuel used in a phase, including its nested phases."""
-
 PROGRAM_PRICE: Final = "program.price"
 """The amount that a phase adds to the price of a successful task, in minor units."""
-
 PROGRAM_OMITTED: Final = "program.omitted"
 """Number of the program's phases and log lines that exceeded a limit."""
-
 PROGRAM_TRUNCATED: Final = "program.truncated"
 """The rest of standard error was not parsed, and open phases ended at that point."""
-
 EXIT_CODE: Final = "process.exit.code"
 """The module's exit code."""
-
 EVENT_PROGRAM_LOG: Final = "program.log"
 """The program wrote a line to standard error. Recorded on the current phase, or on
 ``execution.wasm.execute``. The requester also exports it as a log record."""
-
 EVENT_STDERR: Final = "wasm.stderr_written"
 """The module wrote to standard error. Recorded on ``execution.wasm.execute`` after the
 run, or on ``execution.wasm.instantiate`` if the module fails there."""
-
 EVENT_RECEIPT_ISSUED: Final = "receipt.issued"
 """The executor signed a receipt for the task. Recorded on
 ``execution.receipt.generate``, and by the requester on ``task.result``."""
-
 EVENT_HIGH_MEMORY_USAGE: Final = "high_memory_usage"
 """A task used at least 80% of its memory limit. Recorded once on
 ``execution.wasm.execute``, after the run."""
-
 EVENT_APPROACHING_TIMEOUT: Final = "approaching_timeout"
 """A running task reached 80% of its wall-clock limit. Recorded once on
 ``execution.wasm.execute``, when the threshold is reached."""
-
 EVENT_APPROACHING_FUEL_LIMIT: Final = "approaching_fuel_limit"
 """A task used at least 80% of its fuel. Recorded once on ``execution.wasm.execute``,
 after the run. Omitted after a trap, because fuel usage is then unknown."""
-
 EVENT_APPROACHING_OUTPUT_LIMIT: Final = "approaching_output_limit"
 """A task used at least 80% of its output limit. Recorded once on
 ``execution.wasm.execute``, after the run."""
@@ -379,49 +280,34 @@ EVENT_APPROACHING_OUTPUT_LIMIT: Final = "approaching_output_limit"
 
 PAYMENT_AMOUNT: Final = "payment.amount"
 """The amount paid, in the smallest currency unit."""
-
 PAYMENT_NONCE: Final = "payment.nonce"
 """The sequence number of the channel state."""
-
 PAYMENT_VERIFIED: Final = "payment.verified"
 """Whether this peer verified the payment's signatures, amounts and terms."""
-
 RECEIPT_VERIFIED: Final = "receipt.verified"
 """Whether this peer verified the receipt's signature and contents."""
-
 SIGNATURE_SCHEME: Final = "signature.scheme"
 """The signature scheme of channel states."""
-
 PAYMENT_STATE_BYTES: Final = "payment.state.signed"
 """The serialised co-signed state (at most 4 KiB)."""
-
 PAYMENT_CLOSING_NONCE: Final = "payment.closing_nonce"
 """The nonce of the state with which the counterparty is closing the channel."""
-
 PAYMENT_COOPERATIVE: Final = "payment.cooperative"
 """Whether both parties signed the close, which skips the challenge window."""
-
 PAYMENT_SETTLED_PAYMENTS: Final = "payment.settled_payments"
 """The number of payments that the span settles. It links to the span of each."""
-
 PAYMENT_CHAIN_OPERATION: Final = "payment.chain.operation"
 """The channel contract operation."""
-
 PAYMENT_CHAIN_ID: Final = "payment.chain.id"
 """The chain id."""
-
 PAYMENT_TX_HASH: Final = "payment.tx_hash"
 """The transaction hash."""
-
 PAYMENT_BLOCK_NUMBER: Final = "payment.block_number"
 """The number of the block that contains the transaction."""
-
 PAYMENT_GAS_USED: Final = "payment.gas_used"
 """The gas used by the transaction."""
-
 SERVICE_PEER_NAME: Final = "service.peer.name"
 """The name of the chain in the service graph and in incidents."""
-
 EVENT_PAYMENT_STATE: Final = "payment.state"
 """A co-signed channel state that can be verified independently. Recorded on
 ``payment.transaction`` and ``payment.channel.update``. A state that pays for several
@@ -432,12 +318,9 @@ it on the ``payment.verify`` span of each task after the first."""
 
 DURATION_MS: Final = "duration.ms"
 """The duration passed to ``record_success``, in milliseconds."""
-
 SIZE_BYTES: Final = "size.bytes"
 """The size of the processed data, in bytes."""
-
 COUNT: Final = "count"
 """The number of processed items."""
-
 TRUNCATED: Final = "zerostate.truncated"
 """The truncated fields, as attribute keys, ``name`` or ``status.message``."""

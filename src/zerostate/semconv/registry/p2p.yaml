@@ -138,6 +138,16 @@ attributes:
     stability: development
     examples: [6]
     annotations: {sensitivity: public, constant: GOSSIP_PEERS}
+  - key: p2p.health.is_report
+    type: boolean
+    brief: Whether a periodic check reports that the connection is still open, which exempts it from sampling.
+    stability: development
+    annotations: {sensitivity: public, constant: HEALTH_IS_REPORT}
+  - key: p2p.peer.is_duplicated
+    type: boolean
+    brief: Whether several running processes use the remote peer's identity.
+    stability: development
+    annotations: {sensitivity: guild, constant: PEER_IS_DUPLICATED}
   - key: p2p.round_trip_ns
     type: int
     brief: The round-trip time of a ping, in nanoseconds.
@@ -248,6 +258,9 @@ spans:
       - ref: zerostate.background
         requirement_level: {conditionally_required: "The check is periodic, not the initial check or a requested one."}
         sampling_relevant: true
+      - {ref: p2p.health.is_report, requirement_level: {conditionally_required: It is true.}, sampling_relevant: true}
+      - {ref: p2p.peer.is_duplicated, requirement_level: {conditionally_required: It is true.}}
+      - {ref: peer.name, requirement_level: recommended}
       - ref: connection.stood_s
         brief: The age of the connection, in seconds.
         requirement_level: {conditionally_required: The peer is connected.}
@@ -285,12 +298,13 @@ spans:
     name: {note: p2p.connection.close}
     kind: internal
     brief: Close the connection to a peer and abort its pending requests
-    note: A separate trace, unless this peer closed the connection.
+    note: A separate trace, unless this peer closed the connection within a sampled trace.
     stability: development
     annotations: {constant: P2P_CONNECTION_CLOSE}
     entity_associations: [zerostate.peer]
     attributes:
       - {ref: peer.id, requirement_level: required}
+      - {ref: peer.name, requirement_level: recommended}
       - {ref: connection.close_reason, requirement_level: required}
       - {ref: connection.stood_s, requirement_level: required}
       - ref_group: zerostate.outcome

@@ -125,6 +125,18 @@ attributes:
     stability: development
     examples: [1]
     annotations: {sensitivity: guild, constant: JOB_FAILED}
+  - key: job.suspect_outputs
+    type: int
+    brief: The number of unchecked outputs of executors that failed a spot check.
+    stability: development
+    examples: [4]
+    annotations: {sensitivity: guild, constant: JOB_SUSPECT_OUTPUTS}
+  - key: job.suspects
+    type: string
+    brief: The executors of the suspect outputs, separated by spaces.
+    stability: development
+    examples: ["12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"]
+    annotations: {sensitivity: guild, constant: JOB_SUSPECTS}
   - key: job.cost
     type: int
     brief: The total price of the job's tasks, including earlier runs, in minor units.
@@ -197,6 +209,8 @@ spans:
       - {ref: job.budget, requirement_level: {conditionally_required: The job has a budget.}}
       - {ref: job.completed, requirement_level: {conditionally_required: The client ended the run.}}
       - {ref: job.failed, requirement_level: {conditionally_required: The client ended the run.}}
+      - {ref: job.suspect_outputs, requirement_level: {conditionally_required: The run ended with any.}}
+      - {ref: job.suspects, requirement_level: {conditionally_required: The run ended with any.}}
       - {ref: job.cost, requirement_level: {conditionally_required: The client ended the run.}}
       - ref_group: zerostate.outcome
   - type: task.result
