@@ -27,10 +27,12 @@ from zerostate.node.control.node import NON_CANCELLABLE, Commands
 from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.control.server import ControlServer
 from zerostate.node.control.tasks import TaskCommands
+from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.group.roster import ROSTER_NAME
 from zerostate.node.group.service import Group
 from zerostate.node.layers import Layers
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
+from zerostate.node.sampling import node_sampler
 from zerostate.node.signals import delaying_cancellation
 from zerostate.node.spans import SpanReturns, peer_resource
 from zerostate.node.spans.journal import JOURNAL_NAME
@@ -53,7 +55,7 @@ from zerostate.node.task.proof import WITNESSES, Witness
 from zerostate.node.task.requester import Requester
 from zerostate.node.task.results import ResultOutbox, deliver_late_result
 from zerostate.node.task.spot_checks import SpotChecker
-from zerostate.node.tracing import NodeTracer, node_sampler
+from zerostate.node.tracing import NodeTracer
 from zerostate.p2p import P2PTracer, PeerNode, open_peer_node
 from zerostate.p2p.background import Supervisor, open_background, start_clean
 from zerostate.p2p.host import HostOpener
@@ -165,6 +167,7 @@ async def _serve(
             supervise = layers.upkeep.run
             start_clean(nursery, supervise, "paying debts", layers.debts.run)
             start_clean(nursery, recovery.run)
+            start_clean(nursery, supervise, "finding duplicates", layers.duplicates.run)
             if layers.group is not None and not layers.group.is_owner:
                 start_clean(nursery, supervise, "group roster", layers.group.follow)
             if layers.earnings is not None:
@@ -224,7 +227,7 @@ async def open_layers(
         provider, sharing=config.share_spans, collects=config.collect_spans
     )
     provider = spans.provider
-    payment_tracer = PaymentTracer(provider)
+    p2p_tracer, payment_tracer = P2PTracer(provider, spans), PaymentTracer(provider)
     async with AsyncExitStack() as stack:
         # Entered first, so that it records the spans that the shutdown ends.
         await stack.enter_async_context(
@@ -234,7 +237,7 @@ async def open_layers(
             open_peer_node(
                 config.p2p_config,
                 identity,
-                tracer=P2PTracer(provider, spans),
+                tracer=p2p_tracer,
                 clock=clock,
                 opener=opener,
             )
@@ -244,7 +247,7 @@ async def open_layers(
         bans = Bans(config.data_dir / BANS_NAME, peers.access, clock)
         # Restore bans before any higher layer handles messages.
         bans.restore()
-        group = _load_group(config, peers, clock)
+        group = _load_group(config, peers, clock, p2p_tracer)
         payments = await stack.enter_async_context(
             open_payments(
                 config.payment_config,
@@ -348,6 +351,7 @@ async def open_layers(
             clock=clock,
             bans=bans,
             group=group,
+            duplicates=DuplicateIdentities(peers, group),
             guilds=guilds,
             requester=requester,
             archive=archive,
@@ -363,12 +367,16 @@ async def open_layers(
         )
 
 
-def _load_group(config: NodeConfig, peers: PeerNode, clock: Clock) -> Group | None:
+def _load_group(
+    config: NodeConfig, peers: PeerNode, clock: Clock, tracer: P2PTracer
+) -> Group | None:
     if config.group is None:
         return None
     path = config.data_dir / ROSTER_NAME
     name, payment = config.service_name, config.payment
-    return Group(peers, config.group, path, clock, name=name, payment=payment)
+    group = Group(peers, config.group, path, clock, name=name, payment=payment)
+    tracer.name_of = group.name_of
+    return group
 
 
 def _execution_config(config: NodeConfig) -> ExecutionConfig:

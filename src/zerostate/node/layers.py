@@ -5,7 +5,9 @@ from dataclasses import dataclass
 
 from zerostate.clock import Clock
 from zerostate.guild import GuildService
+from zerostate.ids import PeerId
 from zerostate.node.channels import Payments
+from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.group.service import Group
 from zerostate.node.spans import SpanReturns
 from zerostate.node.storage.archive import TaskArchive
@@ -29,6 +31,9 @@ class Layers:
 
     group: Group | None = None
     """The private group, if any. On a member, the caller must start `Group.follow`."""
+
+    duplicates: DuplicateIdentities
+    """The caller must start `DuplicateIdentities.run`."""
 
     guilds: GuildService
     requester: Requester
@@ -60,3 +65,7 @@ class Layers:
 
     def payment_counts(self) -> Mapping[str, int]:
         return {name: n for source in self.counts for name, n in source().items()}
+
+    def peer_names(self) -> dict[PeerId, str]:
+        """Return the names in the private group, or else those that executors claim."""
+        return {**self.spans.names, **(self.group.roster.members if self.group else {})}

@@ -1,4 +1,4 @@
-"""Task spans, task-to-trace pinning, and the node's sampler."""
+"""Task spans and task-to-trace pinning."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,7 +17,6 @@ from opentelemetry.trace import (
     get_current_span,
     set_span_in_context,
 )
-from typing_extensions import override
 
 from zerostate.errors import TaskFailedError
 from zerostate.evidence.receipt import receipt_sha256
@@ -29,39 +28,11 @@ from zerostate.p2p import Message
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry import LayerTracer, TraceCarrier
-from zerostate.telemetry.sampling import (
-    AlwaysOff,
-    ComposableSampler,
-    ConsistentProbability,
-    Intent,
-    ParentBased,
-    Query,
-    Rule,
-    Rules,
-    Sampler,
-    parent_based,
-    usable_sampler,
-)
 from zerostate.telemetry.spans import error_type
 from zerostate.telemetry.suppression import suppress_tracing
 
 MAX_PINNED_TASKS: Final = 10_000
 """Maximum number of pinned tasks; the oldest is evicted first."""
-
-BACKGROUND_NAMES: Final = (spans.GUILD_HEARTBEAT.name,)
-"""Names of root spans that always count as background work.
-
-Periodic health checks and DHT maintenance share their span names with user-initiated
-calls, so they set ``zerostate.background`` instead.
-"""
-
-ALWAYS_SAMPLED_NAMES: Final = (
-    spans.JOB_RUN.name,
-    spans.EXECUTOR_CHECK.name,
-    spans.EXECUTOR_LEAVE.name,
-    spans.QUEUE_CHECK.name,
-)
-"""Names of root spans that are sampled at any rate above 0, because each one matters."""
 
 JOB_COUNTS: Final = {
     "inputs": attr.JOB_INPUTS,
@@ -69,12 +40,13 @@ JOB_COUNTS: Final = {
     "completed": attr.JOB_COMPLETED,
     "failed": attr.JOB_FAILED,
     "cost": attr.JOB_COST,
+    "suspect_outputs": attr.JOB_SUSPECT_OUTPUTS,
 }
 """Integer attributes of ``job.run``, by their names in the control API."""
 
-RecordJobTotals = Callable[[Mapping[str, int], str | None], None]
-"""Takes the totals of a job's run, and the code of the error that stopped it. The code is
-empty if there was no error, and None while the run continues."""
+RecordJobTotals = Callable[[Mapping[str, int], str | None, str], None]
+"""Takes the totals of a job's run, the code of the error that stopped it, and its
+``job.suspects``. The code is empty if there was no error, and None while the run continues."""
 
 RerunSpan = Span
 """A ``task.rerun`` span, for modules that only pass it through."""
@@ -112,7 +84,11 @@ class NodeTracer(LayerTracer):
         attributes: dict[str, str | int] = {attr.JOB_ID: job_id, attr.JOB_NAME: name}
         attributes |= {JOB_COUNTS[key]: value for key, value in limits.items()}
 
-        def record(totals: Mapping[str, int], error_code: str | None) -> None:
+        def record(
+            totals: Mapping[str, int], error_code: str | None, suspects: str
+        ) -> None:
+            if suspects:
+                span.set_attribute(attr.JOB_SUSPECTS, suspects)
             span.set_attributes({JOB_COUNTS[key]: n for key, n in totals.items()})
             if error_code is not None and (error_code or totals.get("failed")):
                 span.set_attribute(attr.ERROR_TYPE, error_code or TaskFailedError.code)
@@ -363,73 +339,3 @@ class TaskTraces:
             None,
             trace_id,
         )
-
-
-def node_sampler(sampling_rate: float | None, background_rate: float) -> Sampler:
-    """Build the node's sampler, which is parent-based unless the environment overrides it.
-
-    Args:
-        sampling_rate: Rate for root spans; None defers to OTEL_TRACES_SAMPLER.
-        background_rate: Upper limit on the rate for background traces.
-
-    Raises:
-        ValueError: A rate is outside [0, 1].
-    """
-    configured = (
-        parent_based(sampling_rate) if sampling_rate is not None else usable_sampler()
-    )
-    if isinstance(configured, ParentBased):
-        return ParentBased(_roots(configured.root, background_rate))
-    return _roots(configured, background_rate)
-
-
-def _roots(others: Sampler, background_rate: float) -> Rules:
-    # Every sampler that the environment can select is composable.
-    default = others if isinstance(others, ComposableSampler) else AlwaysOff()
-    background = _AllOf(default, ConsistentProbability(background_rate))
-    marked = Rule(sampler=background, attributes={attr.BACKGROUND: True}, is_root=True)
-    named = [
-        Rule(sampler=background, name=name, is_root=True) for name in BACKGROUND_NAMES
-    ]
-    always = [
-        Rule(sampler=_UnlessOff(default), name=name, is_root=True)
-        for name in ALWAYS_SAMPLED_NAMES
-    ]
-    return Rules([*always, *named, marked], otherwise=default)
-
-
-@final
-class _UnlessOff(ComposableSampler):
-    """Sampler that samples every trace, unless its delegate samples none."""
-
-    def __init__(self, delegate: ComposableSampler) -> None:
-        self._delegate = delegate
-
-    @override
-    def intent(self, query: Query) -> Intent:
-        intent = self._delegate.intent(query)
-        return intent if intent.threshold is None else Intent(0)
-
-    @override
-    def __repr__(self) -> str:
-        return f"all, unless {self._delegate!r} is off"
-
-
-@final
-class _AllOf(ComposableSampler):
-    """Sampler that samples a trace only if both of its delegates do."""
-
-    def __init__(self, first: ComposableSampler, second: ComposableSampler) -> None:
-        self._both = (first, second)
-
-    @override
-    def intent(self, query: Query) -> Intent:
-        first, second = (sampler.intent(query) for sampler in self._both)
-        if first.threshold is None or second.threshold is None:
-            return first if first.threshold is None else second
-        return first if first.threshold >= second.threshold else second
-
-    @override
-    def __repr__(self) -> str:
-        first, second = self._both
-        return f"the stricter of {first!r} and {second!r}"

@@ -67,6 +67,11 @@ FIRST_SPREAD_S: Final = 4.0
 It is short enough that clock offsets are known before a user opens the traces.
 """
 
+NODE_REPORT_S: Final = 45.0
+CONNECTION_REPORT_S: Final = 240.0
+"""A periodic check is exempt from sampling if none of this node, or of its connection, has
+been for this long. The stack can then tell an idle network from one that has stopped."""
+
 MAX_REPORTS: Final = 1024
 
 MAX_NAMED_PEERS: Final = 3
@@ -250,6 +255,14 @@ class Health:
         self._buckets = [0] * (len(ROUND_TRIP_BOUNDS_S) + 1)
         self._sum_s = 0.0
         self._check_lock = trio.Lock()
+        self._reported_s: BoundedDict[PeerId, float] = BoundedDict(MAX_REPORTS)
+        self._duplicated = frozenset[PeerId]()
+
+    def set_duplicated(self, peer_ids: frozenset[PeerId]) -> None:
+        """Set the identities that several processes use. The next checks report a change."""
+        for peer_id in peer_ids ^ self._duplicated:
+            self._reported_s.pop(peer_id, None)
+        self._duplicated = peer_ids
 
     async def check(self, peer_id: PeerId) -> HealthReport:
         """Check a connected peer now.
@@ -348,6 +361,17 @@ class Health:
             self._context.counts["health.errors"] += 1
             _logger.exception("health check of %s failed", peer_id)
 
+    def _take_report(self, peer_id: PeerId) -> bool:
+        """Return whether a periodic check is due to be exempt from sampling, and note it."""
+        now_s, reported_s = trio.current_time(), self._reported_s
+        is_due = (
+            now_s - reported_s.get(peer_id, -math.inf) >= CONNECTION_REPORT_S
+            or now_s - max(reported_s.values()) >= NODE_REPORT_S
+        )
+        if is_due:
+            reported_s[peer_id] = now_s
+        return is_due
+
     async def _check(self, peer_id: PeerId, *, is_background: bool) -> HealthReport:
         session = self._context.presence.session(peer_id)
         with self._context.tracer.trace_health_check(
@@ -355,10 +379,13 @@ class Health:
             is_background=is_background,
             stood_s=session.duration_s() if session else None,
             relay=self._context.relay_to(peer_id),
+            is_report=is_background and self._take_report(peer_id),
+            is_duplicated=peer_id in self._duplicated,
         ) as span:
             try:
                 round_trip_s = await self._ping(peer_id)
             except P2PError as exc:
+                self._reported_s.pop(peer_id, None)  # a recovery must be reported
                 self._context.counts[f"health.failed.{exc.code}"] += 1
                 self._reports[peer_id] = HealthReport(
                     peer_id=peer_id,

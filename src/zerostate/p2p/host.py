@@ -111,6 +111,9 @@ class ConnectionPath:
     packets: PacketCounts = field(default_factory=PacketCounts, compare=False)
     """The totals of a direct connection; zero if the system does not report them."""
 
+    is_duplicated: bool = field(default=False, compare=False)
+    """Whether two running processes are connected with the peer's identity."""
+
 
 class Stream(Protocol):
     """A reliable, ordered, bidirectional byte stream to an authenticated peer."""

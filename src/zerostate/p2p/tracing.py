@@ -1,7 +1,7 @@
 """Typed span helpers for the peer-to-peer layer."""
 
 from contextlib import AbstractContextManager, nullcontext
-from typing import Final, Literal, TypeVar, final, get_args
+from typing import TYPE_CHECKING, Final, Literal, TypeVar, final, get_args
 
 from opentelemetry.context import Context
 from opentelemetry.trace import (
@@ -25,6 +25,9 @@ from zerostate.telemetry.span_context_manager import SpanContextManager
 from zerostate.telemetry.spans import LayerTracer
 from zerostate.telemetry.trust import Admission
 from zerostate.units import NS_PER_S
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 MESSAGING_SYSTEM: Final = "libp2p"
 
@@ -58,6 +61,8 @@ class P2PTracer(LayerTracer):
     ) -> None:
         super().__init__("p2p", provider)
         self.exchange: Final = exchange or SpanExchange()
+        self.name_of: Callable[[PeerId], str | None] = lambda _peer_id: None
+        """Returns a peer's name in the roster of a private group."""
 
     def trace_connection(
         self,
@@ -82,6 +87,11 @@ class P2PTracer(LayerTracer):
             stood_s: Duration of the session, in seconds.
             is_background: Whether this is an automatic redial.
         """
+        is_close = operation == "close"
+        # A close that is lost with its trace would leave the connection shown as open.
+        parent = get_current_span().get_span_context()
+        is_unsampled = parent.is_valid and not parent.trace_flags.sampled
+        is_root = reason == "remote" or (is_close and is_unsampled)
         return self.span(
             _CONNECTION_SPANS[operation],
             _without_none(
@@ -90,11 +100,12 @@ class P2PTracer(LayerTracer):
                     attr.BACKGROUND: is_background or None,
                     attr.NETWORK_TRANSPORT: "tcp" if address else None,
                     attr.NETWORK_PEER_ADDRESS: address.ip if address else None,
+                    attr.PEER_NAME: self.name_of(peer_id) if is_close else None,
                     attr.CONNECTION_CLOSE_REASON: reason,
                     attr.CONNECTION_STOOD_S: stood_s,
                 }
             ),
-            context=Context() if reason == "remote" else None,
+            context=Context() if is_root else None,
             adopts=True,
         )
 
@@ -343,11 +354,13 @@ class P2PTracer(LayerTracer):
         is_background: bool = False,
         stood_s: float | None = None,
         relay: PeerId | None = None,
+        is_report: bool = False,
+        is_duplicated: bool = False,
     ) -> AbstractContextManager[Span]:
         """Trace a ping and clock offset measurement (INTERNAL).
 
         A periodic check (`is_background`) is a separate trace. `stood_s` is the
-        session's age.
+        session's age. `is_report` exempts a periodic check from sampling.
         """
         return self.span(
             spans.P2P_HEALTH_CHECK,
@@ -356,6 +369,9 @@ class P2PTracer(LayerTracer):
                     attr.PEER_ID: peer_id,
                     attr.CONNECTION_STOOD_S: stood_s,
                     attr.RELAY_VIA: relay,
+                    attr.PEER_NAME: self.name_of(peer_id),
+                    attr.HEALTH_IS_REPORT: is_report or None,
+                    attr.PEER_IS_DUPLICATED: is_duplicated or None,
                     attr.BACKGROUND: is_background or None,
                 }
             ),

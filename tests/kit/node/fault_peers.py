@@ -25,8 +25,9 @@ from zerostate.node.config import NodeConfig
 from zerostate.node.control.jobs import JobCommands
 from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.control.tasks import TaskCommands
+from zerostate.node.sampling import node_sampler
 from zerostate.node.spans import peer_resource
-from zerostate.node.tracing import NodeTracer, node_sampler
+from zerostate.node.tracing import NodeTracer
 from zerostate.p2p.background import open_background, start_clean
 from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.recorder import RecorderProvider

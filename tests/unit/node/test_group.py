@@ -18,6 +18,7 @@ from zerostate.errors import (
     WireError,
 )
 from zerostate.evidence.identity import Identity
+from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.group import service
 from zerostate.node.group.invite import Invite
 from zerostate.node.group.joining import join_group, join_request, parse_join_request
@@ -272,3 +273,27 @@ def test_announce_option_accepts_common_forms(text, endpoint):
 def test_announce_option_rejects_undialable_address(text):
     with pytest.raises(ConfigError, match="--announce: expected HOST"):
         endpoint_of(text, 4101)
+
+
+async def test_member_warns_while_the_owner_sees_a_duplicate(
+    open_world, autojump_clock, monkeypatch
+):
+    async with open_world() as world:
+        invite = await world.group.invite(60, None)
+        alice = DuplicateIdentities(*await world.member(invite, ALICE, "alice"))
+        await world.member(invite, BOB, "bob")
+        path, copied = world.hub.path, {BOB.peer_id}
+        monkeypatch.setattr(
+            world.hub, "path", lambda p: replace(path(p), is_duplicated=p in copied)
+        )
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(DuplicateIdentities(world.hub, world.group).run)
+            nursery.start_soon(alice.run)
+            await trio.sleep(10)
+            [warning] = alice.warnings()
+            copied.clear()
+            await trio.sleep(10)
+            nursery.cancel_scope.cancel()
+
+    assert f"identity of bob ({BOB.peer_id})" in warning
+    assert alice.warnings() == []

@@ -6,7 +6,9 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import Link, SpanContext, set_span_in_context
 
 from kit.sdk_sampler import ToSdk
-from zerostate.node.tracing import NodeTracer, node_sampler
+from zerostate.node.sampling import node_sampler
+from zerostate.node.tracing import NodeTracer
+from zerostate.p2p import P2PTracer
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry import TraceCarrier
 
@@ -98,7 +100,16 @@ def test_unknown_environment_sampler_logs_warning(monkeypatch, caplog):
     assert "OTEL_TRACES_SAMPLER: 'sometimes'" in caplog.text
 
 
-@pytest.mark.parametrize("name", ["job.run", "task.executor.check", "task.queue.check"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "job.run",
+        "task.executor.check",
+        "task.queue.check",
+        "p2p.health_check",
+        "p2p.connection.close",
+    ],
+)
 def test_jobs_and_checks_are_sampled_at_any_rate_above_zero(name):
     assert sampled_fraction(node_sampler(0.1, 0.0), name) == 1
     assert sampled_fraction(node_sampler(0.0, 0.0), name) == 0
@@ -110,3 +121,22 @@ def test_job_of_an_unsampled_caller_starts_a_sampled_trace():
 
     with tracer.trace_job("job", "name", caller, {}):
         assert TraceCarrier.inject().span_context().trace_flags.sampled
+
+
+def test_reporting_check_is_sampled_unless_background_work_is_off():
+    check = "p2p.health_check", {**MARKED, attr.HEALTH_IS_REPORT: True}
+
+    assert sampled_fraction(node_sampler(0.1, 0.05), *check) == 1
+    assert sampled_fraction(node_sampler(0.1, 0.0), *check) == 0
+
+
+def test_close_within_an_unsampled_trace_is_recorded_with_the_roster_name():
+    provider = TracerProvider(sampler=ToSdk(node_sampler(0.1, 0.0)))
+    tracer = P2PTracer(provider)
+    tracer.name_of = {"id": "bob"}.get
+
+    with (
+        provider.get_tracer("test").start_as_current_span("guild.heartbeat"),
+        tracer.trace_connection("id", "close", reason="local") as span,
+    ):
+        assert span.attributes[attr.PEER_NAME] == "bob"

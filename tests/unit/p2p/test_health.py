@@ -210,3 +210,20 @@ async def test_reports_are_limited(autojump_clock, monkeypatch):
             others[2].peer_id,
             others[1].peer_id,
         ]
+
+
+async def test_periodic_check_reports_each_minute_and_after_a_change(autojump_clock):
+    async with open_memory_peers(2, config=REGULAR) as (alice, bob):
+        while len(checks(alice)) < 4:  # noqa: ASYNC110  # the clock is virtual
+            await trio.sleep(5)
+        alice.node.health.set_duplicated(frozenset({bob.peer_id}))
+        await trio.sleep(30)
+
+        periodic = [span.attributes for span in checks(alice)[1:]]
+        assert [attr.HEALTH_IS_REPORT in each for each in periodic] == [
+            True,
+            False,
+            True,
+            True,
+        ]
+        assert periodic[-1][attr.PEER_IS_DUPLICATED]

@@ -21,7 +21,7 @@ from zerostate.cli.output import (
     print_text,
 )
 from zerostate.cli.parameters import argument, option
-from zerostate.cli.responses import parse_response
+from zerostate.cli.responses import parse_optional, parse_response
 from zerostate.cli.text import columns, format_age
 from zerostate.errors import ConfigError
 from zerostate.jobs.node_lookup import config_file
@@ -193,7 +193,11 @@ class _UnbanResult(NamedTuple):
 
 def peers_and_bans(response: Mapping[str, object], now_unix_ns: int) -> Iterator[str]:
     listing = parse_response(_Peers, response, "a list of peers")
-    yield from _peers(listing.peers, listing.count)
+    # A node of an earlier release reports neither names nor warnings.
+    names = parse_optional(dict[str, str], response.get("peer_names")) or {}
+    yield from _peers(listing.peers, listing.count, names)
+    for warning in parse_optional(list[str], response.get("warnings")) or ():
+        yield one_line(f"warning: {warning}")
     if listing.bans:
         yield ""
         rows = [("BANNED", "EXPIRES")]
@@ -238,21 +242,30 @@ def _warn_if_not_persisted(response: Response) -> None:
         )
 
 
-def _peers(peers: Sequence[PeerEntry], count: int) -> Iterator[str]:
+def _peers(
+    peers: Sequence[PeerEntry], count: int, names: Mapping[str, str]
+) -> Iterator[str]:
     if not peers:
         yield "No connected peers."
         return
-    rows = [("PEER", "PATH", "ROUND TRIP", "CLOCK OFFSET")]
+    rows: list[tuple[str, ...]] = [("PEER", "PATH", "ROUND TRIP", "CLOCK OFFSET")]
     rows += [
-        (peer.peer_id, _path(peer), _round_trip(peer), _clock(peer)) for peer in peers
+        (peer.peer_id, _path(peer, names), _round_trip(peer), _clock(peer))
+        for peer in peers
     ]
+    if any(peer.peer_id in names for peer in peers):
+        # Last, because scripts may read the other columns by position.
+        cells = ["NAME", *(one_line(names.get(peer.peer_id, "-")) for peer in peers)]
+        rows = [(*row, cell) for row, cell in zip(rows, cells, strict=True)]
     yield from columns(rows)
     if count > len(peers):
         yield f"… and {count - len(peers)} more"
 
 
-def _path(peer: PeerEntry) -> str:
-    return peer.address or "-" if peer.relay is None else f"relay {peer.relay}"
+def _path(peer: PeerEntry, names: Mapping[str, str]) -> str:
+    if peer.relay is None:
+        return peer.address or "-"
+    return one_line(f"relay {names.get(peer.relay, peer.relay)}")
 
 
 def _round_trip(peer: PeerEntry) -> str:

@@ -11,6 +11,7 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import InvalidQueryError, TaskNotFoundError
+from zerostate.evidence.receipt import receipt_sha256
 from zerostate.execution.manifest import MAX_AMOUNT
 from zerostate.ids import TaskId, parse_task_id
 from zerostate.node.control.record import TaskRecord, result_or_raise
@@ -19,6 +20,7 @@ from zerostate.node.control.task_request import submission_of, trace_headers
 from zerostate.node.control.tasks import STATUS_INTERVAL_S, TaskCommands
 from zerostate.node.layers import Layers
 from zerostate.node.progress import Progress
+from zerostate.node.storage.archive import RECEIPT_NAME
 from zerostate.node.submission import JobPart, TaskSubmission
 from zerostate.node.task.assignment_state import COMPILING
 from zerostate.node.tracing import JOB_COUNTS, NodeTracer, RecordJobTotals
@@ -52,6 +54,7 @@ class JobCommands:
             "job_update": self.update,
             "job_end": self.end,
             "job_submit": self.submit,
+            "task_is_paid": self.is_paid,
             "task_abandon": self.abandon,
         }
 
@@ -85,18 +88,20 @@ class JobCommands:
         """Record how many inputs have ``failed`` so far. Only the client knows what it retries."""
         job_id = _name(params, "job_id")
         record, _ = self._run_of(job_id)
-        record(_counts(params), None)
+        record(_counts(params), None, "")
         return {"job_id": job_id}
 
     async def end(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         """End a job's span, with the totals ``completed``, ``failed`` and ``cost``.
 
         The span fails if any input failed, or if ``error`` has the code that stopped the run.
+        ``suspect_outputs`` and ``suspects`` are recorded as the attributes of those names.
         """
         job_id = _name(params, "job_id")
         record, ended = self._run_of(job_id)
         error_code = _name(params, "error") if params.get("error") else ""
-        record(_counts(params), error_code)
+        suspects = text(params, "suspects") if params.get("suspects") else ""
+        record(_counts(params), error_code, suspects)
         ended.set()
         return {"job_id": job_id}
 
@@ -174,6 +179,23 @@ class JobCommands:
         if await self._layers.payments.channels.begun_on(task_id) is not None:
             raise TaskNotFoundError(f"{task_id} was paid, but its record has expired")
         return (await self._tasks.start(submission, task_id))[1]
+
+    async def is_paid(
+        self, params: Params, _progress: Progress
+    ) -> Mapping[str, object]:
+        """Return whether the executor has countersigned the payment for ``task_id``.
+
+        Once the archive has evicted the receipt, a payment counts unless it is being retried.
+        """
+        task_id = identifier(params, "task_id", parse_task_id)
+        receipt = await self._layers.archive.read(task_id, RECEIPT_NAME)
+        channels = self._layers.payments.channels
+        if receipt is None:
+            has_begun = await channels.begun_on(task_id) is not None
+            return {
+                "is_paid": has_begun and not self._layers.debts.is_retrying(task_id)
+            }
+        return {"is_paid": await channels.is_paid(task_id, receipt_sha256(receipt))}
 
     async def abandon(
         self, params: Params, _progress: Progress

@@ -65,7 +65,9 @@ class Commands:
             "submit": self._tasks.run,
             "flush": self.flush,
             "stats": self.stats,
-            **PeerCommands(layers.peers, layers.bans).methods(),
+            **PeerCommands(
+                layers.peers, layers.bans, layers.peer_names, layers.duplicates
+            ).methods(),
             **GroupCommands(layers.peers, layers.group).methods(),
             **GuildCommands(layers.guilds, layers.peers.peer_id).methods(),
             **self._tasks.methods(),
@@ -79,6 +81,7 @@ class Commands:
         ``peer_names`` has the names in the private group, or else those that executors claim.
         A short job ends before those arrive, so ``wait_for_names`` waits for them.
         ``suspects`` are the executors that have recently failed a spot check.
+        ``warnings`` name the identities that several running peers use.
         """
         group = self._layers.group
         if group is None and params.get("wait_for_names"):
@@ -90,10 +93,8 @@ class Commands:
             "pid": os.getpid(),
             "spot_check_by": self._config.spot_check_by,
             "suspects": sorted(self._layers.requester.suspects()),
-            "peer_names": {
-                **self._spans.names,
-                **(group.roster.members if group else {}),
-            },
+            "peer_names": self._layers.peer_names(),
+            "warnings": self._layers.duplicates.warnings(),
         }
 
     async def connect(

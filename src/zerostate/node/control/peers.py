@@ -1,13 +1,14 @@
 """Control API methods for listing and banning peers."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, final
 
 from zerostate.errors import InvalidQueryError
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
 from zerostate.node.control.server import Method, Params, identifier, number
+from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.progress import Progress
 from zerostate.node.storage.bans import Bans
 from zerostate.p2p import PeerNode
@@ -21,9 +22,17 @@ MAX_LISTED_PEERS: Final = 1000
 
 @final
 class PeerCommands:
-    def __init__(self, peers: PeerNode, bans: Bans) -> None:
+    def __init__(
+        self,
+        peers: PeerNode,
+        bans: Bans,
+        names: Callable[[], Mapping[PeerId, str]],
+        duplicates: DuplicateIdentities,
+    ) -> None:
         self._peers = peers
         self._bans = bans
+        self._names = names
+        self._duplicates = duplicates
 
     def methods(self) -> dict[str, Method]:
         return {
@@ -38,6 +47,8 @@ class PeerCommands:
         return {
             "count": len(connected),
             "peers": [self._peer(peer_id) for peer_id in connected[:MAX_LISTED_PEERS]],
+            "peer_names": self._names(),
+            "warnings": self._duplicates.warnings(),
             "bans": [
                 {"peer_id": peer_id, "until_unix_ns": until_unix_ns}
                 for peer_id, until_unix_ns in self._bans.ends().items()

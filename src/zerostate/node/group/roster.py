@@ -54,8 +54,14 @@ class Roster(BaseModel):
     invites: dict[_PeerId, OpenInvite] = {}
     """Known only to the owner."""
 
+    duplicated: Annotated[frozenset[_PeerId], Field(max_length=MAX_MEMBERS)] = (
+        frozenset()
+    )
+    """The members whose identity several running peers use. It is sent, but not stored."""
+
     def to_wire(self) -> bytes:
-        return self.model_dump_json(exclude={"invites"}).encode()
+        omitted = {"invites"} if self.duplicated else {"invites", "duplicated"}
+        return self.model_dump_json(exclude=omitted).encode()
 
     @classmethod
     def from_wire(cls, data: bytes, owner: PeerId) -> Self:

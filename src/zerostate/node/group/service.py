@@ -99,6 +99,16 @@ class Group:
             if now_s < invite.expires_unix_s
         }
 
+    def name_of(self, peer_id: PeerId) -> str | None:
+        return self.roster.members.get(peer_id)
+
+    async def announce_duplicated(self, peer_ids: frozenset[PeerId]) -> None:
+        """On the owner, send the members whose identity several running peers use."""
+        async with self._lock:
+            members = peer_ids.intersection(self.roster.members)
+            if members != self.roster.duplicated:
+                self._apply(self._with(duplicated=members))
+
     async def invite(self, ttl_s: float, uses: int | None) -> Invite:
         """Create and persist an invite for `uses` peers, or for any number if None.
 
@@ -270,7 +280,7 @@ class Group:
         self._apply(roster)
 
     async def _persist(self, roster: Roster) -> None:
-        data = roster.model_dump_json().encode()
+        data = roster.model_dump_json(exclude={"duplicated"}).encode()
         await trio.to_thread.run_sync(replace_file, self._path, data)
 
     def _apply(self, roster: Roster) -> None:

@@ -1,7 +1,8 @@
 """Peer sessions and paths, derived from libp2p's connection notifications."""
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, cast, final
+from itertools import combinations
+from typing import TYPE_CHECKING, Final, cast, final
 
 import trio
 from libp2p.abc import INetConn, INetStream, INetwork, INotifee
@@ -11,11 +12,18 @@ from multiaddr import Multiaddr  # type: ignore[import-untyped]  # has no types
 from typing_extensions import override
 
 from zerostate.ids import PeerId
-from zerostate.p2p._libp2p.packets import packet_counts, remote_ipv6_address
+from zerostate.p2p._libp2p.packets import (
+    last_received_s,
+    packet_counts,
+    remote_ipv6_address,
+)
 from zerostate.p2p.host import ConnectionPath, HostListener
 
 if TYPE_CHECKING:
     from libp2p.network.connection.swarm_connection import SwarmConn
+
+MAX_SILENCE_S: Final = 35.0
+"""A running peer uses its connection within this time, at least for a health check."""
 
 
 class Notifee(INotifee):
@@ -70,6 +78,25 @@ class ConnectionTracker(Notifee):
     def conns(self, peer_id: PeerId) -> frozenset[INetConn]:
         return frozenset(self._conns.get(peer_id, ()))
 
+    def is_duplicated(self, peer_id: PeerId) -> bool:
+        """Return whether two running processes are connected as `peer_id`.
+
+        Both connections must stay in use, because a restart leaves a silent one behind.
+        """
+        conns = self._conns.get(peer_id, {})
+        for old, new in combinations(conns, 2):
+            is_upgrade = _is_relayed(old) != _is_relayed(new)
+            is_simultaneous = conns[new] - conns[old] <= self._dial_s and (
+                _is_dialled(old) or _is_dialled(new)
+            )
+            heard_s = min(last_received_s(each.muxed_conn) for each in (old, new))
+            are_in_use = heard_s > max(
+                conns[new] + self._dial_s, trio.current_time() - MAX_SILENCE_S
+            )
+            if are_in_use and not (is_upgrade or is_simultaneous):
+                return True
+        return False
+
     def added(self, conn: INetConn) -> None:
         """Register a connection if it is new; a peer's first connection starts a session."""
         if conn.is_closed:
@@ -122,10 +149,14 @@ def path_of(conns: Collection[INetConn]) -> ConnectionPath | None:
     return ConnectionPath(
         relay=PeerId(address.split("/")[2]) if _is_relayed(best) else None,
         address=address,
-        dialled=best.direction is Direction.OUTBOUND,
+        dialled=_is_dialled(best),
         packets=packet_counts(best.muxed_conn),
     )
 
 
 def _is_relayed(conn: INetConn) -> bool:
     return conn.get_connection_type() is ConnectionType.RELAYED
+
+
+def _is_dialled(conn: INetConn) -> bool:
+    return cast("SwarmConn", conn).direction is Direction.OUTBOUND

@@ -177,6 +177,8 @@ class Libp2pHost:
 
     def path(self, peer_id: PeerId) -> ConnectionPath | None:
         path = path_of(self._tracker.conns(peer_id))
+        if path is not None and self._tracker.is_duplicated(peer_id):
+            path = replace(path, is_duplicated=True)
         if path is None or path.relay is None:
             return path
         return replace(path, circuit=self.relays.circuits.get(peer_id))

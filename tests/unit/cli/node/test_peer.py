@@ -90,3 +90,12 @@ def test_invalid_ban_duration_error_names_option(for_s, tmp_path, capsys):
 
 def test_max_ban_duration_matches_node():
     assert MAX_BAN_S == peer_commands.MAX_BAN_S
+
+
+def test_peers_and_relays_have_their_names_and_warnings_follow():
+    names = {"12D3KooWb": "bob", "12D3KooWc": "hub"}
+
+    lines = render(count=1, peers=[RELAYED], peer_names=names, warnings=["two peers"])
+
+    assert lines[1].split() == ["12D3KooWb", "relay", "hub", "-", "-", "bob"]
+    assert lines[2] == "warning: two peers"

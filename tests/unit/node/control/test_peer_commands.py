@@ -7,6 +7,7 @@ import trio
 
 from zerostate.errors import InvalidQueryError, PeerDeniedError
 from zerostate.node.control.peers import MAX_BAN_S, PeerCommands
+from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.storage.bans import Bans
 from zerostate.testing import FakeClock
 from zerostate.testing.peers import open_memory_peers
@@ -17,7 +18,9 @@ def commands(peer, write=lambda _path, _data: None):
     """Return a function that calls a peer's ``peer_*`` methods by name."""
     clock = FakeClock()
     bans = Bans("/none", peer.node.access, clock, write=write)
-    methods = PeerCommands(peer.node, bans).methods()
+    methods = PeerCommands(
+        peer.node, bans, dict, DuplicateIdentities(peer.node, None)
+    ).methods()
 
     async def progress(stage, text, data=None): ...
 

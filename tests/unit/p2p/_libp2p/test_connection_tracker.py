@@ -7,6 +7,7 @@ import pytest
 import trio
 from libp2p.connection_types import ConnectionType
 from libp2p.peer.id import ID
+from libp2p.rcmgr.metrics import Direction
 
 from kit.node.hosts import ALICE, BOB, Recorder
 from zerostate.p2p._libp2p.connection_tracker import ConnectionTracker
@@ -21,6 +22,7 @@ class Connection:
 
     kind: ConnectionType = ConnectionType.DIRECT
     is_closed: bool = False
+    direction: Direction = Direction.INBOUND
     muxed_conn: object = field(
         default_factory=lambda: SimpleNamespace(peer_id=ID.from_string(BOB.peer_id))
     )
@@ -99,3 +101,30 @@ async def test_closing_all_connections_reports_one_disconnect(
     for conn in conns:
         tracker.removed(conn)
     assert listener.presence == [CONNECTED, DISCONNECTED]
+
+
+@pytest.mark.parametrize(
+    ("first", "gap_s", "is_first_alive", "expected"),
+    [
+        pytest.param({}, 60, True, True, id="copy"),
+        pytest.param({}, 0, True, True, id="started together"),
+        pytest.param({}, 10, False, False, id="restart"),
+        pytest.param({"direction": Direction.OUTBOUND}, 1, True, False, id="both dial"),
+        pytest.param({"kind": ConnectionType.RELAYED}, 60, True, False, id="upgrade"),
+    ],
+)
+async def test_identity_is_duplicated_only_by_two_running_processes(
+    autojump_clock, monkeypatch, tracker, *, first, gap_s, is_first_alive, expected
+):
+    monkeypatch.setattr(
+        "zerostate.p2p._libp2p.connection_tracker.last_received_s", lambda c: c.heard_s
+    )
+    old, new = Connection(**first), Connection()
+    tracker.added(old)
+    await trio.sleep(gap_s)
+    tracker.added(new)
+    await trio.sleep(10)
+    new.muxed_conn.heard_s = trio.current_time()
+    old.muxed_conn.heard_s = trio.current_time() - (0 if is_first_alive else 10)
+
+    assert tracker.is_duplicated(BOB.peer_id) is expected
