@@ -326,7 +326,9 @@ class Client:
             failed = len(attempts) - completed
             totals = {"completed": completed, "failed": failed, "cost": cost}
             errors = (e.code for e in results if isinstance(e, ZeroStateError))
-            await span.end(totals, next(errors, ""))
+            unchecked = (attempt.unchecked_executor or "" for attempt in attempts)
+            suspects = [each for each in unchecked if each in self._runner.mismatches]
+            await span.end(totals, next(errors, ""), suspects)
 
         ending = asyncio.create_task(end())
         self._spans.add(ending)

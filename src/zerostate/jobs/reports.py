@@ -55,3 +55,13 @@ def spot_check_of(report: Response) -> SpotCheck | None:
         tuple(_Check(c["task_id"], c["executor"], c["price"]) for c in checks),
         fields.get("checked_task"),
     )
+
+
+def unconfirmed_payments(task_id: str, report: Response) -> dict[str, int]:
+    """Return the prices, by task id, that are due and that a report does not show as paid."""
+    check = spot_check_of(report)
+    prices = {each.task_id: each.price for each in check.checks} if check else {}
+    match report:
+        case {"receipt": {"verified": True, "price": int(price)}, "payment": None}:
+            prices[task_id] = price
+    return {key: price for key, price in prices.items() if price}

@@ -104,6 +104,14 @@ class Attempt:
         return spot_check_of(self.report)
 
     @property
+    def unchecked_executor(self) -> str | None:
+        """The executor, if the task succeeded and no spot check confirmed its result."""
+        check = self.spot_check
+        if self.failure or (check and check.verdict == "confirmed"):
+            return None
+        return str(self.task.get("executor"))
+
+    @property
     def price(self) -> int:
         """The amount due for the task, including its checks by other executors."""
         check_cost = check.cost if (check := self.spot_check) else 0

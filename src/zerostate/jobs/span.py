@@ -1,7 +1,7 @@
 """The span that a node holds open for a job."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Final, final
 
@@ -86,8 +86,16 @@ class JobSpan:
                 params = {"job_id": self._params["job_id"], "failed": sent}
                 await self._node.call("job_update", params, timeout_s=REQUEST_TIMEOUT_S)
 
-    async def end(self, totals: Mapping[str, int], error_code: str = "") -> None:
-        """End the span, if it is open, as failed if `error_code` is set. Errors are ignored."""
+    async def end(
+        self,
+        totals: Mapping[str, int],
+        error_code: str = "",
+        suspects: Collection[str] = (),
+    ) -> None:
+        """End the span, if it is open, as failed if `error_code` is set. Errors are ignored.
+
+        `suspects` has the executor of each suspect output.
+        """
         if self._update is not None:
             await self._update
         if self._request is None:
@@ -97,6 +105,9 @@ class JobSpan:
                 self.headers()
             )  # a node that has restarted needs a span for the totals
             params = {"job_id": self._params["job_id"], "error": error_code, **totals}
+            if suspects:
+                params["suspect_outputs"] = len(suspects)
+                params["suspects"] = " ".join(sorted(set(suspects)))
             await self._node.call("job_end", params, timeout_s=REQUEST_TIMEOUT_S)
             await self._request
         self._request.cancel()

@@ -30,6 +30,8 @@ class FakeNode:
         self.suspects = []
         self.avoided = {}
         self.spot_check = None
+        self.evidence = {}
+        self.is_paid = False
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
         if method == "job_run":
@@ -42,6 +44,7 @@ class FakeNode:
             return self._submit(params, on_progress)
         return {
             "has_receipt": False,
+            "is_paid": self.is_paid,
             "peer_names": {"12D3": "bob"},
             "suspects": self.suspects,
         }
@@ -68,6 +71,7 @@ class FakeNode:
         Path(kept_in, "output").write_bytes(pack(stdout, files))
         return {
             "spot_check": self.spot_check,
+            **self.evidence,
             "task": {
                 "executor": "12D3",
                 "kept_in": kept_in,
@@ -346,3 +350,16 @@ def test_failed_job_does_not_advise_unchanged_rerun(node, capsys):
     run("in")
 
     assert "note: fix the cause" in capsys.readouterr().err
+
+
+def test_printed_cost_excludes_a_payment_until_it_is_confirmed(node, capsys):
+    write("a", "text")
+    node.evidence = {"receipt": {"verified": True, "price": 7}, "payment": None}
+    for _ in ("first run", "resumed"):
+        run("a", as_json=False)
+        assert "total cost 0, and 7 more is owed" in capsys.readouterr().out
+
+    node.is_paid = True
+    run("a", as_json=False)
+
+    assert "total cost 7\n" in capsys.readouterr().out

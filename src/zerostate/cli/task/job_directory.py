@@ -12,6 +12,7 @@ from typing import BinaryIO, Final, final
 
 from zerostate.cli.task.files import copy_archived_output
 from zerostate.errors import ConfigError, InputFileError, OutputError
+from zerostate.jobs.reports import unconfirmed_payments
 from zerostate.jobs.runner import Attempt, new_job_id
 
 JOURNAL_NAME: Final = ".zerostate-job"
@@ -105,6 +106,7 @@ class JobDirectory:
         unsettled: Label and reservation of the other tasks of earlier runs, by id.
         trace_headers: Context of the first run's span, if there was one.
         suspects: The executors that have failed a spot check.
+        unpaid: Price of each task that is not known to have been paid yet, by id.
     """
 
     def __init__(self, directory: Path, journal: BinaryIO, fingerprint: str) -> None:
@@ -115,6 +117,7 @@ class JobDirectory:
         self._has_files = False
         self._unchecked: Final[dict[str, str]] = {}
         self.suspects: Final[set[str]] = set()
+        self.unpaid: Final[dict[str, int]] = {}
         self.job_id = ""
         self.trace_headers: Mapping[str, object] | None = None
         self.prices: Final[dict[str, int]] = {}
@@ -173,6 +176,10 @@ class JobDirectory:
                 self._input_root = root
             case {"label": str(label), "unchecked": str(executor)}:
                 self._unchecked[label] = executor
+            case {"unpaid": dict(prices)}:
+                self.unpaid.update(prices)
+            case {"paid": str(task_id)}:
+                self.unpaid.pop(task_id, None)
             case {"suspect": str(executor)}:
                 self.suspects.add(executor)
 
@@ -182,6 +189,7 @@ class JobDirectory:
         self._latest.clear()
         self._unchecked.clear()
         self.prices.clear()
+        self.unpaid.clear()
 
     def _add_price(self, task_id: str, price: int) -> None:
         # A task whose record has expired on the node is journalled again, as free.
@@ -243,6 +251,10 @@ class JobDirectory:
             self.suspects.add(executor)
             self._log({"suspect": executor})
 
+    def record_payment(self, task_id: str) -> None:
+        del self.unpaid[task_id]
+        self._log({"paid": task_id})
+
     def record_trace(self, headers: Mapping[str, object] | None) -> None:
         if self.trace_headers is None and headers:
             self.trace_headers = headers
@@ -281,11 +293,14 @@ class JobDirectory:
         check = attempt.spot_check
         if check is not None:
             self.record_suspects(executor for executor, _ in check.mismatches)
-        if attempt.failure or (check and check.verdict == "confirmed"):
+        if prices := unconfirmed_payments(attempt.task_id, attempt.report):
+            self.unpaid.update(prices)
+            self._append({"unpaid": prices})
+        if (executor := attempt.unchecked_executor) is None:
             self._unchecked.pop(entry.label, None)
             self._append(asdict(entry))
         else:
-            executor = self._unchecked[entry.label] = str(attempt.task.get("executor"))
+            self._unchecked[entry.label] = executor
             # A separate line, because earlier releases skip an entry with unknown fields.
             self._append(asdict(entry), {"label": entry.label, "unchecked": executor})
 

@@ -28,6 +28,7 @@ from zerostate.cli.output import (
     print_text,
 )
 from zerostate.cli.responses import parse_optional
+from zerostate.cli.task.job_cost import confirm_payments, cost_text
 from zerostate.cli.task.job_directory import (
     JobDirectory,
     label_inputs,
@@ -81,6 +82,8 @@ def run_map(
         inputs, program = label_inputs(paths, output_dir), Program.load(options)
         client = connect(node)
         info = asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
+        warnings = parse_optional(list[str], info.get("warnings")) or ()
+        print_notes(one_line(f"warning: {text}") for text in warnings)
         with (
             program.snapshot() as program,
             open_job_directory(output_dir, program.fingerprint) as directory,
@@ -105,6 +108,7 @@ def run_map(
             if redo_suspect:
                 job.redone_labels = directory.suspect_outputs()
             job.error = run_until_stopped(job.run(inputs)) or job.error
+            asyncio.run(confirm_payments(client, directory))
     summary = job.summary(len(inputs))
     if as_json:
         print_json(summary)
@@ -186,7 +190,9 @@ class _Job:
             reporter.cancel()
             totals = {"completed": self.completed, "failed": len(self._failures)}
             error_code = self.error.code if self.error else ""
-            await self._span.end({**totals, "cost": self._runner.cost}, error_code)
+            totals["cost"] = self._runner.cost
+            suspects = self._directory.suspect_outputs().values()
+            await self._span.end(totals, error_code, suspects)
 
     async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
         """Settle the tasks that a killed run left behind, except those that this run continues.
@@ -331,6 +337,7 @@ class _Job:
             "failed": self._failures.as_json(),
             "retries": self._runner.retried,
             "cost": self._runner.cost,
+            "unpaid": sum(self._directory.unpaid.values()),
             "executors": dict(self._executors),
             "spot_checks": dict(self._runner.spot_checks),
             "spot_check_cost": self._runner.check_cost,
@@ -350,11 +357,12 @@ class _Job:
             "failed": len(self._failures),
             "retried": self._runner.retried,
         }
+        total_cost = cost_text(self._runner.cost, sum(self._directory.unpaid.values()))
         notes = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
         yield (
             f"{self.completed} of {total} outputs in {output_dir}"
             f"{f' ({notes})' if notes else ''};"
-            f" {time.monotonic() - self._started_s:.1f} s, total cost {self._runner.cost:,}"
+            f" {time.monotonic() - self._started_s:.1f} s, {total_cost}"
         )
         for executor, tasks in self._executors.most_common():
             yield f"{tasks:>6}  {named(executor)}"
