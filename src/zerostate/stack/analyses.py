@@ -20,7 +20,9 @@ class Analyses:
     def __init__(self, reader: Reader, data: DerivedData) -> None:
         self.data: Final = data
         self.evaluator: Final = Evaluator(data)
-        self.incidents: Final = IncidentListing(self.evaluator, data.sources.triage)
+        self.incidents: Final = IncidentListing(
+            self.evaluator, data.sources.triage, reader
+        )
         self.errors: Final = ErrorTriage(reader, self.evaluator)
         self.statements: Final = StoredStatements(self.evaluator)
         self.findings: Final = StoredFindings(self.evaluator)

@@ -119,7 +119,9 @@ def incident_lines(
 ) -> Iterator[str]:
     # Release 0.3.0 reports no state.
     is_judged = response["enoughData"] and response["complete"]
-    is_current = response["state"] == "current" if "state" in response else is_judged
+    is_current = (
+        response["state"] in {"current", "idle"} if "state" in response else is_judged
+    )
     # The notice comes first, because a long response is truncated.
     if response["notice"] or not is_current:
         yield one_line(response["notice"] or "Incidents may be missing.")

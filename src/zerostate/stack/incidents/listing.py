@@ -2,13 +2,12 @@
 
 import asyncio
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, final
 
 from zerostate.errors import InvalidQueryError, ZeroStateError
 from zerostate.stack.comparison.log_changes import places_of
 from zerostate.stack.derived.late_data import has_late_data
-from zerostate.stack.derived.presence import MIN_HISTORY_S, MIN_REQUESTS, Service
 from zerostate.stack.derived.schemas import ConcurrentChanges
 from zerostate.stack.incidents import schemas
 from zerostate.stack.incidents.acceptances import accept
@@ -22,12 +21,14 @@ from zerostate.stack.incidents.encoding import (
     transitions_json,
 )
 from zerostate.stack.incidents.evaluator import Evaluator
+from zerostate.stack.incidents.listing_state import has_idle_peers, state_of
 from zerostate.stack.incidents.stopped_environments import (
     NO_DATA_S,
     Stopped,
     stopped_environments,
 )
 from zerostate.stack.incidents.tracker import Results
+from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.incidents.charts import Chart
@@ -38,7 +39,7 @@ from zerostate.trace_analysis.incidents.incident import Incident, short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
 from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import format_length, listed
+from zerostate.trace_analysis.incidents.wording.facts import listed
 from zerostate.trace_analysis.service_names import denotes
 from zerostate.units import NS_PER_S
 
@@ -49,8 +50,14 @@ _ID: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})")
 
 @final
 class IncidentListing:
-    def __init__(self, evaluator: Evaluator, triage: TriageStore | None = None) -> None:
-        """Without `triage`, acknowledgements are not persisted."""
+    def __init__(
+        self,
+        evaluator: Evaluator,
+        triage: TriageStore | None = None,
+        reader: Reader | None = None,
+    ) -> None:
+        """`triage` persists acknowledgements, and `reader` has the health checks of peers."""
+        self._reader = reader
         self.evaluator: Final = evaluator
         self._acknowledgements = Acknowledgements(
             triage or TriageStore(None),
@@ -75,8 +82,25 @@ class IncidentListing:
         is_current = await self.evaluator.is_ready(waits=waits)
         if is_current and not waits:
             is_current = not await has_late_data(self.evaluator, minutes_of(*times))
-        return await asyncio.to_thread(
+        body = await asyncio.to_thread(
             self._body, times, service, environment, is_current=is_current
+        )
+        # The checks of a network prove nothing about one service or environment.
+        if not (service or environment) and await self._is_idle(body, times):
+            body["state"] = "idle"
+            body["notice"] = "The peers are idle, and their health checks succeed."
+        return body
+
+    async def _is_idle(self, body: schemas.Incidents, times: tuple[int, int]) -> bool:
+        (first_s, end_s), now_s = (each / NS_PER_S for each in times), self._now_s()
+        presence = self.evaluator.data.presence
+        return (
+            self._reader is not None
+            and body["state"] in {"no_data", "too_little_data"}
+            and body["complete"]
+            and end_s > now_s - MAX_IDLE_S
+            and all(each["status"] != "ongoing" for each in body["incidents"])
+            and await has_idle_peers(self._reader, presence, first_s, now_s)
         )
 
     async def incident(
@@ -288,7 +312,7 @@ class IncidentListing:
         ]
         if end_s > now_s - MAX_IDLE_S and 0 < last_s < min(end_s, now_s) - NO_DATA_S:
             stops = {"": last_s}
-        state, notice = _verdict(
+        state, notice = state_of(
             services,
             {name: now_s - at_s for name, at_s in stops.items()},
             service,
@@ -345,37 +369,6 @@ class IncidentListing:
             "state": state,
             "lastRequestUnixNano": nanos(last_s) if last_s else None,
         }
-
-
-def _verdict(
-    services: Sequence[Service],
-    idle_s: Mapping[str, float],
-    service: str,
-    environment: str,
-) -> tuple[str, str]:
-    """Return whether the data of a range allows a judgement, and the reason if it does not."""
-    if idle_s:
-        length = format_length(min(idle_s.values()))
-        names = ", ".join(sorted(filter(None, idle_s)))
-        where = f" in {names}" if names else ""
-        return (
-            "no_data",
-            f"No requests have been recorded{where} for {length}, so the present state is unknown.",
-        )
-    if any(each.is_judged for each in services):
-        return "current", ""
-    prefix = "There is too little data to detect incidents"
-    if services:
-        need = (
-            f"a service needs {MIN_REQUESTS} requests over at least {MIN_HISTORY_S} s"
-        )
-        return "too_little_data", f"{prefix}: {need}."
-    missing = "requests"
-    if service:
-        missing += f" for the service {service!r}"
-    if environment:
-        missing += f" in the environment {environment!r}"
-    return "too_little_data", f"{prefix}: the time range has no {missing}."
 
 
 def _closest_id(incident_id: str, results: Results) -> str:

@@ -15,6 +15,7 @@ from zerostate.stack.task_network.job_spans import (
     limit_failures,
     tasks_of,
 )
+from zerostate.stack.task_network.job_suspects import suspect_tasks
 from zerostate.stack.task_network.job_time import (
     Interval,
     attribute_time,
@@ -72,6 +73,7 @@ def _summary(runs: Sequence[JobSpan]) -> JobSummary:
         "inputs": inputs,
         "completed": completed,
         "failed": last.count(attr.JOB_FAILED),
+        "suspectOutputs": last.count(attr.JOB_SUSPECT_OUTPUTS) or 0,
         "cost": _amount(last.count(attr.JOB_COST)),
         "budget": _amount(last.count(attr.JOB_BUDGET)),
     }
@@ -118,6 +120,7 @@ def job_details(
     stragglers = _stragglers(executions, limit_ns, services)
     times = attribute_time(_intervals(runs, tasks))
     failures, groups = group_failures(tasks)
+    suspects = suspect_tasks(tasks, runs, ordered)
     waits_ns = [task.wait_ns for task in tasks if task.executions]
     phases = _program_phases(tasks, program_spans)
     phases_cost = sum(int(phase["price"]) for phase in phases if not phase["depth"])
@@ -128,6 +131,7 @@ def job_details(
             {"phase": phase, "executor": peer_id or None, "durationNano": time_ns}
             for (phase, peer_id), time_ns in times.most_common()
         ],
+        "suspectOutputs": max(summary["suspectOutputs"], len(suspects)),
         "programPhases": phases,
         "costOutsidePhases": str(max(0, int(cost) - checks_cost - phases_cost)),
         "cost": summary["cost"] or cost,
@@ -144,7 +148,7 @@ def job_details(
         "executors": _executors(tasks, stragglers, services),
         "failures": failures,
         "tasks": [
-            _task_entry(task, start_ns, stragglers, groups.get(id(task)))
+            _task_entry(task, start_ns, stragglers, suspects, groups.get(id(task)))
             for task in tasks
         ],
         "partial": False,
@@ -262,7 +266,11 @@ def _executors(
 
 
 def _task_entry(
-    task: JobTask, origin_ns: int, stragglers: set[int], failure_group: int | None
+    task: JobTask,
+    origin_ns: int,
+    stragglers: set[int],
+    suspects: set[int],
+    failure_group: int | None,
 ) -> JobTaskRow:
     run, state = task.run, task.state
     error = TaskError(type=run.text(attr.ERROR_TYPE), message=run.error_message)
@@ -279,6 +287,7 @@ def _task_entry(
         "isStraggler": any(
             id(execution) in stragglers for execution in task.executions
         ),
+        "isSuspect": id(task) in suspects,
         "executions": [
             {
                 "executor": execution.executor,

@@ -213,6 +213,7 @@ class JobSummary(TypedDict):
     inputs: int | None
     completed: int | None
     failed: int | None
+    suspectOutputs: int
     cost: str | None
     budget: str | None
 
@@ -260,6 +261,7 @@ class JobTaskRow(TypedDict):
     waitNano: int
     runNano: int | None
     isStraggler: bool
+    isSuspect: bool
     executions: list[JobExecution]
     failureGroup: int | None
 

@@ -317,3 +317,9 @@ test("verdictOf is not green while the stack has warnings", () => {
   assert.equal(verdictOf(found(), busy(0), ["notifications fail"]).tone, "warn");
   assert.equal(verdictOf(found(), busy(40), ["notifications fail"]).tone, "error");
 });
+
+test("verdictOf is green for idle peers, unless an incident has not recovered", () => {
+  const idle = { incidents: [], state: "idle", notice: "Idle." };
+  assert.equal(verdictOf(idle, []).tone, "good");
+  assert.equal(verdictOf({ ...idle, incidents: [{ status: "no_data" }] }, []).tone, "warn");
+});

@@ -13,6 +13,7 @@ import {
   readFilter,
   withAncestors,
 } from "./static/trace/filters.js";
+import { taskSteps } from "./static/trace/folds.js";
 import { buildTrace, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
 import { readPath } from "./static/trace/critical_path.js";
@@ -380,4 +381,21 @@ test("tickLabel uses enough digits to distinguish adjacent ticks", () => {
   assert.deepEqual(labels(1.2e9, 5e3), ["1.2 s", "1.200005 s", "1.20001 s"]);
   assert.deepEqual(labels(0, 250), ["0 ns", "250 ns", "500 ns"]);
   assert.equal(new Set(labels(59e9, 10)).size, 3);
+});
+
+test("taskSteps collapses a task to its steps, but hides no failure", () => {
+  const steps = (name, status) =>
+    taskSteps(
+      trace(
+        span("1", "", 0, 9, { name }),
+        span("2", "1", 0, 1, { name: "guild.create" }),
+        ...Array.from({ length: 20 }, (_, n) => span(`a${n}`, "2")),
+        span("3", "1", 1, 2),
+        span("4", "3", 1, 2, { name: "execution.task" }),
+        span("5", "4", 1, 2, { status }),
+      ),
+    ).map((step) => step.name);
+  assert.deepEqual(steps("task.run", 0), ["guild.create", "execution.task"]);
+  assert.deepEqual(steps("task.run", 2), ["guild.create"]);
+  assert.deepEqual(steps("GET /", 0), []);
 });

@@ -58,6 +58,34 @@ def peer_names(stored_spans: Iterable[StoredSpan]) -> dict[str, str]:
     return names
 
 
+def roster_names(stored_spans: Iterable[StoredSpan]) -> dict[str, str]:
+    """Return the latest name that other peers have recorded for each member of a group."""
+    names = {}
+    for peer, attributes in _by_subject(stored_spans):
+        if name := as_str(attributes.get(attr.PEER_NAME)):
+            names[peer] = name
+    return names
+
+
+def duplicated_peers(stored_spans: Iterable[StoredSpan]) -> list[str]:
+    """Return the peers whose identity several processes used at their latest check."""
+    return sorted(
+        peer
+        for peer, attributes in dict(_by_subject(stored_spans)).items()
+        if attributes.get(attr.PEER_IS_DUPLICATED) in (True, "true")
+    )
+
+
+def _by_subject(
+    stored_spans: Iterable[StoredSpan],
+) -> Iterator[tuple[str, Mapping[str, AnyValue]]]:
+    """Yield the remote peer and the attributes of each span, oldest first."""
+    for stored in sorted(stored_spans, key=attrgetter("span.start_ns")):
+        attributes = dict(stored.span.attributes)
+        if peer := as_str(attributes.get(attr.PEER_ID)):
+            yield peer, attributes
+
+
 def emitter_id(stored: StoredSpan) -> str | None:
     return as_str(dict(stored.origin.resource.attributes).get(attr.PEER_ID))
 

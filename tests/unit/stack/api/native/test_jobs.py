@@ -6,6 +6,7 @@ import pytest
 
 from kit.stack.spans import MS_NS, span, span_id, trace_id
 from unit.stack.api.native.test_running_tasks import Stack, of_peer
+from zerostate.errors import SpotCheckError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.api.native.task_network import jobs
@@ -296,3 +297,27 @@ def test_slow_transfer_is_not_attributed_to_the_backup(stack):
         ("bob-id", "transferring"),
         ("carl-id", "executing"),
     ]
+
+
+@pytest.mark.parametrize("is_exposed_here", [True, False])
+def test_unchecked_outputs_of_an_exposed_executor_are_suspect(stack, is_exposed_here):
+    verdict = ((attr.TASK_ID, "task-11"), (attr.RERUN_VERDICT, "confirmed"))
+    rows = [
+        *task(10, "unchecked", "bob"),
+        *task(11, "confirmed", "bob"),
+        span(1, 300, "task.rerun", parent=11, attributes=verdict, duration_ms=1),
+        *task(12, "redone", "bob"),
+        *task(13, "redone", "carl", attempt=2),
+    ]
+    if is_exposed_here:
+        run, result = task(14, "rejected", "bob", error=True)
+        attributes = (*result.attributes, (attr.ERROR_TYPE, SpotCheckError.code))
+        rows += run, replace(result, attributes=attributes)
+    else:
+        rows.append(job_run(suspects="dora bob"))
+    stack.export(of_peer("alice", *rows))
+
+    job = stack.client.get(JOB).json()
+
+    assert [t["label"] for t in job["tasks"] if t["isSuspect"]] == ["unchecked"]
+    assert job["suspectOutputs"] == 1

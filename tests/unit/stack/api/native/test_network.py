@@ -126,4 +126,20 @@ def test_spans_without_peer_id_are_ignored():
     assert get("", of_service("odd", malformed)).json() == {
         "peers": [],
         "connections": [],
+        "duplicatedPeers": [],
     }
+
+
+def test_latest_check_gives_the_roster_name_and_duplicate_identity():
+    body = get(
+        "",
+        peer(
+            "alice",
+            check(1, "bob", peer__name="laptop", p2p__peer__is_duplicated=True),
+            check(2, "carol", peer__name="old", p2p__peer__is_duplicated=True),
+            check(3, "carol", peer__name="new", start_ms=9),
+        ),
+    ).json()
+
+    assert [item["service"] for item in body["peers"]] == ["alice", "laptop", "new"]
+    assert body["duplicatedPeers"] == ["id-bob"]

@@ -39,12 +39,17 @@ MAX_LISTED_IDS: Final = 20
 """Number of task ids up to which a query lists them, instead of reading all tasks."""
 
 MIN_PHASE: Final = "50ms"
-"""Duration below which a compilation, transfer or spot check counts as execution."""
+"""Duration below which a compilation or transfer counts as execution."""
 
 MAX_NAMED_EXECUTORS: Final = 100
 """Maximum number of executors whose service names are looked up; twice a guild's size."""
 
-_NAMES: Final = (spans.JOB_RUN.name, spans.TASK_RUN.name, spans.TASK_RESULT.name)
+_NAMES: Final = (
+    spans.JOB_RUN.name,
+    spans.TASK_RUN.name,
+    spans.TASK_RESULT.name,
+    spans.TASK_RERUN.name,
+)
 
 
 @final

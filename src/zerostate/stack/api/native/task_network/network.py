@@ -33,8 +33,10 @@ from zerostate.stack.task_network.network.connections import (
     as_str,
     clock_measurements,
     connections_of,
+    duplicated_peers,
     emitter_id,
     peer_names,
+    roster_names,
 )
 from zerostate.stack.task_network.network.gossip_propagation import (
     Arrival,
@@ -91,11 +93,14 @@ class NetworkApi:
             | {connection.relay for connection in connections if connection.relay}
         )
         names = await build_in_thread(partial(peer_names, stored_spans))
+        names |= await build_in_thread(partial(roster_names, stored_spans))
+        duplicated = await build_in_thread(partial(duplicated_peers, stored_spans))
         names |= await self._names([peer for peer in peers if peer not in names], times)
         return json_response(
             Network(
                 peers=[_peer(peer, names) for peer in peers],
                 connections=[_connection(connection) for connection in connections],
+                duplicatedPeers=duplicated,
             )
         )
 
@@ -222,7 +227,7 @@ def _spread_response(
     checks: Iterable[StoredSpan],
 ) -> Response:
     sent, delivered, checks = list(sent), list(delivered), list(checks)
-    names = peer_names([*checks, *sent, *delivered])
+    names = peer_names([*checks, *sent, *delivered]) | roster_names(checks)
     first = (sent or delivered)[0]
     attributes = dict(first.span.attributes)
     author = emitter_id(first) if sent else as_str(attributes.get(attr.PEER_ID))

@@ -34,6 +34,7 @@ class PeerConnection(TypedDict):
 class Network(TypedDict):
     peers: list[Peer]
     connections: list[PeerConnection]
+    duplicatedPeers: list[str]
 
 
 class GossipMessage(TypedDict):

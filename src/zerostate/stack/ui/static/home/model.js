@@ -78,7 +78,7 @@ const IMPAIRED = {
 /** @typedef {{tone: "error" | "warn" | "good" | "quiet", title: string, detail: string, notice: string}} Verdict */
 
 /**
- * Say whether anything is wrong now. Green needs current traffic that the stack was able to judge, and no active hold.
+ * Say whether anything is wrong now. Green needs current traffic that the stack was able to judge, or idle and healthy peers, and no active hold.
  *
  * @param {Incidents} found
  * @param {ServiceRow[] | null} current Null for a fixed time range.
@@ -124,9 +124,10 @@ export function verdictOf(
         ? `No incidents in the selected range${onHold}`
         : "The selected range cannot be judged",
     );
-  if (!total.calls && serving.length < current.length)
+  const isIdle = state === "idle";
+  if (!isIdle && !total.calls && serving.length < current.length)
     return verdict("quiet", `Only background work in the last ${CURRENT_MIN} minutes`);
-  if (!total.calls)
+  if (!isIdle && !total.calls)
     return verdict(
       "quiet",
       `No spans in the last ${CURRENT_MIN} minutes`,
@@ -134,6 +135,11 @@ export function verdictOf(
     );
   const unresolved = incidents.filter(({ status }) => status !== "recovered").length;
   if (unresolved) return verdict("warn", `${plural(unresolved, "incident")} without a recovery`);
+  if (isIdle)
+    return {
+      ...verdict(held ? "quiet" : "good", `No ongoing incidents${onHold}`, notice),
+      notice: "",
+    };
   return state === "current"
     ? verdict(held ? "quiet" : "good", `No ongoing incidents${onHold}`)
     : verdict("quiet", "Receiving spans");

@@ -30,8 +30,8 @@ export function show(page) {
     h(
       "div",
       { class: "cards network" },
-      asyncSection(page, network, ({ peers, connections }) => [
-        connections.length ? graphCard(page, peers, connections) : empty(),
+      asyncSection(page, network, ({ peers, connections, duplicatedPeers }) => [
+        connections.length ? graphCard(page, peers, connections, duplicatedPeers) : empty(),
       ]),
       gossipCard(page, times),
     ),
@@ -71,8 +71,9 @@ function empty() {
  * @param {Page} page
  * @param {Peer[]} peers
  * @param {PeerConnection[]} connections
+ * @param {string[]} duplicated The IDs that several running peers use.
  */
-function graphCard(page, peers, connections) {
+function graphCard(page, peers, connections, duplicated) {
   const open = connections.filter(({ isOpen }) => isOpen).length;
   const ended = connections.length - open;
   return h(
@@ -88,6 +89,18 @@ function graphCard(page, peers, connections) {
         `${plural(open, ended ? "open connection" : "connection")}${ended ? `, ${ended} closed` : ""}`,
       ),
     ),
+    ...peers
+      .filter(({ peerId }) => duplicated.includes(peerId))
+      .map((peer) =>
+        h(
+          "p",
+          { "data-testid": "duplicated" },
+          h("span", { class: "mark error" }, "Duplicate identity"),
+          " Two running peers have the identity of ",
+          peerName(peer),
+          ". Stop one, and set it up again with an empty data directory.",
+        ),
+      ),
     graph(page, peers, connections, page.url.searchParams.get("peer")),
   );
 }

@@ -14,12 +14,13 @@ import { getJob, getVerdict, taskUrl } from "./api.js";
 import { executorName, taskLink, time } from "./job_cells.js";
 import { executorsCard } from "./job_executors.js";
 import { taskList } from "./job_tasks.js";
-import { stateMark } from "./jobs.js";
+import { jobMark } from "./jobs.js";
 import { JUDGEMENTS, groupDigits } from "./labels.js";
 import { keepFresh, showOnArrival, stderrFigure } from "./progress.js";
 import { phasesCard } from "./timeline.js";
 
 const MAX_HIGHLIGHTS = 5;
+const MAX_SUSPECTS = 30;
 const MAX_ERROR_CHARS = 200;
 
 /** @param {Page} page */
@@ -49,7 +50,7 @@ export async function show(page) {
   const shown = sections(job);
   const list = taskList(page, job);
   const verdict = h("section", { hidden: true });
-  page.view.replaceChildren(shown[0], verdict, ...shown.slice(1), list.element);
+  page.view.replaceChildren(...shown.slice(0, 2), verdict, ...shown.slice(2), list.element);
   if (job.state !== "running") return void showVerdict(page, job, verdict);
   page.view.append(
     keepFresh(page, async () => {
@@ -75,10 +76,14 @@ export async function show(page) {
  * @param {Job} job
  * @param {Element} place
  */
-async function showVerdict(page, { traceId }, place) {
+async function showVerdict(page, { traceId, suspectOutputs }, place) {
   try {
     const { judgement, text, reasons, taskId } = await getVerdict(traceId, page.signal);
-    const { label, mark } = JUDGEMENTS[judgement];
+    // Valid signatures do not make an output right.
+    const isQualified = judgement === "confirmed" && suspectOutputs > 0;
+    const { label, mark } = isQualified
+      ? { label: "Signatures only", mark: "quiet" }
+      : JUDGEMENTS[judgement];
     const link =
       taskId &&
       h(
@@ -90,7 +95,7 @@ async function showVerdict(page, { traceId }, place) {
     place.replaceWith(
       h(
         "section",
-        { class: `card verdict ${judgement}`, "data-testid": "verdict" },
+        { class: `card verdict ${isQualified ? "" : judgement}`, "data-testid": "verdict" },
         summary,
         reasons.length > 0 && h("p", {}, untrustedText(reasons[0]), " ", link),
       ),
@@ -116,6 +121,7 @@ function sections(job) {
   );
   return [
     head(job),
+    suspectsCard(job),
     failuresCard(job),
     phases,
     executorsCard(job),
@@ -132,11 +138,14 @@ function head(job) {
     queued: job.queued,
     retried: job.retried,
   }).flatMap(([name, count]) => (count ? [` · ${number(count)} ${name}`] : []));
+  const unpaid = job.tasks
+    .filter(({ state }) => state === "unpaid")
+    .reduce((sum, { price }) => sum + BigInt(price ?? 0), 0n);
   const budget = job.budget === null ? "" : ` of a budget of ${groupDigits(job.budget)}`;
   return h(
     "div",
     { class: "view-head task-head" },
-    h("h1", {}, untrustedText(job.name, "", "Job"), " ", stateMark(job.state)),
+    h("h1", {}, untrustedText(job.name, "", "Job"), " ", jobMark(job)),
     h("a", { class: "button", href: `/trace/${job.traceId}`, "data-nav": true }, "View trace"),
     h(
       "p",
@@ -163,6 +172,7 @@ function head(job) {
       " · Cost: ",
       h("strong", {}, groupDigits(job.cost ?? "0")),
       budget,
+      unpaid > 0n && ` (${groupDigits(String(unpaid))} not paid yet)`,
     ),
     job.waiting.length > 0 &&
       h(
@@ -187,6 +197,53 @@ function head(job) {
       ),
     job.tasksCost !== job.cost &&
       h("p", {}, `The tasks in this trace account for a cost of ${groupDigits(job.tasksCost)}.`),
+  );
+}
+
+/** @param {Job} job */
+function suspectsCard(job) {
+  if (!job.suspectOutputs) return h("div", { hidden: true });
+  const byExecutor = Map.groupBy(
+    job.tasks.filter((task) => task.isSuspect),
+    (task) => task.executor,
+  );
+  const entries = [...byExecutor].map(([executor, tasks]) =>
+    h(
+      "li",
+      {},
+      h(
+        "p",
+        {},
+        h(
+          "span",
+          {},
+          executorName(job, { executor }),
+          " returned a wrong result in a spot check, and these of its outputs were not checked:",
+        ),
+      ),
+      h(
+        "p",
+        {},
+        ...tasks.slice(0, MAX_SUSPECTS).map((task) => taskLink(job, task)),
+        tasks.length > MAX_SUSPECTS &&
+          `and ${number(tasks.length - MAX_SUSPECTS)} more; filter the tasks below by the state Suspect`,
+      ),
+    ),
+  );
+  return h(
+    "section",
+    { class: "card task-failure", "data-testid": "suspects" },
+    h("h2", {}, `${plural(job.suspectOutputs, "output")} may be wrong`),
+    h("ul", { class: "entries" }, ...entries),
+    h(
+      "p",
+      { class: "hint" },
+      "To run them on other executors, repeat ",
+      h("code", {}, "zerostate task map"),
+      " with ",
+      h("code", {}, "--redo-suspect"),
+      ".",
+    ),
   );
 }
 

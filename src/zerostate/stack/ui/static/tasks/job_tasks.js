@@ -44,6 +44,7 @@ export function taskList(page, job) {
   const state = select("state", "State", [
     ["", "Any state"],
     ["straggler", "Straggler"],
+    ["suspect", "Suspect"],
     ...Object.entries(JOB_STATES).map(([key, { label }]) => [key, label]),
   ]);
   const executor = select("executor", "Executor", [["", "Any executor"]]);
@@ -77,6 +78,7 @@ export function taskList(page, job) {
     const tasks = job.tasks.filter(
       (task) =>
         (!state.value ||
+          (state.value === "suspect" && task.isSuspect) ||
           (state.value === "straggler" ? task.isStraggler : task.state === state.value)) &&
         (!executor.value ||
           task.executor === executor.value ||
@@ -169,7 +171,7 @@ function taskRow(job, task) {
     h(
       "td",
       { "data-label": "State" },
-      stateMark(task.state),
+      task.isSuspect ? h("span", { class: "mark error" }, "Suspect") : stateMark(task.state),
       task.error && h("small", {}, " ", untrustedText(task.error.type)),
       task.isStraggler && h("small", {}, " straggler"),
     ),

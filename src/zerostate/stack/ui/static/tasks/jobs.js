@@ -4,7 +4,7 @@
 /** @import { JobSummary } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { h, untrustedText } from "../base/dom.js";
-import { ago, dateTime, duration, number, shortId } from "../base/format.js";
+import { ago, dateTime, duration, number, plural, shortId } from "../base/format.js";
 import { peerName } from "../base/peers.js";
 import { refreshElement } from "../base/poll.js";
 import { jobUrl } from "./api.js";
@@ -26,6 +26,13 @@ export const JOB_STATES = {
 /** @param {string} state */
 export function stateMark(state) {
   return h("span", { class: `mark ${JOB_STATES[state].mark}` }, JOB_STATES[state].label);
+}
+
+/** @param {JobSummary} job A job whose outputs may be wrong is never green. */
+export function jobMark({ state, suspectOutputs }) {
+  return state === "completed" && suspectOutputs
+    ? h("span", { class: "mark error" }, plural(suspectOutputs, "suspect output"))
+    : stateMark(state);
 }
 
 /**
@@ -95,7 +102,7 @@ function jobRow(job) {
       " ",
       h("small", { class: "mono" }, shortId(job.traceId)),
     ),
-    h("td", { "data-label": "State" }, stateMark(job.state)),
+    h("td", { "data-label": "State" }, jobMark(job)),
     h(
       "td",
       { class: "n", "data-label": "Completed" },

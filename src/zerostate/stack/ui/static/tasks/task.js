@@ -142,6 +142,8 @@ function head(task) {
       h("span", { class: "task-start" }, dateTime(BigInt(task.startTimeUnixNano))),
       took,
       task.price && ` · Price: ${groupDigits(task.price)}`,
+      task.settlement?.blocks[0] &&
+        h("span", {}, " · Channel settled in block ", untrustedText(task.settlement.blocks[0])),
     ),
   );
 }

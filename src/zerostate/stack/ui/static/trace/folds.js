@@ -6,6 +6,9 @@
 /** Shorter runs are easier to read unfolded. */
 const MIN_RUN = 5;
 
+/** A task with at most this many spans fits on the screen. */
+const MAX_EXPANDED_TASK_SPANS = 16;
+
 /**
  * Create a fold for each run of consecutive siblings whose subtrees have the same services, names
  * and call templates. Subtrees with failed or unfinished spans are never folded.
@@ -81,6 +84,26 @@ export function foldedChildren(node) {
 /** @param {Span} span */
 export const hasOnlyDuplicates = ({ children }) =>
   children.length > 0 && children.every((child) => child.isDuplicate);
+
+/**
+ * Return the rows to collapse so that the guild, execution and payment of a task are all in view.
+ * Failed and unfinished spans stay visible.
+ *
+ * @param {Trace} trace
+ * @returns {Span[]} None, unless the trace is that of one task.
+ */
+export function taskSteps({ spans, roots }) {
+  const root = roots.find((node) => node.type === "span" && node.name === "task.run");
+  if (!root || spans.length <= MAX_EXPANDED_TASK_SPANS) return [];
+  const expanded = new Set([root]);
+  for (const span of spans) {
+    if (span.name !== "execution.task" && span.status !== "ERROR" && !span.state) continue;
+    for (let at = span.parent; at && !expanded.has(at); at = at.parent) expanded.add(at);
+  }
+  return [...expanded]
+    .flatMap(({ children }) => children)
+    .filter((span) => span.children.length && !expanded.has(span));
+}
 
 /**
  * @param {Trace} trace

@@ -7,7 +7,7 @@
 /** @import { Viewport } from "./zoom.js" */
 import { h } from "../base/dom.js";
 import { withAncestors } from "./filters.js";
-import { foldedRows } from "./folds.js";
+import { foldedRows, taskSteps } from "./folds.js";
 import { rowsOf } from "./model.js";
 import { Ruler } from "./ruler.js";
 import { SpanRow, missingRow } from "./span_row.js";
@@ -59,7 +59,7 @@ export class Timeline {
     this.listener = listener;
     this.viewport = FULL_VIEWPORT;
     this.#rowIndices = rowIndicesOf(trace);
-    this.#collapsed = new Set(foldedRows(trace).map(({ key }) => key));
+    this.#collapsed = new Set([...foldedRows(trace), ...taskSteps(trace)].map(({ key }) => key));
     this.element = h(
       "div",
       { class: "grid", role: "treegrid", "aria-label": "Trace spans" },
@@ -193,8 +193,10 @@ export class Timeline {
     this.#layOut();
   }
 
-  expandAll() {
-    this.#collapsed.clear();
+  /** @param {Span[]} [rows] By default, all. */
+  expand(rows) {
+    if (rows) for (const { key } of rows) this.#collapsed.delete(key);
+    else this.#collapsed.clear();
     this.#layOut();
   }
 

@@ -19,6 +19,7 @@ import {
   readFilter,
   withAncestors,
 } from "./filters.js";
+import { taskSteps } from "./folds.js";
 import { Minimap } from "./minimap.js";
 import { elapsedText } from "./span_row.js";
 import { Timeline } from "./timeline.js";
@@ -138,6 +139,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     filter = next;
     const matching = filterSpans(trace, filter, path);
     message.textContent = matching?.size === 0 ? "No spans match these filters." : "";
+    if (matching) timeline.expand(taskSteps(trace));
     timeline.keep(matching && withAncestors(matching));
     updateUrl({ service: null, only: null }, filterParams(filter));
   }
@@ -152,6 +154,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
     const result = text ? findByName(trace, text) : new Set();
     mark(result);
     if (!text) return;
+    timeline.expand(taskSteps(trace));
     search.showCount(result.size, false);
     void findValues(text, result, AbortSignal.any([signal, searching.signal]));
   }
@@ -194,7 +197,7 @@ export function draw({ page, trace, colour, path: whenPath, links }) {
   const folding = h(
     "span",
     { class: "tools" },
-    h("button", { type: "button", onclick: () => timeline.expandAll() }, "Expand all"),
+    h("button", { type: "button", onclick: () => timeline.expand() }, "Expand all"),
     h("button", { type: "button", onclick: () => timeline.collapseAll() }, "Collapse all"),
   );
   const tools = h(
