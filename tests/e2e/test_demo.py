@@ -3,6 +3,8 @@
 import hashlib
 import json
 import re
+import signal
+import subprocess
 
 import pytest
 
@@ -177,6 +179,7 @@ def check_urls(report):
     urls = report["urls"]
 
     assert urls["trace"] == f"{urls['ui']}/trace/{report['trace_id']}"
+    assert urls["task"] == f"{urls['ui']}/task/{report['trace_id']}"
     assert urls["otlp_http"].startswith("http://127.0.0.1:")
 
 
@@ -200,7 +203,7 @@ CHECKS = [
 
 def test_demo_report_passes_all_checks(tmp_path):
     """All checks share one run, because starting a network is expensive."""
-    with demo_program(tmp_path, "--json", "--settle", "--shared-stack") as running:
+    with demo_program(tmp_path, "--json", "--shared-stack") as running:
         code, out = running.finish()
 
     assert code == 0, "".join(running.progress)
@@ -243,4 +246,24 @@ def test_demo_ends_on_the_incident_of_the_executor_that_it_kills(tmp_path):
     # A count follows if the executor had a task when it was killed.
     assert "as in a crash" in report["incident"]["summary"]
     assert report["urls"]["incident"].endswith(report["incident"]["id"])
+    assert running.processes_left() == []
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_printed_commands_survive_the_kill_and_lead_to_its_incident(tmp_path):
+    with demo_program(tmp_path) as running:
+        running.wait_for("paste into another terminal")
+        first = len(running.progress)
+        running.wait_for("Still running at")
+        script = "".join(line for line in running.progress[first:] if line[0] == " ")
+
+        pasted = subprocess.check_output(["/bin/sh", "-ec", script], text=True)
+
+        assert "100 of 100 outputs" in pasted
+        assert "disconnected" in running.wait_for("incident: ")
+        running.signal(signal.SIGINT)
+        code, out = running.finish()
+    assert code == 0
+    assert f"View it at {running.ui()}/task/" in out
     assert running.processes_left() == []

@@ -66,7 +66,7 @@ def test_failed_task_exits_1_and_prints_trace_url(tmp_path):
     assert code == 1
     assert "error: it trapped" in "".join(running.progress)
     assert "\nTrace " in out
-    assert "`zerostate up` to view the trace at http://127.0.0.1:16686/trace/" in out
+    assert "`zerostate up` to view the task at http://127.0.0.1:16686/task/" in out
     assert running.processes_left() == []
 
 

@@ -177,8 +177,8 @@ def demo(
         ),
     ] = None,
     settle: Annotated[
-        bool, option("--settle", "Also settle the payment on chain.")
-    ] = False,
+        bool, option("--settle/--no-settle", "Settle the task's payment on chain.")
+    ] = True,
     incident: Annotated[
         bool,
         option(

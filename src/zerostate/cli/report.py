@@ -98,7 +98,8 @@ class Report:
         if self.incident is not None:
             yield from _section("Incident")
             yield f"  {one_line(str(self.incident['summary']))}", True
-        url = self.urls.get("incident") or self.urls.get("trace") or self.urls.get("ui")
+        pages = map(self.urls.get, ("incident", "task", "trace", "ui"))
+        url = next(filter(None, pages), None)
         footer = f"View it at {url}" if url else ""
         if self.footer is not None:
             footer = self.footer
@@ -122,7 +123,7 @@ def view_instructions(
     if incident is not None:
         noun, path = "incident", f"incidents/{incident['id']}"
     elif trace is not None:
-        noun, path = "trace", f"trace/{trace.trace_id}"
+        noun, path = "task", f"task/{trace.trace_id}"
     else:
         return ""
     if kept_in is None:

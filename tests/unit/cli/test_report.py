@@ -128,13 +128,13 @@ def test_footer_replaces_trace_url(expected):
             Trace(TRACE, ()),
             "/data/zerostate",
             True,
-            "The tracing stack has stopped. Run `zerostate up` to view the trace at PAGE",
+            "The tracing stack has stopped. Run `zerostate up` to view the task at PAGE",
         ),
         (
             Trace(TRACE, ()),
             "/my data",
             False,
-            "The tracing stack has stopped. Run `zerostate up --data '/my data'` to view the trace at PAGE",
+            "The tracing stack has stopped. Run `zerostate up --data '/my data'` to view the task at PAGE",
         ),
         (
             Trace(TRACE, ()),
@@ -150,7 +150,7 @@ def test_view_instructions_depend_on_data_directory(
 ):
     data_dir = None if kept_in is None else Path(kept_in)
 
-    url = f"http://127.0.0.1:16686/trace/{TRACE}"
+    url = f"http://127.0.0.1:16686/task/{TRACE}"
     text = view_instructions(trace, data_dir, is_default=is_default)
     assert text == expected.replace("PAGE", url)
 

@@ -16,9 +16,16 @@ from zerostate._base.failures import Failure
 from zerostate.cli.demo.fork_server import ForkServer
 from zerostate.cli.demo.incident import show_incident
 from zerostate.cli.demo.inputs import prepare_task
-from zerostate.cli.demo.network import Network, connect_all, fork_servers, start_network
+from zerostate.cli.demo.network import (
+    Network,
+    connect_all,
+    connect_spare,
+    fork_servers,
+    start_network,
+)
+from zerostate.cli.demo.next_steps import announce_incident, prepare_commands
 from zerostate.cli.demo.plan import MAX_PEERS, MIN_PEERS, NetworkPlan, Programs
-from zerostate.cli.demo.processes import Supervisor
+from zerostate.cli.demo.processes import Supervisor, all_or_first_error
 from zerostate.cli.demo.run_dir import run_directory
 from zerostate.cli.demo.scenario import Scenario
 from zerostate.cli.failures import (
@@ -59,7 +66,8 @@ class DemoOptions:
     peers: int = MIN_PEERS
     """Number of peers, not counting the stack and the chain."""
 
-    settle: bool = False
+    settle: bool = True
+    """Whether to settle the payment of the task; ignored with `incident`."""
 
     incident: bool = False
     """Whether to run a steady job and kill an executor, instead of running one task."""
@@ -217,6 +225,7 @@ class _Demo:
         else:
             scenario = Scenario(network, self._report, self._progress)
             await scenario.run(submission, settles=options.settle)
+            await connect_spare(network)
         return network
 
     async def _start(self) -> Network:
@@ -229,6 +238,7 @@ class _Demo:
             run_dir=self._run_dir,
             shared_stack=options.shared_stack,
             all_execute=options.incident,
+            has_spare=options.keeps_running and not options.incident,
             verbose=options.verbose,
             programs=self._programs,
         )
@@ -236,6 +246,7 @@ class _Demo:
         self._report.processes = network.processes()
         self._report.urls = {
             "ui": network.ui,
+            "task": None,
             "trace": None,
             "otlp_http": network.otlp_http,
         }
@@ -254,9 +265,16 @@ class _Demo:
             await Scenario(network, report, self._progress).salvage()
 
     async def _serve_until_stopped(self, network: Network) -> None:
+        if network.spare is not None:
+            pid = network.executor.process.pid
+            node_dir = self._run_dir / network.requester.role.service
+            self._progress.line(prepare_commands(self._run_dir, node_dir, pid))
         self._progress.line(f"\nStill running at {network.ui} (press Ctrl-C to stop)")
-        await network.stack.wait()
-        raise ProcessError("the tracing stack exited unexpectedly")
+        async with all_or_first_error() as group:
+            if network.spare is not None:
+                group.create_task(announce_incident(network, self._progress))
+            await network.stack.wait()
+            raise ProcessError("the tracing stack exited unexpectedly")
 
     def _conclude(self, failure: Failure | None) -> int:
         if failure is None:
@@ -302,8 +320,6 @@ def _check(options: DemoOptions) -> None:
         raise ConfigError(
             f"--peers: must be between {MIN_PEERS} and {MAX_PEERS}, got {options.peers}"
         )
-    if options.incident and options.settle:
-        raise ConfigError("--settle: cannot be combined with --incident")
 
 
 async def _outcome(scenario: asyncio.Task[None], stop: StopRequest) -> Failure | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -17,6 +18,7 @@ from zerostate.jobs.program import Program
 from zerostate.jobs.runner import JobRunner, Part, new_job_id
 from zerostate.jobs.span import JobSpan
 from zerostate.stack.incidents.schemas import Incident
+from zerostate.units import NS_PER_S
 
 HEALTHY_S: Final = 65.0
 """The stack needs about a minute of healthy tasks as its baseline."""
@@ -24,6 +26,9 @@ HEALTHY_S: Final = 65.0
 DETECTION_TIMEOUT_S: Final = 60.0
 
 _INTERVAL_S: Final = 1.0
+
+_MAX_LEAD_S: Final = 30
+"""An incident may start this long before the exit, with the tasks that were running."""
 
 
 async def show_incident(
@@ -84,21 +89,26 @@ async def _run_job(network: Network, submission: Mapping[str, object]) -> None:
         await asyncio.gather(asyncio.sleep(_INTERVAL_S), *tasks)
 
 
-async def _incident_of(network: Network) -> Incident:
+async def wait_for_incident(network: Network) -> Incident:
+    """Wait for the incident of the executor, which has just exited."""
     name = network.executor.role.service
+    # The data directory may have the open incident of an earlier demo's executor.
+    earliest_ns = time.time_ns() - _MAX_LEAD_S * NS_PER_S
+    async with open_query(network.ui) as query:
+        while True:
+            await asyncio.sleep(2 * _INTERVAL_S)
+            listing = await fetch_incidents(query, {"since": "1m"})
+            for each in listing["incidents"]:
+                causes = [cause["name"].partition("@")[0] for cause in each["causes"]]
+                if name in causes and int(each["startTimeUnixNano"]) >= earliest_ns:
+                    return each
+
+
+async def _incident_of(network: Network) -> Incident:
     try:
-        async with (
-            asyncio.timeout(DETECTION_TIMEOUT_S),
-            open_query(network.ui) as query,
-        ):
-            while True:
-                await asyncio.sleep(2 * _INTERVAL_S)
-                for each in (await fetch_incidents(query, {"since": "1m"}))[
-                    "incidents"
-                ]:
-                    if each["causes"][0]["name"].partition("@")[0] == name:
-                        return each
+        return await asyncio.wait_for(wait_for_incident(network), DETECTION_TIMEOUT_S)
     except TimeoutError:
+        name = network.executor.role.service
         raise ProcessError(
             f"no incident named {name} within {DETECTION_TIMEOUT_S:.0f} s"
         ) from None

@@ -13,6 +13,7 @@ from zerostate.cli.demo.plan import (
     CHAIN,
     MIN_PEERS,
     PEER_PROGRAM,
+    SPARE,
     STACK,
     STACK_PROGRAM,
     DemoPorts,
@@ -81,6 +82,8 @@ class Network:
     peers: tuple[Peer, ...]
     shared_stack: bool = True
     """Whether every peer exports to the stack."""
+    spare: Peer | None = None
+    """An executor that is not among `peers`, and takes no task until `connect_spare`."""
 
     @property
     def requester(self) -> Peer:
@@ -95,7 +98,8 @@ class Network:
             ProcessEntry(
                 peer.role.role, peer.role.service, peer.process.pid, peer.peer_id
             )
-            for peer in self.peers
+            for peer in (*self.peers, self.spare)
+            if peer is not None
         )
         return (
             *peers,
@@ -161,18 +165,29 @@ async def connect_all(network: Network) -> None:
         ProcessError: A peer does not respond.
     """
     await concurrently(
-        dialer.control.call(
-            "connect", {"address": listener.addresses[0]}, timeout_s=CONNECT_TIMEOUT_S
-        )
+        _connect(dialer, listener)
         for position, dialer in enumerate(network.peers)
         for listener in network.peers[position + 1 :]
     )
+
+
+async def connect_spare(network: Network) -> None:
+    """Connect the spare executor, if there is one, to all peers. Raises like `connect_all`."""
+    if spare := network.spare:
+        await concurrently(_connect(spare, peer) for peer in network.peers)
+
+
+async def _connect(dialer: Peer, listener: Peer) -> None:
+    params = {"address": listener.addresses[0]}
+    await dialer.control.call("connect", params, timeout_s=CONNECT_TIMEOUT_S)
 
 
 async def _start_all(
     plan: NetworkPlan, ports: DemoPorts, supervisor: Supervisor, progress: Progress
 ) -> Network:
     peer_roles = roles(plan.peers, all_execute=plan.all_execute)
+    if plan.has_spare:
+        peer_roles += (SPARE,)
     peer_ids = {role: make_identity(plan.run_dir / role.service) for role in peer_roles}
     # Peers need not wait for the stack: they only contact it to export spans.
     extra_s = START_TIMEOUT_PER_PEER_S * (plan.peers - MIN_PEERS)
@@ -196,6 +211,7 @@ async def _start_all(
             for role in peer_roles
         ]
     stack, data_dir = starting_stack.result()
+    peers = tuple(starting.result() for starting in starting_peers)
     return Network(
         stack=stack,
         chain=starting_chain.result(),
@@ -203,7 +219,8 @@ async def _start_all(
         ui=str(stack.ready.get("ui")),
         data_dir=data_dir,
         is_persistent=data_dir == plan.data_dir,
-        peers=tuple(starting.result() for starting in starting_peers),
+        peers=peers[: plan.peers],
+        spare=peers[-1] if plan.has_spare else None,
         shared_stack=plan.shared_stack,
     )
 

@@ -72,6 +72,10 @@ class Role:
     """Whether the peer needs a funded account on the chain."""
 
 
+SPARE: Final = Role("executor", "executor-2", ("wasm",), is_funded=True)
+"""The executor that takes over when the user stops the first one."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Programs:
     peer: str = PEER_PROGRAM
@@ -97,6 +101,9 @@ class NetworkPlan:
 
     all_execute: bool = False
     """Whether the other members are executors too, instead of witnesses."""
+
+    has_spare: bool = False
+    """Whether to start `SPARE` in addition to `peers`."""
 
     verbose: bool = False
 

@@ -205,8 +205,11 @@ class Scenario:
             self._report.trace = trace
             gaps = [] if is_complete else [_describe_gap(trace_id, trace)]
             if trace is not None:
-                url = f"{self._network.ui}/trace/{trace_id}"
-                self._report.urls = {**self._report.urls, "trace": url}
+                self._report.urls = {
+                    **self._report.urls,
+                    "task": f"{self._network.ui}/task/{trace_id}",
+                    "trace": f"{self._network.ui}/trace/{trace_id}",
+                }
                 gaps += await self._settlement_gaps(query, timeout_s)
                 self._report.linked_traces = await query.linked_traces(trace_id)
             if trace is not None and not gaps:
