@@ -51,6 +51,9 @@ TIMEOUT_TTL_S: Final = 600.0
 CPU_GRACE_S: Final = 1.0
 """CPU time allowed beyond the compile timeout, so that the timeout fires before RLIMIT_CPU."""
 
+LARGE_MODULE_BYTES: Final = 256 << 10
+"""Module size from which the compiler is replaced afterwards, because it retains its peak memory."""
+
 _KEY_PURPOSE: Final = b"zerostate-module-cache/1"
 _GROUP_OTHER_BITS: Final = stat.S_IRWXG | stat.S_IRWXO
 _log: Final = logging.getLogger(__name__)
@@ -422,6 +425,8 @@ class ModuleStore:
             finally:
                 cost.cpu_time_ns += max(0, compiler.cpu_time_ns - before_ns)
             cost.busy_ns += reply.busy_ns
+            if len(module) >= LARGE_MODULE_BYTES:
+                await compiler.kill()  # the pool replaces it
             if failure := failure_of(reply):
                 raise failure
             return reply.body

@@ -8,7 +8,7 @@ import trio
 
 from zerostate.errors import WorkerLostError
 from zerostate.execution.frames import encode_frame
-from zerostate.execution.modules import SUFFIX
+from zerostate.execution.modules import LARGE_MODULE_BYTES, SUFFIX
 
 COMPILE = "execution.wasm.compile"
 
@@ -113,6 +113,19 @@ async def test_dead_compiler_is_replaced(bench, runner, compiler_pid):
     assert "SIGKILL" in str(failures[0])
     assert len((await runner.execute(order)).output) == 64
     assert compiler_pid(runner) != compiler.pid
+
+
+async def test_compiler_exits_after_large_module(bench, runner, compiler_of):
+    data = "a" * LARGE_MODULE_BYTES
+    large = f'(module (memory (export "memory") 1) (data "{data}") (func (export "_start")))'
+    compiler = compiler_of(runner)
+
+    await runner.execute(bench.order("word_count"))
+    assert compiler.is_running
+    await runner.execute(bench.order(large))
+
+    assert not compiler.is_running
+    assert len((await runner.execute(bench.order("sha256"))).output) == 64
 
 
 async def test_compile_time_is_billed_as_cpu_time(bench, runner):
