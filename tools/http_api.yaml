@@ -456,6 +456,9 @@ sections:
     /api/zs/triage/silences/{silence_id}/expire:
       summary: Ends an active or pending silence, and returns the others.
       returns: SilenceList
+    /api/zs/triage/alerts/test:
+      summary: Sends a test message to each destination. A delivery that failed has a `problem`.
+      returns: TrialDeliveries
     /api/zs/alerts/check:
       summary: Backtests a rules file against stored spans. Each of `rules` has an `error` or the periods in which it would have `fired`.
       query: since@backtest

@@ -21,6 +21,11 @@ class Inbox:
 
     def __init__(self, **rejections):
         self.messages, self.rejections = [], rejections
+        self.logins, self.greeting = 0, ""
+
+    def authenticate(self, _server, session, _envelope, _mechanism, login):
+        self.logins, self.greeting = self.logins + 1, session.host_name
+        return AuthResult(success=login.password == _PASSWORD.encode(), handled=False)
 
     async def handle_RCPT(self, _server, _session, envelope, address, _options):  # noqa: N802  # aiosmtpd's name
         envelope.rcpt_tos.append(address)
@@ -32,10 +37,6 @@ class Inbox:
         message = email.message_from_bytes(envelope.content, policy=email.policy.SMTP)
         self.messages.append(message)
         return "250 OK"
-
-
-def _authenticate(_server, _session, _envelope, _mechanism, login):
-    return AuthResult(success=login.password == _PASSWORD.encode(), handled=False)
 
 
 @pytest.fixture
@@ -52,7 +53,7 @@ def deliver(tmp_path, monkeypatch):
             lambda: SMTP(
                 inbox,
                 tls_context=context if mode == "starttls" else None,
-                authenticator=_authenticate,
+                authenticator=inbox.authenticate,
                 auth_require_tls=mode == "starttls",
             ),
             "127.0.0.1",
@@ -106,7 +107,7 @@ def test_email_is_delivered_once(deliver, settings):
     [
         ({"mode": "plain"}, "STARTTLS"),
         ({"tls": {}}, "tls.ca_file"),
-        ({"password": "other secret"}, "SMTP 535; check username and password"),
+        ({"password": "other secret"}, "password with SMTP 535: 5.7.8"),
     ],
 )
 def test_email_is_not_sent_without_tls_and_login(deliver, settings, expected):
@@ -119,13 +120,43 @@ def test_email_is_not_sent_without_tls_and_login(deliver, settings, expected):
     assert not inbox.messages
 
 
+def test_refused_password_is_tried_once_for_all_recipients(deliver):
+    inbox = Inbox()
+
+    _, problem = deliver(inbox, password="outdated", to=["a@a.test", "b@a.test"])
+
+    assert problem.count("SMTP 535") == 2
+    assert inbox.logins == 1
+
+
+@pytest.mark.parametrize(
+    ("host", "hello", "greeting"),
+    [
+        ("stack.example.org", "", "stack.example.org"),
+        ("3f2a9c", "", "example.com"),
+        ("localhost.localdomain", "", "example.com"),
+        ("stack.example.org", "out.example.net", "out.example.net"),
+    ],
+)
+def test_greeting_has_a_qualified_name(deliver, monkeypatch, host, hello, greeting):
+    monkeypatch.setattr(socket, "getfqdn", lambda: host)
+    inbox = Inbox()
+
+    deliver(inbox, hello=hello)
+
+    assert inbox.greeting == greeting
+
+
 @pytest.mark.parametrize("rejected", ["ops", "data"])
 def test_rejected_email_is_retried_only_for_its_recipient(deliver, rejected):
-    inbox, addresses = Inbox(**{rejected: "451 secret"}), ["dev@a.test", "ops@a.test"]
+    inbox, addresses = (
+        Inbox(**{rejected: f"451 busy {_PASSWORD}"}),
+        ["dev@a.test", "ops@a.test"],
+    )
 
     first, second = deliver(inbox, to=", ".join(addresses))
 
-    assert "SMTP 451" in first
+    assert "SMTP 451: busy REDACTED" in first
     assert "secret" not in first
     assert not second
     assert sorted(each["To"] for each in inbox.messages) == addresses

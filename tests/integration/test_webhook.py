@@ -6,11 +6,8 @@ import logging
 import pytest
 
 from kit.stack.alerts import rules
-from zerostate.stack.alerts.transports.webhook import (
-    DeliveryError,
-    UnreachableError,
-    Webhook,
-)
+from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
+from zerostate.stack.alerts.transports.webhook import Webhook
 
 
 def _post(
@@ -72,6 +69,28 @@ def test_non_2xx_response_raises_without_leaking_url_path(response, error):
     assert type(caught.value) is error
     assert "127.0.0.1" in str(caught.value)
     assert "secret" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "reason", "is_permanent"),
+    [
+        (400, '{"ok":false,"description":"chat not found"}', "chat not found", True),
+        (404, '{"message":"Unknown Webhook","code":10015}', "Unknown Webhook", True),
+        (401, '{"error":{"code":"X","message":"Expired"}}', "Expired", True),
+        (410, "is\narchived\x1b", r"is archived\x1b", True),
+        (404, "<html><pre>Cannot POST /secret</pre>", "Cannot POST REDACTED", True),
+        (403, r'{"path":"\/secret"}', '{"path": "REDACTED"}', True),
+        (401, "pw is not YW5uOnB3", "REDACTED is not REDACTED", True),
+        (502, "<html><title>Bad &amp; slow</title>x", "Bad & slow", False),
+        pytest.param(429, "[" * 9_000, "[" * 300 + "…", False, id="long"),
+    ],
+)
+def test_error_quotes_the_receiver_without_secrets(status, body, reason, is_permanent):
+    with pytest.raises(DeliveryError) as caught:
+        _post(f"HTTP/1.1 {status} No\r\n\r\n{body}".encode(), user="ann:pw@")
+
+    assert str(caught.value).endswith(f"HTTP {status}: {reason}")
+    assert caught.value.is_permanent == is_permanent
 
 
 _DONE = b"HTTP/1.1 204 Done\r\n\r\n"

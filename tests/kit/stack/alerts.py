@@ -5,7 +5,7 @@ from pathlib import Path
 
 from zerostate.stack.alerts.alerting import Alerting
 from zerostate.stack.alerts.rules import RulesFile, parse_rules
-from zerostate.stack.alerts.transports.webhook import UnreachableError
+from zerostate.stack.alerts.transports.failures import UnreachableError
 from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.store import MetricSeries, SeriesPage, SeriesQuery
 from zerostate.testing import FakeClock

@@ -12,7 +12,7 @@ from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.topics import News
-from zerostate.stack.alerts.transports.webhook import UnreachableError
+from zerostate.stack.alerts.transports.failures import UnreachableError
 from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.silences import SilencesApi
 from zerostate.stack.store import StoreBounds
@@ -28,6 +28,7 @@ class Notifier:
     def __init__(self, store, directory, post):
         self.store, self.directory, self.clock = store, directory, Clock()
         self.messages, self.is_up, self.post = [], True, post or self._post
+        self.storage_problem = ""
 
     async def _post(self, _url, content):
         if not self.is_up:
@@ -54,6 +55,7 @@ class Notifier:
             post=self.post,
             news=News(reader, self.listing, self.errors, PAGE, silences.matches),
             silences=silences,
+            storage_problem=lambda: self.storage_problem,
         )
         api = AlertsApi(self.alerting, reader, lambda: 0, self.clock)
         app = Starlette(routes=[*SilencesApi(silences).routes(), *api.routes()])

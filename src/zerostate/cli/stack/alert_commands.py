@@ -19,7 +19,9 @@ from zerostate.cli.parameters import argument, option
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
 
-alerts_app = typer.Typer(help="List and silence alerts, and check alerting rules.")
+alerts_app = typer.Typer(
+    help="List and silence alerts, and check rules and destinations."
+)
 
 
 @alerts_app.command("list")
@@ -84,6 +86,27 @@ def silences(
     from zerostate.cli.stack.alerts import list_silences
 
     return run_async(list_silences(expire, url=url, as_json=as_json), as_json=as_json)
+
+
+@alerts_app.command("test")
+def send_test(
+    file: Annotated[
+        Path | None,
+        argument("[FILE]", "Rules file. Default: that of the running stack."),
+    ] = None,
+    *,
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Send a test message to each destination, and print the results.
+
+    Without FILE, the running stack sends them, which needs the triage permission. Exits
+    with 3 unless every destination accepts its message and no secret is empty.
+    """
+    from zerostate.cli.stack.alert_trial import try_destinations
+
+    return run_async(try_destinations(file, url=url, as_json=as_json), as_json=as_json)
 
 
 @alerts_app.command()

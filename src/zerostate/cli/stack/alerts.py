@@ -2,6 +2,7 @@
 
 import datetime as dt
 import json
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -34,6 +35,7 @@ from zerostate.stack.api.native.schemas import (
     Silence,
     SilenceList,
 )
+from zerostate.stack.pipelines.config.references import ReferenceExpander
 from zerostate.units import NS_PER_S
 
 _MAX_TEXT_COLUMNS: Final = 100
@@ -251,6 +253,9 @@ async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool)
     text = read_text(file)
     count = sum(1 for _ in parse_rules(text, file).rules())
     summary = f"{file}: OK, {format_count(count, 'rule')} found"
+    if warnings := _secret_warnings(text, file):
+        summary += f", {format_count(len(warnings), 'warning')}"
+        print_notes(warnings)
     try:
         async with open_query(url) as query:
             rules = await backtest(query, text, since_s)
@@ -273,6 +278,14 @@ async def check_rules(file: Path, *, since: str | None, url: str, as_json: bool)
             ]
         )
     return EXIT_OK
+
+
+def _secret_warnings(text: str, file: Path) -> list[str]:
+    """Resolve the references. A failure is no error, because CI may lack the secrets."""
+    try:
+        return list(parse_rules(text, file, ReferenceExpander(os.environ)).warnings)
+    except ConfigError as error:
+        return [*parse_rules(text, file).warnings, *error.problems]
 
 
 async def backtest(query: QueryClient, rules: str, since_s: int) -> list[CheckedRule]:

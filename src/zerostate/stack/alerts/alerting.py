@@ -22,18 +22,25 @@ from zerostate.stack.alerts.identity import other_alerts, without_early_resoluti
 from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.measurement import Measurement
 from zerostate.stack.alerts.news import RECENT_NS, Check, without_text
-from zerostate.stack.alerts.notifications import INCIDENT, Notification, log_line
-from zerostate.stack.alerts.orphans import orphaned_alerts, unaffected_notifications
+from zerostate.stack.alerts.notifications import (
+    INCIDENT,
+    STORAGE,
+    Notification,
+    log_line,
+)
+from zerostate.stack.alerts.orphans import orphaned_alerts, orphaned_notifications
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.search_link import alert_path
 from zerostate.stack.alerts.sender import Post, Sender
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
+from zerostate.stack.alerts.storage_alert import storage_alerts
 from zerostate.stack.alerts.topics import TOPICS, News
 from zerostate.stack.alerts.unrouted import Unrouted
 from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.running import RunningSpans, StateReader
+from zerostate.stack.server.availability import Availability
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
 from zerostate.stack.store.context.omissions import collect_omissions
@@ -86,6 +93,7 @@ class Alerting:
         running: RunningSpans | None = None,
         news: News | None = None,
         silences: Silences | None = None,
+        storage_problem: Callable[[], str] = str,
     ) -> None:
         """Restore the alert state from `directory`. Notifications link to `page_url`.
 
@@ -98,6 +106,8 @@ class Alerting:
         self.evaluations: Final[dict[str, Evaluation]] = {}
         self.news: Final = news
         self._clock = clock or SystemClock()
+        self._directory = directory
+        self.availability: Final = Availability(self._clock, storage_problem)
         self.sender: Final = Sender(
             self.state_store,
             page_url,
@@ -127,6 +137,7 @@ class Alerting:
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.availability.run())
             tasks.create_task(self.sender.run())
             for name, topic in TOPICS.items():
                 check = partial(self._check_news, name)
@@ -152,6 +163,7 @@ class Alerting:
             async with self._evaluation_lock:
                 await self._resolve_removed_rules()
         await self.unrouted.drop_obsolete()
+        await self._check_storage()
         for group in self.watched.rules.groups:
             # Align to the interval, so that evaluations are evenly spaced.
             due_ns = self._clock.wall_ns() // group.interval_ns * group.interval_ns
@@ -167,6 +179,13 @@ class Alerting:
         )
         return min([POLL_INTERVAL_S, *delays_s])
 
+    async def _check_storage(self) -> None:
+        before = self.state_store.alerts.get(STORAGE, {})
+        problem, now_ns = self.availability.problem, self._clock.wall_ns()
+        after = storage_alerts(before, problem, self._directory, now_ns)
+        if after != before:
+            await self._record(STORAGE, after, tuple(state_changes(before, after)))
+
     async def _check_news(self, name: str) -> None:
         """Report the incidents or the error groups, if that is enabled."""
         topics, now_ns = self.watched.rules.notify, self._clock.wall_ns()
@@ -178,7 +197,7 @@ class Alerting:
         if self._first_checks_ns.get(name, now_ns) > since_ns:
             resumed_ns = self._resumed_ns.get(name, now_ns) - RECENT_NS
             since_ns = min(since_ns, max(resumed_ns, now_ns - MAX_DOWNTIME_NS))
-        check = Check(since_ns, now_ns, topics)
+        check = Check(since_ns, now_ns, topics, self.availability)
         async with self._topic_locks[name]:
             before = self.state_store.alerts.get(name, {})
             try:
@@ -224,7 +243,7 @@ class Alerting:
         return sum(
             alert.state is State.FIRING
             for rule_id, alerts in list(self.state_store.alerts.items())
-            if rule_id != INCIDENT
+            if rule_id not in (INCIDENT, STORAGE)
             for alert in alerts.values()
         )
 
@@ -269,9 +288,9 @@ class Alerting:
             await self._erase_queued()
 
     async def _erase_queued(self) -> None:
-        state, destinations = self.state_store, self.watched.rules.destinations
+        state, rules = self.state_store, self.watched.rules
         self.unrouted.erase()
-        queued = await self._orphaned_notifications()
+        queued = await orphaned_notifications(state, rules, self._reader_of)
         if queued:
             if self.sender.is_delivering(queued):
                 raise StoreUnavailableError(
@@ -285,7 +304,7 @@ class Alerting:
             )
         async with self._write_lock:
             orphaned = set(queued)
-            routed = {each.settings.environment for each in destinations}
+            routed = {each.settings.environment for each in rules.destinations}
             # A destination may be missing only temporarily.
             routed |= {each.environment for each in self.sender.absences().values()}
             # Without their environment, these would go to the destinations of another.
@@ -304,27 +323,6 @@ class Alerting:
                     await self._in_thread(partial(state.acknowledge, number))
             await self._in_thread(state.vacuum)
 
-    async def _orphaned_notifications(self) -> list[int]:
-        """Return the queued notifications about past alerts whose spans may be deleted."""
-        state = self.state_store
-        current = [
-            alert.labels
-            for alerts in state.alerts.values()
-            for alert in alerts.values()
-        ]
-        known = {frozenset(labels.items()) for labels in current}
-        orphans = {
-            number: notification
-            for number, notification in list(state.notifications.items())
-            if frozenset(notification.labels.items()) not in known
-        }
-        for group, rule in self.watched.rules.rules():
-            for number in await unaffected_notifications(
-                group, rule, orphans, self._reader_of(rule)
-            ):
-                del orphans[number]
-        return list(orphans)
-
     def _reader_of(self, rule: Rule) -> Reader:
         if rule.state is None:
             return self._reader
@@ -338,7 +336,9 @@ class Alerting:
         if (measurement := self._measurements.get(rule.id)) is None:
             # Unfinished spans are restored after a restart, so no window lacks them.
             known_from_ns = self._started_ns if rule.state is None else 0
-            measurement = Measurement(rule, self._reader_of(rule), known_from_ns)
+            measurement = Measurement(
+                rule, self._reader_of(rule), known_from_ns, self.availability
+            )
             self._measurements[rule.id] = measurement
         try:
             with collect_omissions() as omissions:
@@ -386,7 +386,7 @@ class Alerting:
 
     async def _resolve_removed_rules(self) -> None:
         """Resolve the alerts of deleted rules, so that receivers do not show them forever."""
-        known = {rule.id for _, rule in self.watched.rules.rules()}
+        known = {STORAGE, *(rule.id for _, rule in self.watched.rules.rules())}
         known |= {name for name in TOPICS if TOPICS[name] in self.watched.rules.notify}
         if self.watched.rules.warnings and not self.watched.rules.destinations:
             # Once the missing secret is back, its receiver must learn of their end.

@@ -11,6 +11,11 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import yaml
 
 from zerostate.errors import ConfigError
+from zerostate.stack.alerts.transports.addresses import (
+    parse_mailbox,
+    split_mailboxes,
+    with_port,
+)
 from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.pipelines.config.references import ReferenceExpander
 from zerostate.stack.pipelines.exporters.http_client import origin_of
@@ -28,7 +33,9 @@ MAX_DESTINATIONS: Final = 50
 
 _ALERTMANAGER_PATH: Final = "/api/v2/alerts"
 
-_ADDRESS: Final = re.compile(r"[\w.+'=%-]+@[\w-]+(?:\.[\w-]+)*", re.ASCII)
+_HOST_NAME: Final = re.compile(r"[\w.-]+|\[[\w.:]+\]", re.ASCII)
+
+_STRING: Final = "tag:yaml.org,2002:str"
 
 _ENVIRONMENT_LABELS: Final = (
     "environment",
@@ -45,6 +52,8 @@ class _Settings:
     tls: ClientTlsSettings = field(default_factory=ClientTlsSettings)
     from_: str = ""
     to: str = ""
+    port: str = ""
+    hello: str = ""
     username: str = field(default="", repr=False)
     password: str = field(default="", repr=False)
 
@@ -83,7 +92,9 @@ class Destination:
         if self.kind == "discord":
             # Without this, Discord reports success before it has saved the message.
             query = dict(parse_qsl(url.query), wait="true")
-            return url._replace(query=urlencode(query)).geturl()
+            # A copied URL selects an old version, whose Retry-After is in milliseconds.
+            path = re.sub(r"^/api/(v[67]/)?webhooks/", "/api/v10/webhooks/", url.path)
+            return url._replace(path=path, query=urlencode(query)).geturl()
         return self.settings.url
 
     @property
@@ -109,7 +120,7 @@ def recipients(
 def read_destinations(
     source: YamlDocument, expander: ReferenceExpander | None
 ) -> tuple[list[Destination], list[str]]:
-    """Return the destinations of a rules file, and a warning for each empty one.
+    """Return the destinations of a rules file, and warnings about their empty values.
 
     Without `expander`, references are not resolved and no file is read, so the result
     only shows that the definitions are valid.
@@ -125,15 +136,16 @@ def read_destinations(
     reader = SettingsReader(source, expand)
     found: dict[str, Destination] = {}
     warnings, counts = [], Counter[str]()
-    for kind, node, settings in _definitions(source, reader):
+    for kind, node, settings, gaps in _definitions(source, reader, expander):
         addresses = settings.url + settings.proxy_url + settings.from_ + settings.to
+        cause = f" ({'; '.join(gaps)})" if gaps else ""
         if not settings.url:
-            unset = sorted(expander.unset) if expander else []
-            cause = f" (not set: {', '.join(unset)})" if unset else ""
             warnings.append(
                 f"{source.place(node)}{kind} is empty{cause}, so nothing is sent there"
             )
-        elif expander or "${" not in addresses:
+            continue
+        warnings += (f"{source.place(node)}{kind}: {gap}" for gap in gaps)
+        if expander or "${" not in addresses + settings.port + settings.hello:
             counts[kind] += 1
             name = kind if counts[kind] == 1 else f"{kind}-{counts[kind]}"
             try:
@@ -141,7 +153,7 @@ def read_destinations(
                 if expander and settings.tls != ClientTlsSettings():
                     settings.tls.context()
             except (ValueError, ConfigError) as error:
-                raise source.error(node, f"{kind}: {error}") from error
+                raise source.error(node, f"{kind}: {error}{cause}") from error
             while (twin := found.get(destination.id)) and (
                 twin.settings.headers != destination.settings.headers
             ):
@@ -149,20 +161,41 @@ def read_destinations(
             found.setdefault(destination.id, destination)
         if len(found) > MAX_DESTINATIONS:
             raise source.error(node, f"more than {MAX_DESTINATIONS} destinations")
-    return list(found.values()), warnings
+    return list(found.values()), list(dict.fromkeys(warnings))
 
 
 def _definitions(
-    source: YamlDocument, reader: SettingsReader
-) -> Iterator[tuple[Kind, yaml.Node, _Settings]]:
+    source: YamlDocument, reader: SettingsReader, expander: ReferenceExpander | None
+) -> Iterator[tuple[Kind, yaml.Node, _Settings, list[str]]]:
+    """Yield each destination's settings, with the reasons why some of them are empty."""
+    empty = expander.empty if expander else []
     for kind, node in _nodes(source, reader):
         if _has_scalar_headers(node):
             # The reader's message would quote the value.
             raise source.error(node, f"{kind}.headers: expected {{NAME: VALUE}}")
-        settings = _read_settings(reader, kind, node)
+        settings = _read_settings(source, reader, kind, node)
+        gaps = [*dict.fromkeys(empty), *_swallowed(node)]
+        empty.clear()
+        if not gaps and bool(settings.username) != bool(settings.password):
+            gaps = ["only one of username and password is set"]
         # A server accepts or rejects each recipient, so each is a separate destination.
-        for address in [settings.to] if "${" in settings.to else settings.to.split(","):
-            yield kind, node, replace(settings, to=address.strip())
+        addresses = [] if "${" in settings.to else split_mailboxes(settings.to)
+        for address in addresses or [settings.to]:
+            yield kind, node, replace(settings, to=address), gaps
+
+
+def _swallowed(node: yaml.Node, *, are_headers: bool = False) -> Iterator[str]:
+    """Describe the secrets that YAML has read as a tag, an anchor or a comment."""
+    for key, value in node.value if isinstance(node, yaml.MappingNode) else ():
+        if key.value == "headers":
+            yield from _swallowed(value, are_headers=True)
+        elif are_headers or key.value in ("username", "password"):
+            is_plain = isinstance(value, yaml.ScalarNode) and not value.style
+            if is_plain and (not value.value or value.tag.startswith("!")):
+                yield (
+                    f"{key.value} is empty or incomplete; "
+                    "put it in quotes if it starts with !, & or #"
+                )
 
 
 def _nodes(
@@ -177,23 +210,34 @@ def _nodes(
 
 
 def _empty(node: yaml.Node) -> yaml.Node:
-    return yaml.ScalarNode("tag:yaml.org,2002:str", "", node.start_mark, node.end_mark)
+    return yaml.ScalarNode(_STRING, "", node.start_mark, node.end_mark)
 
 
 def _has_scalar_headers(node: yaml.Node) -> bool:
     return isinstance(node, yaml.MappingNode) and any(
         key.value == "headers"
-        and value.tag == "tag:yaml.org,2002:str"
+        and value.tag == _STRING
         and not str(value.value).startswith("${")
         for key, value in node.value
     )
 
 
-def _read_settings(reader: SettingsReader, kind: Kind, node: yaml.Node) -> _Settings:
-    if not isinstance(node, yaml.MappingNode):
-        key = yaml.ScalarNode("tag:yaml.org,2002:str", "url", node.start_mark)
-        node = yaml.MappingNode("tag:yaml.org,2002:map", [(key, node)], node.start_mark)
-    settings = reader.read(_Settings, node, kind)
+def _read_settings(
+    source: YamlDocument, reader: SettingsReader, kind: Kind, node: yaml.Node
+) -> _Settings:
+    def joined(value: yaml.Node) -> yaml.Node:
+        items = reader.included(value, f"{kind}.to")
+        if not isinstance(items, yaml.SequenceNode):
+            return value
+        text = ", ".join(source.text(each, f"{kind}.to") for each in items.value)
+        return yaml.ScalarNode(_STRING, text, value.start_mark)
+
+    if isinstance(node, yaml.MappingNode):
+        pairs = [(k, joined(v) if k.value == "to" else v) for k, v in node.value]
+    else:
+        pairs = [(yaml.ScalarNode(_STRING, "url", node.start_mark), node)]
+    mapping = yaml.MappingNode("tag:yaml.org,2002:map", pairs, node.start_mark)
+    settings = reader.read(_Settings, mapping, kind)
     return replace(settings, url=settings.url.strip())
 
 
@@ -203,6 +247,10 @@ def _validated(kind: Kind, settings: _Settings) -> _Settings:
         return _validated_email(settings)
     if settings.from_ or settings.to or settings.username or settings.password:
         raise ValueError("from, to, username and password apply only to email")
+    if settings.port or settings.hello:
+        raise ValueError(
+            "port and hello apply only to email; a port belongs in the URL"
+        )
     if re.search(r"[\s,;]https?://", settings.url):
         raise ValueError(
             "expected one URL; write several as a list, such as [URL, URL]"
@@ -211,31 +259,38 @@ def _validated(kind: Kind, settings: _Settings) -> _Settings:
         raise ValueError("expected an HTTP URL such as http://127.0.0.1:9000/alerts")
     if settings.proxy_url and not _is_url(settings.proxy_url):
         raise ValueError("proxy_url: expected a URL such as http://proxy:3128")
-    parts = urlsplit(settings.url)
-    settings.tls.check_encryption(is_encrypted=parts.scheme == "https")
+    settings.tls.check_encryption(is_encrypted=urlsplit(settings.url).scheme == "https")
+    url = _normalised_url(kind, settings.url)
+    return replace(settings, url=url, headers=validate_headers(settings.headers))
+
+
+def _normalised_url(kind: Kind, url: str) -> str:
+    parts = urlsplit(url)
+    path = parts.path.rstrip("/")
     has_chat = "chat_id" in dict(parse_qsl(parts.query))
     if kind == "telegram" and not (has_chat and parts.path.endswith("/sendMessage")):
         raise ValueError("expected a URL that ends in /botTOKEN/sendMessage?chat_id=ID")
-    if kind == "ntfy" and not re.search(r"/[-\w]{1,64}\Z", parts.path, re.ASCII):
+    if kind == "ntfy" and not re.search(r"/[-\w]{1,64}\Z", path, re.ASCII):
         raise ValueError("expected a URL that ends in /TOPIC")
+    if kind == "ntfy" and path != parts.path:
+        return parts._replace(path=path).geturl()
     if kind == "alertmanager":
-        path = parts.path.rstrip("/").removesuffix(_ALERTMANAGER_PATH)
-        url = parts._replace(path=path + _ALERTMANAGER_PATH).geturl()
-        settings = replace(settings, url=url)
-    return replace(settings, headers=validate_headers(settings.headers))
+        path = path.removesuffix(_ALERTMANAGER_PATH) + _ALERTMANAGER_PATH
+        return parts._replace(path=path).geturl()
+    return url
 
 
 def _validated_email(settings: _Settings) -> _Settings:
-    if not _is_url(settings.url, "smtp") or "@" in settings.url:
+    url = settings.url if "://" in settings.url else f"smtp://{settings.url}"
+    if not _is_url(url, "smtp") or "@" in url:
         raise ValueError(
             "expected smtp://HOST:PORT or smtps://HOST:PORT; "
             "credentials belong in username and password"
         )
-    for key, address in (("from", settings.from_), ("to", settings.to)):
-        if not _ADDRESS.fullmatch(address):
-            raise ValueError(
-                f"{key}: expected an address such as ops@example.com, got {address!r}"
-            )
+    parse_mailbox(settings.from_, "from")
+    recipient = parse_mailbox(settings.to, "to").address
+    if settings.hello and not _HOST_NAME.fullmatch(settings.hello):
+        raise ValueError("hello: expected a host name such as stack.example.com")
     if settings.headers or settings.proxy_url or settings.tls.server_name_override:
         raise ValueError(
             "headers, proxy_url and tls.server_name_override apply only to HTTP"
@@ -245,7 +300,7 @@ def _validated_email(settings: _Settings) -> _Settings:
         raise ValueError("username and password must be ASCII")
     if credentials and settings.tls.insecure:
         raise ValueError("credentials are only sent over TLS; remove tls.insecure")
-    return settings
+    return replace(settings, url=with_port(url, settings.port.strip()), to=recipient)
 
 
 def _is_url(text: str, scheme: str = "http") -> bool:

@@ -58,6 +58,8 @@ def update_alerts(
         # A series starts with its group's labels; an ungrouped operand has none.
         is_estimate = any(series[:size] in estimated for size in range(len(series) + 1))
         marker = {ESTIMATED_ANNOTATION: "true"} if is_estimate else {}
+        if service := rule.expression.service:
+            marker["service"] = service
         current = Alert(
             state=State.PENDING,
             since_ns=now_ns,

@@ -11,7 +11,10 @@ from zerostate.stack.store.evaluation.values import COMPARISONS
 from zerostate.stack.store.model.records import Labels
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Binary,
     Compare,
+    Filter,
     Literal,
     Metrics,
     MetricsArithmetic,
@@ -67,6 +70,11 @@ class Expression:
                 names.add("__bucket")
         return frozenset(names)
 
+    @property
+    def service(self) -> str:
+        """The one service that the leftmost filter selects, or an empty string."""
+        return _selected_service(self.first.spans)
+
     def holds(self, value: float | None) -> bool:
         return value is not None and COMPARISONS[self.threshold.operator](
             value, self.threshold.value
@@ -114,6 +122,16 @@ class Expression:
             for level in (1e-18, 1e18)
         )
 
+    def holds_without_spans(self) -> bool:
+        """Return whether the loss of spans alone can satisfy the condition."""
+        nothing: dict[Series, dict[Labels, float]] = {
+            leaf: {(): 0.0} if count_grouping(leaf) == () else {}
+            for leaf in self.leaves()
+        }
+        return (
+            self.holds(self.evaluate(nothing).get(())) or self.holds_for_silent_group()
+        )
+
     def leaves(self) -> Iterator[Series]:
         stack = [self.measured]
         while stack:
@@ -126,6 +144,17 @@ class Expression:
                     stack += [right, left]
                 case Literal():
                     pass
+
+
+def _selected_service(node: object) -> str:
+    match node:
+        case Filter(condition):
+            return _selected_service(condition)
+        case Binary("&&", left, right):
+            return _selected_service(left) or _selected_service(right)
+        case Binary("=", Attribute(name="service.name"), Literal(str(name))):
+            return name
+    return ""
 
 
 def label_name(field: str) -> str:

@@ -7,6 +7,7 @@ from typing import Final, TypeAlias, final
 from zerostate.errors import InvalidQueryError, QueryDeadlineError
 from zerostate.stack.alerts.expression import count_grouping, grouping
 from zerostate.stack.alerts.rules import Rule
+from zerostate.stack.server.availability import Availability
 from zerostate.stack.store import Reader, SeriesQuery
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.records import Labels
@@ -41,10 +42,18 @@ class Window:
 class Measurement:
     """A rule's value over time. It remembers which groups had spans.
 
-    Spans before `known_from_ns` may be missing, so absence proves nothing there.
+    Spans before `known_from_ns`, and in the gaps of `availability`, may be missing, so
+    absence proves nothing there.
     """
 
-    def __init__(self, rule: Rule, reader: Reader, known_from_ns: int) -> None:
+    def __init__(
+        self,
+        rule: Rule,
+        reader: Reader,
+        known_from_ns: int,
+        availability: Availability | None = None,
+    ) -> None:
+        self._availability = availability
         self._rule = rule
         self._reader = reader
         self._known_from_ns = known_from_ns
@@ -57,7 +66,12 @@ class Measurement:
         self._needs_history = remembers
 
     def is_complete(self, window: Window) -> bool:
-        return window.end_ns - self._rule.range_ns >= self._known_from_ns
+        start_ns = window.end_ns - self._rule.range_ns
+        if self._availability and not self._availability.covers(
+            start_ns, window.end_ns
+        ):
+            return False
+        return start_ns >= self._known_from_ns
 
     async def windows(self, first_end_ns: int, count: int = 1) -> list[Window]:
         """Query `count` adjacent windows. The first call must have the earliest one.
@@ -109,13 +123,16 @@ class Measurement:
             by: {group: at_ns for group, at_ns in seen.items() if at_ns >= expired_ns}
             for by, seen in self._last_seen_ns.items()
         }
+        expression, is_complete = self._rule.expression, self.is_complete(window)
         operands = dict(window.values)
-        for leaf in self._leaves if self.is_complete(window) else ():
+        for leaf in self._leaves if is_complete else ():
             if (counted_by := count_grouping(leaf)) is not None:
                 groups = self._last_seen_ns.get(counted_by, [()])
                 operands[leaf] = dict.fromkeys(groups, 0.0) | operands[leaf]
-        expression = self._rule.expression
         result = expression.evaluate(operands)
+        if not is_complete and expression.holds_without_spans():
+            # The count of a part of the window would look like a loss of traffic.
+            return {key: v for key, v in result.items() if not expression.holds(v)}
         _check_size(sum(map(expression.holds, result.values())), MAX_SERIES)
         return result
 

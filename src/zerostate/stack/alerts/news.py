@@ -19,6 +19,7 @@ from zerostate.stack.alerts.notifications import (
     page_path,
 )
 from zerostate.stack.alerts.states import Alert, State
+from zerostate.stack.server.availability import Availability
 from zerostate.units import NS_PER_S
 
 RECENT_NS: Final = 600 * NS_PER_S
@@ -46,6 +47,7 @@ class Check:
     since_ns: int
     now_ns: int
     topics: tuple[str, ...] = ()
+    availability: Availability | None = None
     queue: list[Notification] = field(default_factory=list)
 
 

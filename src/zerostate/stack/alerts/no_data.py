@@ -59,11 +59,20 @@ async def no_data_alerts(
         path = page_path("/", last_ns - 3 * RECENT_NS, now_ns, environment=environment)
         text = announcer.annotations(_SUMMARY.format(in_environment(environment)), path)
         alert = pending(labels, text, now_ns, now_ns)
-        is_new = key not in after and now_ns - due_s * NS_PER_S <= RECENT_NS
+        is_new = key not in after and _has_become_due(
+            last_ns, int(due_s * NS_PER_S), check
+        )
         if is_new and announcer.admit(alert.labels, check):
             check.queue.append(Notification("firing", alert.labels, text, last_ns))
             after[key] = replace(alert, state=State.FIRING, fired_ns=last_ns)
     return after
+
+
+def _has_become_due(last_ns: int, due_ns: int, check: Check) -> bool:
+    """Count only the time since the last request in which the stack could have stored one."""
+    if check.availability:
+        due_ns += check.availability.missed_ns(last_ns, check.now_ns)
+    return 0 <= check.now_ns - due_ns <= RECENT_NS
 
 
 async def has_requests(alert: Alert, finder: IncidentListing) -> bool:

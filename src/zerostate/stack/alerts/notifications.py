@@ -15,6 +15,8 @@ NAME_LABEL: Final = "alertname"
 INCIDENT: Final = "ZeroStateIncident"
 ERROR_GROUP: Final = "ZeroStateErrorGroup"
 LIMIT: Final = "ZeroStateNotificationLimit"
+STORAGE: Final = "ZeroStateStorageFailing"
+TEST: Final = "ZeroStateTest"
 
 UPDATES: Final = ("worsened", "revised")
 """The events of an incident between ``opened`` and ``closed``."""
@@ -48,8 +50,8 @@ class Notification:
 
     @property
     def is_news(self) -> bool:
-        """Whether the stack sends it without a rule."""
-        return self.name in (INCIDENT, ERROR_GROUP, LIMIT)
+        """Whether its summary is a complete message, unlike the annotation of a rule."""
+        return self.name in (INCIDENT, ERROR_GROUP, LIMIT, TEST)
 
     @property
     def event(self) -> str:

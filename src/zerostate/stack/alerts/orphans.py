@@ -2,7 +2,7 @@
 
 import json
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from zerostate.errors import QueryDeadlineError
@@ -11,7 +11,8 @@ from zerostate.stack.alerts.expression import grouping, label_name, label_string
 from zerostate.stack.alerts.identity import restored_labels
 from zerostate.stack.alerts.measurement import SILENCE_NS
 from zerostate.stack.alerts.notifications import Notification
-from zerostate.stack.alerts.rules import Group, Rule
+from zerostate.stack.alerts.rules import Group, Rule, RulesFile
+from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.store import Reader, SeriesQuery
 from zerostate.stack.traceql.syntax import Series
 
@@ -30,14 +31,34 @@ async def orphaned_alerts(
     return await _orphans(group, rule, sources, reader)
 
 
-async def unaffected_notifications(
-    group: Group, rule: Rule, notifications: Mapping[int, Notification], reader: Reader
-) -> set[int]:
-    """Return the notifications of `rule` whose group has spans in the window that fired it.
+async def orphaned_notifications(
+    state: AlertStateStore, rules: RulesFile, reader_of: Callable[[Rule], Reader]
+) -> list[int]:
+    """Return the queued notifications about past alerts whose spans may be deleted.
 
     Raises:
         QueryDeadlineError: A query timed out.
     """
+    known = {
+        frozenset(alert.labels.items())
+        for alerts in state.alerts.values()
+        for alert in alerts.values()
+    }
+    orphans = {
+        number: notification
+        for number, notification in list(state.notifications.items())
+        if frozenset(notification.labels.items()) not in known
+    }
+    for group, rule in rules.rules():
+        for number in await _unaffected(group, rule, orphans, reader_of(rule)):
+            del orphans[number]
+    return list(orphans)
+
+
+async def _unaffected(
+    group: Group, rule: Rule, notifications: Mapping[int, Notification], reader: Reader
+) -> set[int]:
+    """Return the notifications of `rule` whose group has spans in the window that fired it."""
     sources = {
         number: (notification.starts_ns, restored_labels(rule, notification.labels))
         for number, notification in notifications.items()

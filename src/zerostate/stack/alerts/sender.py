@@ -7,12 +7,12 @@ from typing import Final, TypeAlias, final
 
 from zerostate.clock import Clock
 from zerostate.stack.alerts.absences import Absence
-from zerostate.stack.alerts.channel import Channel
 from zerostate.stack.alerts.destinations import Destination, environment_of, recipients
 from zerostate.stack.alerts.notifications import INCIDENT, Delivery, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
-from zerostate.stack.alerts.transports.mailer import Mailer
-from zerostate.stack.alerts.transports.webhook import Webhook
+from zerostate.stack.alerts.transports.channel import Channel
+from zerostate.stack.alerts.transports.clients import Client, Clients
+from zerostate.stack.alerts.transports.trial import send_tests
 from zerostate.stack.server.periodic import PERIODIC
 
 POLL_INTERVAL_S: Final = 0.5
@@ -45,7 +45,8 @@ class Sender:
         self._state_store, self._page_url = state_store, page_url
         self._write, self._firing, self._post = write, firing, post
         self._clock = clock
-        self._clients: dict[Channel, Webhook | Mailer] = {}
+        self._factory = Clients(clock)
+        self._clients: dict[Channel, Client] = {}
         self._sending: dict[Channel, asyncio.Task[None]] = {}
 
     @property
@@ -78,6 +79,16 @@ class Sender:
         """Make one attempt at each destination, regardless of its backoff."""
         await asyncio.gather(*(each.send() for each in await self._hand_over()))
         await self._remove_settled()
+
+    async def test(self) -> list[tuple[Destination, str]]:
+        """Send a test message, and return each destination with its error, if any."""
+        channels = self.channels
+        destinations = [each.destination for each in channels]
+        problems = await send_tests(destinations, self._page_url, self._clock)
+        for channel, problem in zip(channels, problems, strict=True):
+            if not problem:
+                channel.resume()
+        return list(zip(destinations, problems, strict=True))
 
     def recipients(self, notification: Notification) -> list[Destination]:
         destinations = [each.destination for each in self.channels]
@@ -150,8 +161,7 @@ class Sender:
         return [e for e in settled if e.incident], [e for e in waiting if e.incident]
 
     def _open(self, destination: Destination) -> Channel:
-        connect = Mailer if destination.kind == "email" else Webhook
-        client, url = connect(destination), destination.settings.url
+        client, url = self._factory.open(destination), destination.settings.url
         post = partial(self._post, url) if self._post else client.post
         channel = Channel(destination, self, post, self._page_url, self._clock)
         self._clients[channel] = client

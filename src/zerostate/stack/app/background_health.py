@@ -15,19 +15,21 @@ def background_warnings(alerting: Alerting | None) -> dict[str, str]:
     }
     if alerting is None:
         return warnings
+    # The details quote receivers, files and variables, and this endpoint needs no token.
     for channel in alerting.sender.channels:
         if channel.problem:
             name = channel.destination.name
             warnings[name] = (
-                f"notifications cannot be delivered to {name}: {channel.problem}"
+                f"notifications cannot be delivered to {name}: {channel.summary}"
             )
-    # The details name files and variables, and this endpoint needs no token.
     if alerting.watched.problem:
         warnings["rules"] = (
             "the alerts file is invalid, so its previous version applies"
         )
     if alerting.watched.rules.warnings:
-        warnings["destinations"] = "a destination of notifications is empty"
+        warnings["destinations"] = (
+            "a destination of notifications, or its secret, is empty"
+        )
     if unrouted := alerting.unrouted.warning():
         warnings["unrouted"] = unrouted
     return warnings

@@ -222,6 +222,7 @@ class _Stack:
                 reader, analyses.incidents, analyses.errors, page_url, silences.matches
             ),
             silences=silences,
+            storage_problem=problem,
         )
         prometheus = PrometheusApi(
             store.reader,

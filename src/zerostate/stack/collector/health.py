@@ -16,6 +16,8 @@ from zerostate.units import NS_PER_S
 MIN_FREE_BYTES: Final = 1024 * 1024
 """Free space below which the disk is reported as full. One SDK batch must fit."""
 
+FULL_DISK: Final = "the disk is full"
+
 FAILURE_TTL_S: Final = 60
 """How long a failed write is reported if no later write succeeds.
 
@@ -62,7 +64,7 @@ class WatchedWriter:
         """Return the reason why spans cannot be stored, or an empty string."""
         try:
             if self._free_bytes() < MIN_FREE_BYTES:
-                return "the disk is full"
+                return FULL_DISK
         except OSError as error:
             return f"{error.filename}: {error.strerror}; restart the stack"
         age_ns = self._clock.monotonic_ns() - self._failed_ns

@@ -17,7 +17,7 @@ from zerostate.stack.alerts import AlertsApi
 from zerostate.stack.alerts.alerting import POLL_INTERVAL_S
 from zerostate.stack.alerts.sender import Sender
 from zerostate.stack.alerts.state_store import STATE_FILE_NAME
-from zerostate.stack.alerts.transports.webhook import UnreachableError
+from zerostate.stack.alerts.transports.failures import UnreachableError
 
 
 @pytest.fixture

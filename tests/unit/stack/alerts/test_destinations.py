@@ -18,7 +18,7 @@ from zerostate.stack.alerts.news import pending
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
-from zerostate.stack.alerts.transports.webhook import DeliveryError, UnreachableError
+from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
 from zerostate.stack.app.background_health import background_lines, background_warnings
 
 _TWO = f"notify: []\nwebhook: [{PAGE}/a, {PAGE}/b]"

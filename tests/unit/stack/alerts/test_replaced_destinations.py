@@ -6,7 +6,7 @@ import pytest
 
 from kit.stack.notifier import PAGE, notifier
 from zerostate.stack.alerts.notifications import Notification
-from zerostate.stack.alerts.transports.webhook import UnreachableError
+from zerostate.stack.alerts.transports.failures import UnreachableError
 
 
 @pytest.mark.parametrize("restarts", [False, True])

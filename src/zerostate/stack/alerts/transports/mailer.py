@@ -2,35 +2,101 @@
 
 import asyncio
 import smtplib
+import socket
 import ssl
+import threading
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from email.headerregistry import Address
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import formatdate, make_msgid
 from typing import Final, cast, final
 from urllib.parse import urlsplit
 
+from zerostate.clock import Clock
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.alerts.transports.webhook import (
-    TIMEOUT_S,
+from zerostate.stack.alerts.transports.addresses import parse_mailbox
+from zerostate.stack.alerts.transports.failures import (
     DeliveryError,
     UnreachableError,
+    quotable,
 )
+from zerostate.stack.alerts.transports.webhook import TIMEOUT_S
 from zerostate.stack.pipelines.exporters.http_client import origin_of
+from zerostate.units import NS_PER_S
 
 _SESSION_TIMEOUT_S: Final = 6 * TIMEOUT_S
 """The limit for all commands of a message, each of which may take `TIMEOUT_S`."""
 
 _SUBMISSION_PORT: Final = 587
 
+_PERMANENT_CODES: Final = range(500, 600)
+_INVALID_CREDENTIALS: Final = 535
+
+_SHARED_REFUSAL_NS: Final = 45 * NS_PER_S
+"""How long a refused login also counts for other recipients. A retry comes later than this."""
+
+_LOCAL_SUFFIXES: Final = (".localdomain", ".localhost", ".local", ".arpa")
+
+_STEPS: Final[Mapping[type[Exception], str]] = {
+    smtplib.SMTPHeloError: "the greeting (see the setting hello)",
+    smtplib.SMTPAuthenticationError: "the username and password",
+    smtplib.SMTPSenderRefused: "the sender",
+    smtplib.SMTPRecipientsRefused: "the delivery to the recipient",
+    smtplib.SMTPDataError: "the message",
+}
+
+
+@final
+class Account:
+    """A login that is tried sparingly, because servers lock it after a few failures."""
+
+    def __init__(self, username: str, password: str, clock: Clock) -> None:
+        self._username, self._password, self._clock = username, password, clock
+        self._lock = threading.Lock()
+        self._refusal: smtplib.SMTPAuthenticationError | None = None
+        self._refused_ns = 0
+
+    def log_in(self, client: smtplib.SMTP) -> None:
+        """Authenticate a connection. Thread-safe, and raises like `smtplib.SMTP.login`."""
+        with self._lock:
+            now_ns = self._clock.monotonic_ns()
+            if self._refusal and now_ns - self._refused_ns < _SHARED_REFUSAL_NS:
+                raise self._refusal
+            try:
+                self._authenticate(client)
+            except smtplib.SMTPAuthenticationError as error:
+                self._refusal, self._refused_ns = error, now_ns
+                raise
+
+    def _authenticate(self, client: smtplib.SMTP) -> None:
+        client.ehlo_or_helo_if_needed()
+        offered = client.esmtp_features.get("auth", "").upper().split()
+        usable = [each for each in ("PLAIN", "LOGIN", "CRAM-MD5") if each in offered]
+        if not usable:
+            raise smtplib.SMTPNotSupportedError("it offers no login with a password")
+        for mechanism in usable:
+            # Otherwise smtplib would repeat a wrong password with every mechanism.
+            client.esmtp_features["auth"] = mechanism
+            try:
+                client.login(self._username, self._password)
+            except smtplib.SMTPAuthenticationError as error:
+                if error.smtp_code == _INVALID_CREDENTIALS or mechanism == usable[-1]:
+                    raise
+            else:
+                return
+
 
 @final
 class Mailer:
-    def __init__(self, destination: Destination) -> None:
+    def __init__(self, destination: Destination, account: Account) -> None:
+        self._destination, self._account = destination, account
         self._settings = destination.settings
+        self._sender = parse_mailbox(destination.settings.from_, "from")
+        self._domain = self._sender.address.partition("@")[2]
         # A server that hangs must not occupy the threads that serve queries.
         self._thread = ThreadPoolExecutor(1, "email")
 
@@ -45,9 +111,11 @@ class Mailer:
         try:
             async with asyncio.timeout(_SESSION_TIMEOUT_S):
                 await asyncio.wrap_future(self._thread.submit(self._send, message))
-        except smtplib.SMTPDataError as error:
-            problem = f"{origin} rejected the message with SMTP {error.smtp_code}"
-            raise DeliveryError(problem) from error
+        except smtplib.SMTPRecipientsRefused as error:
+            [(code, reply)] = error.recipients.values()
+            raise self._refusal(error, code, reply) from error
+        except smtplib.SMTPResponseException as error:
+            raise self._refusal(error, error.smtp_code, error.smtp_error) from error
         except (OSError, ConfigError) as error:
             problem = f"cannot send through {origin}: {_cause(error)}"
             raise UnreachableError(problem) from error
@@ -55,14 +123,37 @@ class Mailer:
     async def aclose(self) -> None:
         self._thread.shutdown(wait=False, cancel_futures=True)
 
+    def _refusal(
+        self, error: Exception, code: int, reply: str | bytes
+    ) -> DeliveryError:
+        is_about_message = isinstance(error, smtplib.SMTPDataError)
+        kind = DeliveryError if is_about_message else UnreachableError
+        step = _STEPS.get(type(error), "the connection")
+        text = reply if isinstance(reply, str) else reply.decode(errors="replace")
+        return kind(
+            f"{origin_of(self._settings.url)} refused {step} with SMTP {code}",
+            reason=quotable(text, self._destination),
+            is_permanent=code in _PERMANENT_CODES,
+        )
+
+    def _greeting_name(self) -> str:
+        """Return a name for EHLO. Servers refuse the short and local ones of containers."""
+        if self._settings.hello:
+            return self._settings.hello
+        name = socket.getfqdn()
+        is_usable = (
+            "." in name and name.isascii() and not name.endswith(_LOCAL_SUFFIXES)
+        )
+        return name if is_usable else self._domain
+
     def _message(self, content: Mapping[str, str]) -> EmailMessage:
-        sender = self._settings.from_
+        name, address = self._sender
         message = EmailMessage(SMTP)
-        message["From"] = f"ZeroState <{sender}>"
+        message["From"] = Address(name or "ZeroState", *address.split("@"))
         message["To"] = self._settings.to
         message["Subject"] = content["subject"]
         message["Date"] = formatdate(usegmt=True)
-        message["Message-ID"] = make_msgid(domain=sender.partition("@")[2])
+        message["Message-ID"] = make_msgid(domain=self._domain)
         # This prevents out-of-office replies (RFC 3834).
         message["Auto-Submitted"] = "auto-generated"
         message.set_content(content["text"], cte="quoted-printable")
@@ -71,35 +162,35 @@ class Mailer:
     def _send(self, message: EmailMessage) -> None:
         settings, url = self._settings, urlsplit(self._settings.url)
         host, context = url.hostname or "", settings.tls.context()
+        name = self._greeting_name()
         client: smtplib.SMTP
         if url.scheme == "smtps":
             port = url.port or smtplib.SMTP_SSL_PORT
-            client = smtplib.SMTP_SSL(host, port, timeout=TIMEOUT_S, context=context)
+            client = smtplib.SMTP_SSL(
+                host, port, name, timeout=TIMEOUT_S, context=context
+            )
         else:
-            client = smtplib.SMTP(host, url.port or _SUBMISSION_PORT, timeout=TIMEOUT_S)
+            port = url.port or _SUBMISSION_PORT
+            client = smtplib.SMTP(host, port, name, timeout=TIMEOUT_S)
         with closing(client):
             if url.scheme == "smtp" and not settings.tls.insecure:
                 client.starttls(context=context)
             if settings.username:
-                client.login(settings.username, settings.password)
-            client.sendmail(settings.from_, [settings.to], message.as_bytes())
+                self._account.log_in(client)
+            client.sendmail(self._sender.address, [settings.to], message.as_bytes())
             # The message has been accepted, so an error must not cause a retry.
             with suppress(OSError):
                 client.quit()
 
 
 def _cause(error: Exception) -> str:
-    """Describe a failure without the server's text, which may quote the credentials."""
+    """Describe a failure to which the server gave no reply."""
+    text = str(error) or "timed out"
     match error:
-        case smtplib.SMTPAuthenticationError():
-            return f"SMTP {error.smtp_code}; check username and password"
-        case smtplib.SMTPSenderRefused():
-            return f"SMTP {error.smtp_code} for the sender; check from and username"
-        case smtplib.SMTPRecipientsRefused():
-            [(code, _)] = error.recipients.values()
-            return f"SMTP {code} for the recipient; check to"
-        case smtplib.SMTPResponseException():
-            return f"SMTP {error.smtp_code}"
         case ssl.SSLCertVerificationError():
             return f"{error.verify_message}; check the host name and tls.ca_file"
-    return str(error) or "timed out"
+        case ssl.SSLError() | smtplib.SMTPServerDisconnected():
+            return f"{text}; port 465 usually needs smtps://, and other ports smtp://"
+        case smtplib.SMTPNotSupportedError() if "STARTTLS" in text:
+            return "it does not offer STARTTLS; for a local relay, set tls.insecure"
+    return text

@@ -40,6 +40,8 @@ _MAX_CARD_BYTES: Final = 20_000
 
 _MAX_SLACK_TEXT_CHARS: Final = 40_000
 
+_SERVICE_LABELS: Final = ("service", "resource.service.name", "service.name")
+
 _LINK_TEXT: Final = "Open in ZeroState"
 
 _MENTION_OR_LINK: Final = re.compile(r"@(?=\w)|\](?=[(:])")
@@ -214,6 +216,9 @@ def _summary(notification: Notification) -> str:
     elif not notification.is_news:
         pairs = ", ".join(f"{key}={value}" for key, value in labels.items())
         title = f"{notification.status.capitalize()}: {name}"
+        names = (*map(labels.get, _SERVICE_LABELS), annotations.get("service"))
+        if service := next(filter(None, names), ""):
+            title += f" in {service}"
         if notification.status == "resolved":
             text = text and f"When it {when_fired(notification)}: {text}"
         text = "\n".join(filter(None, (title, text, pairs)))

@@ -1,13 +1,20 @@
 """The HTTP connection to a destination."""
 
 import asyncio
+import html
 import json
+import re
 from http import HTTPStatus
 from typing import Final, final
 
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.pipelines.exporters.http_client import HttpClient
+from zerostate.stack.alerts.transports.failures import (
+    DeliveryError,
+    UnreachableError,
+    quotable,
+)
+from zerostate.stack.pipelines.exporters.http_client import HttpClient, Reply
 from zerostate.stack.pipelines.exporters.sending import RetryableError
 
 TIMEOUT_S: Final = 10.0
@@ -15,23 +22,32 @@ TIMEOUT_S: Final = 10.0
 _THROTTLED_S: Final = 5.0
 """The delay after a status of 429 without ``Retry-After``."""
 
+_TEMPORARY: Final = (
+    HTTPStatus.REQUEST_TIMEOUT,
+    HTTPStatus.CONFLICT,
+    HTTPStatus.LOCKED,
+    HTTPStatus.TOO_EARLY,
+    HTTPStatus.TOO_MANY_REQUESTS,
+)
+"""The client errors that may pass by themselves."""
 
-class DeliveryError(Exception):
-    """A destination did not accept a message. Nothing is sent to it for `after_s`."""
+_ABOUT_DESTINATION: Final = (
+    HTTPStatus.UNAUTHORIZED,
+    HTTPStatus.NOT_FOUND,
+    HTTPStatus.METHOD_NOT_ALLOWED,
+    HTTPStatus.PROXY_AUTHENTICATION_REQUIRED,
+    HTTPStatus.GONE,
+)
+"""403 is not among them, because firewalls return it for the text of a single message."""
 
-    def __init__(self, problem: str, after_s: float = 0) -> None:
-        super().__init__(problem)
-        self.after_s = after_s
-
-
-class UnreachableError(DeliveryError):
-    """There was no response, so the message itself is probably not the cause."""
+_REASON_KEYS: Final = ("description", "message", "error")
+"""The fields in which Telegram, Discord, and ntfy and Teams give their reasons."""
 
 
 @final
 class Webhook:
     def __init__(self, destination: Destination) -> None:
-        self._settings, self._url = destination.settings, destination.endpoint
+        self._destination = destination
         self._client: HttpClient | None = None
 
     async def post(self, content: object) -> None:
@@ -50,21 +66,29 @@ class Webhook:
         except (RetryableError, ConfigError) as error:
             raise UnreachableError(str(error)) from error
         if not reply.is_success:
-            is_throttled = reply.status == HTTPStatus.TOO_MANY_REQUESTS
-            raise DeliveryError(
-                f"{client.origin} returned HTTP {reply.status}",
-                reply.retry_after_s or (_THROTTLED_S if is_throttled else 0),
-            )
+            raise self._failure(client.origin, reply)
+
+    def _failure(self, origin: str, reply: Reply) -> DeliveryError:
+        status = reply.status
+        is_throttled = status == HTTPStatus.TOO_MANY_REQUESTS
+        is_client_error = status < HTTPStatus.INTERNAL_SERVER_ERROR
+        kind = UnreachableError if status in _ABOUT_DESTINATION else DeliveryError
+        return kind(
+            f"{origin} returned HTTP {status}",
+            reply.retry_after_s or (_THROTTLED_S if is_throttled else 0),
+            reason=quotable(_reason(reply.body), self._destination),
+            is_permanent=is_client_error and status not in _TEMPORARY,
+        )
 
     async def aclose(self) -> None:
         if self._client is not None:
             await self._client.aclose()
 
     def _connect(self) -> HttpClient:
-        settings = self._settings
+        settings = self._destination.settings
         try:
             return HttpClient(
-                self._url,
+                self._destination.endpoint,
                 headers=settings.headers,
                 tls=settings.tls,
                 proxy_url=settings.proxy_url,
@@ -75,3 +99,21 @@ class Webhook:
             raise ConfigError(
                 "unsupported proxy; check HTTP_PROXY, HTTPS_PROXY and ALL_PROXY"
             ) from error
+
+
+def _reason(body: bytes) -> str:
+    """Return the explanation in a response of JSON, HTML or plain text."""
+    text = body.decode(errors="replace").strip()
+    if text.startswith("<"):
+        title = re.search(r"<title>([^<]*)", text, re.IGNORECASE)
+        return html.unescape(title[1] if title else re.sub(r"<[^<>]*>", " ", text))
+    try:
+        value = json.loads(text)
+        while isinstance(value, dict) and any(map(value.get, _REASON_KEYS)):
+            value = next(filter(None, map(value.get, _REASON_KEYS)))
+        # Encoding it again removes the optional escapes, in which a secret could hide.
+        return (
+            value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+        )
+    except (ValueError, RecursionError):
+        return text

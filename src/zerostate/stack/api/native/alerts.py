@@ -1,6 +1,6 @@
 """The alerts HTTP API."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final, final
 
@@ -12,6 +12,7 @@ from zerostate._base.settings_file import MAX_SETTINGS_BYTES, decode_text
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError, InvalidQueryError, QueryError
 from zerostate.stack.alerts.alerting import Alerting, Evaluation
+from zerostate.stack.alerts.destinations import Destination
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.history import (
     BacktestRange,
@@ -42,6 +43,7 @@ from zerostate.stack.api.native.schemas import (
     RuleStatus,
     SentNotification,
     SentNotifications,
+    TrialDeliveries,
 )
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
@@ -77,7 +79,19 @@ class AlertsApi:
             Route("/api/zs/alerts/check", v3_errors(self._check), methods=["POST"]),
             Route("/api/zs/alerts/history", v3_errors(self._history), methods=["GET"]),
             Route("/api/zs/alerts/notifications", v3_errors(self._notifications)),
+            Route(
+                "/api/zs/triage/alerts/test", v3_errors(self._test), methods=["POST"]
+            ),
         ]
+
+    async def _test(self, _request: Request) -> Response:
+        if self._alerting is None:
+            return json_response(trial_json([], []))
+        watched = self._alerting.watched
+        warnings = list(watched.rules.warnings)
+        if watched.problem:
+            warnings.append(f"the previous file was tested: {watched.problem}")
+        return json_response(trial_json(await self._alerting.sender.test(), warnings))
 
     async def _list(self, _request: Request) -> Response:
         if self._alerting is None:
@@ -229,6 +243,23 @@ def _rule_json(group: Group, rule: Rule) -> RuleDefinition:
         "spans": rule.state.value if rule.state else "finished",
         "labels": {name: text.text for name, text in rule.labels},
         "annotations": {name: text.text for name, text in rule.annotations},
+    }
+
+
+def trial_json(
+    results: Iterable[tuple[Destination, str]], warnings: Iterable[str]
+) -> TrialDeliveries:
+    """Encode the destinations of a test message, each with its error or an empty string."""
+    return {
+        "deliveries": [
+            {
+                "destination": destination.title,
+                "recipient": destination.settings.to or None,
+                "problem": problem or None,
+            }
+            for destination, problem in results
+        ],
+        "warnings": list(warnings),
     }
 
 

@@ -257,6 +257,17 @@ class CheckedRule(RuleDefinition, Backtest):
     pass
 
 
+class TrialDelivery(TypedDict):
+    destination: str
+    recipient: str | None
+    problem: str | None
+
+
+class TrialDeliveries(TypedDict):
+    deliveries: list[TrialDelivery]
+    warnings: list[str]
+
+
 class CheckedRules(TypedDict):
     rules: list[CheckedRule]
 

@@ -25,6 +25,7 @@ class ReferenceExpander:
 
     Attributes:
         unset: The undefined variables that had no default.
+        empty: A description of each reference that had neither a value nor a default.
         files: The files that were referred to.
     """
 
@@ -32,6 +33,7 @@ class ReferenceExpander:
         self._environ = environ
         self._count = 0
         self.unset: Final[set[str]] = set()
+        self.empty: Final[list[str]] = []
         self.files: Final[set[Path]] = set()
 
     def expand(self, text: str) -> str:
@@ -76,9 +78,12 @@ class ReferenceExpander:
             self.files.add(path := Path(uri.removeprefix("file:")))
             try:
                 # Strip the trailing newline that editors and `echo` add.
-                return read_text(path).rstrip("\r\n")
+                text = read_text(path).rstrip("\r\n")
             except ConfigError as error:
                 raise ValueError(str(error)) from error
+            if not text.strip():
+                self.empty.append(f"the file {path} is empty")
+            return text
         variable = _VARIABLE.fullmatch(uri)
         if variable is None:
             # The rest may come from a nested reference to a secret.
@@ -90,4 +95,7 @@ class ReferenceExpander:
         name, default = variable.groups()
         if default is None and name not in self._environ:
             self.unset.add(name)
+            self.empty.append(f"the variable {name} is not set")
+        elif default is None and not self._environ[name].strip():
+            self.empty.append(f"the variable {name} is empty")
         return self._environ.get(name) or default or ""

@@ -3,7 +3,7 @@
 import logging
 from bisect import bisect
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Final, Protocol, final
@@ -12,15 +12,20 @@ from zerostate._base.backoff import Backoff
 from zerostate.clock import Clock
 from zerostate.stack.alerts.destinations import Destination, Kind
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
+from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
 from zerostate.stack.alerts.transports.messages import MAX_ITEMS
 from zerostate.stack.alerts.transports.payloads import build_payload
-from zerostate.stack.alerts.transports.webhook import DeliveryError, UnreachableError
 from zerostate.units import NS_PER_S
 
 INITIAL_BACKOFF_S: Final = 1.0
 """Backoff after the first failure. It doubles with each further failure."""
 
 MAX_BACKOFF_S: Final = 30.0
+
+REFUSAL_BACKOFF_S: Final = 60.0
+MAX_REFUSAL_BACKOFF_S: Final = 1_800.0
+"""The backoff after a permanent refusal. It allows four attempts in the first ten minutes,
+because servers ban clients that keep sending a wrong password or a revoked URL."""
 
 IDLE_NS: Final = 10 * NS_PER_S
 """The interval at which expired silences and alerts to renew are noticed."""
@@ -52,6 +57,36 @@ class _Rejection:
 
     since_ns: int
     successes: set[int] = field(default_factory=set)
+    is_permanent: bool = False
+
+
+@final
+class _Refusals:
+    """The messages that were refused permanently since the destination last accepted one.
+
+    They are retried rarely. A new message still gets an attempt, because the refusal may be
+    due to the text of the others, or may have been remedied.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._backoff = Backoff(REFUSAL_BACKOFF_S, MAX_REFUSAL_BACKOFF_S)
+        self._numbers: set[int] = set()
+        self._retry_ns = self.paused_until_ns = clock.monotonic_ns()
+
+    def postpones(self, number: int) -> bool:
+        return number in self._numbers and self._clock.monotonic_ns() < self._retry_ns
+
+    def note(
+        self, error: DeliveryError, numbers: Sequence[int], waiting: Collection[int]
+    ) -> None:
+        now_ns = self._clock.monotonic_ns()
+        self._numbers = self._numbers.union(numbers).intersection(waiting)
+        if now_ns >= self._retry_ns:
+            self._retry_ns = now_ns + round(self._backoff.next_s() * NS_PER_S)
+        if isinstance(error, UnreachableError) or len(self._numbers) >= _MAX_FAILURES:
+            self._numbers.update(waiting)
+            self.paused_until_ns = now_ns + round(REFUSAL_BACKOFF_S * NS_PER_S)
 
 
 class Outbox(Protocol):
@@ -78,6 +113,7 @@ class Channel:
 
     Attributes:
         problem: The last error of the last attempt, or empty if it succeeded.
+        summary: While there is a `problem`, its text without the receiver's reason.
         counts: The notifications ``sent`` and ``dropped``, and the requests that ``failed``.
     """
 
@@ -90,7 +126,7 @@ class Channel:
         clock: Clock,
     ) -> None:
         self.destination: Final = destination
-        self.problem = ""
+        self.problem = self.summary = ""
         self.counts: Final = Counter[str]()
         self._outbox, self._post = outbox, post
         self._page_url, self._clock = page_url, clock
@@ -99,31 +135,39 @@ class Channel:
         self._resent_ns = self._due_ns - RESEND_INTERVAL_NS
         self._attempts = Counter[int]()
         self._rejections: dict[int, _Rejection] = {}
+        self._refusals = _Refusals(clock)
         self._successes = 0
 
     @property
     def is_due(self) -> bool:
-        return self._clock.monotonic_ns() >= max(self._due_ns, self._paused_until_ns)
+        return self._clock.monotonic_ns() >= self._due_ns and not self._is_paused()
 
     def wake(self) -> None:
         """End the backoff, because a new message may succeed where the others fail."""
         self._due_ns = self._clock.monotonic_ns()
+
+    def resume(self) -> None:
+        """Retry the refused messages too, because the destination has accepted a test."""
+        self._refusals = _Refusals(self._clock)
+        self.wake()
 
     async def send(self) -> None:
         """Send what the destination accepts now, and schedule the next attempt."""
         if self._is_paused():
             return
         self._due_ns = self._clock.monotonic_ns() + IDLE_NS
+        logged = self.problem and self.summary
         try:
             problem = await self._send_waiting()
             if self.destination.kind == "alertmanager" and not self._is_paused():
                 problem = await self._resend() or problem
         except Exception as error:  # noqa: BLE001  # task entry point: a bug must not stop the stack
             _log.exception("alerts: delivery to %s failed", self.destination.name)
-            problem = f"{type(error).__name__}: {error}"
+            problem = self.summary = f"{type(error).__name__}: {error}"
         if problem is None:
             return
-        if problem and problem != self.problem:
+        # A reason may differ in each reply, by the id of the request.
+        if problem and self.summary != logged:
             _log.warning("alerts: %s: %s; retrying", self.destination.name, problem)
         self.problem = problem
         if problem:
@@ -133,20 +177,27 @@ class Channel:
             self._backoff.reset()
 
     def _is_paused(self) -> bool:
-        return self._clock.monotonic_ns() < self._paused_until_ns
+        until_ns = max(self._paused_until_ns, self._refusals.paused_until_ns)
+        return self._clock.monotonic_ns() < until_ns
 
     async def _send_waiting(self) -> str | None:
-        """Return the last error, or None if the pace has postponed the retries."""
+        """Return the last error, or None if the retries are postponed."""
         ready = await self._unsilenced()
         self._attempts = Counter({n: self._attempts[n] for n in ready})
         self._rejections = {n: e for n, e in self._rejections.items() if n in ready}
         alerts: dict[str, deque[int]] = {}
         for number, notification in ready.items():
             alerts.setdefault(notification.key, deque()).append(number)
+        due = [own for own in alerts.values() if not self._refusals.postpones(own[0])]
         if self.destination.kind in _MESSAGE_INTERVALS_S:
-            return await self._send_message(ready, list(alerts.values()))
+            problem = await self._send_message(ready, due)
+        else:
+            problem = await self._send_each(due)
+        return problem if problem or len(due) == len(alerts) else None
+
+    async def _send_each(self, alerts: Sequence[deque[int]]) -> str:
         problem, failures = "", 0
-        queues = deque(alerts.values())
+        queues = deque(sorted(alerts, key=lambda own: self._refusal_count(own[0])))
         while queues and failures < _MAX_FAILURES and not self._is_paused():
             numbers = queues.popleft()
             if error := await self._attempt([numbers[0]]):
@@ -159,6 +210,11 @@ class Channel:
             if numbers:
                 queues.insert(bisect(queues, numbers[0], key=itemgetter(0)), numbers)
         return problem
+
+    def _refusal_count(self, number: int) -> int:
+        """Count the attempts of a message that may itself be why the destination is paused."""
+        rejection = self._rejections.get(number)
+        return self._attempts[number] if rejection and rejection.is_permanent else 0
 
     async def _send_message(
         self, ready: Mapping[int, Notification], alerts: Sequence[Sequence[int]]
@@ -194,15 +250,18 @@ class Channel:
             await self._outbox.settle(self.destination, numbers)
             return ""
         self._attempts.update(numbers)
+        if error.is_permanent:
+            self._refusals.note(error, numbers, self._outbox.waiting(self.destination))
         if not error.after_s and not isinstance(error, UnreachableError):
             # Of a summary, only the items that it shows can be the cause.
             for number in numbers[:MAX_ITEMS]:
-                await self._note_rejection(number, str(error))
+                await self._note_rejection(number, error)
         return str(error)
 
-    async def _note_rejection(self, number: int, problem: str) -> None:
-        now_ns = self._clock.monotonic_ns()
+    async def _note_rejection(self, number: int, error: DeliveryError) -> None:
+        now_ns, problem = self._clock.monotonic_ns(), error.summary
         rejection = self._rejections.setdefault(number, _Rejection(now_ns))
+        rejection.is_permanent = error.is_permanent
         rejection.successes.add(self._successes)
         # In an outage, however long, no success lies between a message's rejections.
         is_isolated = len(rejection.successes) > _MAX_FAILURES
@@ -218,10 +277,12 @@ class Channel:
             await self._post(build_payload(destination, batch, self._page_url, now_ns))
         except DeliveryError as error:
             self.counts["failed"] += 1
+            self.summary = error.summary
             delay_ns = round(error.after_s * NS_PER_S)
             self._paused_until_ns = self._clock.monotonic_ns() + delay_ns
             return error
         self._successes += 1
+        self._refusals = _Refusals(self._clock)
         return None
 
     async def _unsilenced(self) -> dict[int, Notification]:
@@ -252,6 +313,9 @@ class Channel:
             return ""
         firing = self._outbox.firing(self.destination)
         if firing and (error := await self._request(firing)):
+            if error.is_permanent:
+                # A longer pause could let the alerts expire.
+                self._paused_until_ns += RESEND_INTERVAL_NS
             return str(error)
         self._resent_ns = now_ns
         return ""
