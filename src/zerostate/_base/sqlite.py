@@ -26,6 +26,9 @@ MAX_BACKUPS: Final = 8
 """Maximum number of backups per schema version. Interrupted migrations and restores add
 more than one, and repeated failures must not fill the disk."""
 
+DISK_ERRORS: Final = frozenset({sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR})
+"""A full disk causes SQLITE_IOERR when a file cannot be extended."""
+
 LOG_PAGES: Final = 8192
 """WAL checkpoint threshold, in 4 KiB pages. A checkpoint syncs twice and rewrites each
 page, so a small WAL is expensive. Replaying 32 MiB takes well under a second."""

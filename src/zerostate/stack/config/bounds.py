@@ -17,13 +17,13 @@ class StoreBounds:
     """Maximum number of stored spans."""
 
     max_bytes: int = 20 * 10**9
-    """Maximum total size of the span segments and the data derived from them."""
+    """Maximum total size of the spans, with their catalog, log and derived data."""
 
     max_log_bytes: int = 20 * 10**9
-    """Maximum total size of the log segments, in addition to `max_bytes`."""
+    """Maximum total size of the log store, in addition to `max_bytes`."""
 
     max_metric_bytes: int = 5 * 10**9
-    """Maximum total size of the metric segments, in addition to `max_bytes`."""
+    """Maximum total size of the metric store, in addition to `max_bytes`."""
 
     generation_spans: int = 65_536
     """Span count at which a memtable is sealed. At most half of `max_spans`."""
@@ -32,6 +32,14 @@ class StoreBounds:
     """Total request size at which a memtable is sealed. At most half of `max_bytes`.
     The active memtable and up to three sealed memtables (one, if they exceed 32 MiB) are
     held in memory, decoded."""
+
+    @property
+    def log_file_bytes(self) -> int:
+        """The request size at which a memtable is sealed to keep the write-ahead log small.
+
+        The log is not compressed, and has two such files. Compaction merges the segments.
+        """
+        return min(self.generation_bytes, max(1, self.max_bytes // 8))
 
     def of_logs(self) -> "StoreBounds":
         """Return the limits for the log store."""

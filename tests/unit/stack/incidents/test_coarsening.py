@@ -19,6 +19,7 @@ from zerostate.stack.incidents import coarsening, summariser
 from zerostate.stack.incidents.archive import SummaryArchive
 from zerostate.stack.otlp import Link, SpanKind
 from zerostate.stack.store import StoreBounds
+from zerostate.stack.store.segments.write.catalog_file import metadata_bytes
 
 _NOW_S = 30_000
 _FAULT_S = range(1_210, 1_400, 10)
@@ -228,7 +229,10 @@ def test_derived_data_takes_up_to_half_of_the_disk_limit(
                 await store.write(_traffic().batch(first_s, first_s + 60))
                 await store._spans.flush()
             segments = store._spans.segment_set.current.segments
-        max_bytes = spare_bytes + sum(each.file_bytes for each in segments)
+            catalog_bytes = store._spans.catalog.read(metadata_bytes)
+        max_bytes = (
+            spare_bytes + catalog_bytes + sum(each.file_bytes for each in segments)
+        )
         # The segments must not be merged.
         bounds = StoreBounds(max_bytes=max_bytes, generation_spans=6)
         async with aclosing(open_sharing_duckdb(tmp_path, bounds)) as store:

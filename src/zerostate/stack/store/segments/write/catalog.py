@@ -15,7 +15,7 @@ from typing import Any, Final, Literal, TypeVar, final
 
 from zerostate._base.files import touch_private
 from zerostate._base.platform.files import is_in_use
-from zerostate._base.sqlite import opening, transaction
+from zerostate._base.sqlite import DISK_ERRORS, opening, transaction
 from zerostate.errors import StoreCorruptError, StoreError, StoreUnavailableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.rollups.rollup_codec import (
@@ -38,9 +38,6 @@ _ADVANCE: Final = (
 
 Resolution = Literal["whole", "minutes"]
 """Rollup resolution: per segment or per minute."""
-
-_DISK_ERRORS: Final = frozenset({sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR})
-"""A full disk causes SQLITE_IOERR when a file cannot be extended."""
 
 
 @final
@@ -87,7 +84,7 @@ class Catalog:
                 "writable, use --read-only, or choose another with --data"
             ) from error
         except sqlite3.OperationalError as error:
-            if error.sqlite_errorcode & 0xFF in _DISK_ERRORS:
+            if error.sqlite_errorcode & 0xFF in DISK_ERRORS:
                 return str(error)
             raise
         with opening(self._path) as db:
@@ -354,6 +351,11 @@ class Catalog:
             finally:
                 is_done = catalog_file.truncate_wal(self._db)
         return is_done
+
+    def shrink(self) -> None:
+        """Release unused space. If that fails, as on a full disk, the next call tries again."""
+        with self._read_lock, self._lock, suppress(sqlite3.Error):
+            catalog_file.shrink(self._db)
 
     def vacuum(self) -> None:
         """Rebuild the file. Call `erase_deleted` afterwards.

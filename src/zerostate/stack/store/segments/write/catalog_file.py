@@ -71,8 +71,13 @@ alter table log add column checksum int;
 PAGE_BYTES: Final = 65_536
 """SQLite page size. Request bodies would span dozens of the default 4 KiB pages."""
 
+_JOURNAL_PAGES: Final = 64
+"""The size at which the ``-wal`` file starts over. SQLite's default would take 65 MB."""
+
 _ERASE_PAGES: Final = 256
 """Pages overwritten per row, which keeps each blob far below SQLite's size limit."""
+
+_AUTO_VACUUM: Final = "pragma auto_vacuum=incremental"
 
 _NEWER_REMEDY: Final = "upgrade zerostate, or choose another directory with --data"
 
@@ -88,6 +93,8 @@ def repair_command(directory: Path) -> str:
 
 def connect_writable(path: Path) -> sqlite3.Connection:
     """Open the catalog for writing; create or migrate its schema as needed."""
+    # In an existing file, the pragma is a write.
+    is_new = not (path.exists() and path.stat().st_size)
     db = open_store(
         path,
         FORMAT,
@@ -97,9 +104,10 @@ def connect_writable(path: Path) -> sqlite3.Connection:
             # Even without a change, the script must be run to raise the version.
             + (";" if version < FORMAT else "")
         ),
-        first=[f"pragma page_size={PAGE_BYTES}"],
+        first=[f"pragma page_size={PAGE_BYTES}", *([_AUTO_VACUUM] if is_new else [])],
         pragmas=[
             "pragma journal_mode=wal",
+            f"pragma wal_autocheckpoint={_JOURNAL_PAGES}",
             "pragma synchronous=full",
             "pragma secure_delete=on",
         ],
@@ -222,6 +230,27 @@ def erase_free_pages(db: sqlite3.Connection) -> None:
         db.execute("drop table filler")
 
 
+def metadata_bytes(db: sqlite3.Connection) -> int:
+    """Return the size of the used pages, without the log entries that await a seal."""
+    [(logged_bytes,)] = db.execute("select total(length(body)) from log")
+    [(page_bytes,)] = db.execute("pragma page_size")
+    return max(0, int(_used_pages(db) * page_bytes - logged_bytes))
+
+
+def shrink(db: sqlite3.Connection) -> None:
+    """Return the free pages and the ``-wal`` file to the file system."""
+    [(is_incremental,)] = db.execute("pragma auto_vacuum")
+    try:
+        if is_incremental and _free_pages(db):
+            # As a single statement, it would release only one page.
+            db.executescript("pragma incremental_vacuum")
+        elif _free_pages(db) > _used_pages(db) // 4:
+            # The file of an earlier release has to be rewritten, once.
+            db.executescript(f"{_AUTO_VACUUM}; vacuum")
+    finally:
+        truncate_wal(db)
+
+
 def truncate_wal(db: sqlite3.Connection) -> bool:
     """Checkpoint and empty the write-ahead log; return False if a reader prevents it."""
     (timeout_ms,) = db.execute("pragma busy_timeout").fetchone()
@@ -243,6 +272,10 @@ def _missing_schema(db: sqlite3.Connection, version: int, position: str) -> str:
     tables = "" if version else _SCHEMA
     tables += _ROLLUPS if version < _ROLLUPS_FORMAT else ""
     return tables if has_position else tables + position
+
+
+def _used_pages(db: sqlite3.Connection) -> int:
+    return int(db.execute("pragma page_count").fetchone()[0]) - _free_pages(db)
 
 
 def _free_pages(db: sqlite3.Connection) -> int:

@@ -25,7 +25,8 @@ from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_calls
 from zerostate.stack.store.segments.write.block_merge import merge_blocks
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.compaction_policy import expired, mergeable
+from zerostate.stack.store.segments.write.compaction_policy import mergeable
+from zerostate.stack.store.segments.write.disk_usage import DiskUsage
 from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.quarantine import Quarantine
 from zerostate.stack.store.segments.write.retention_clock import RetentionClock
@@ -95,7 +96,9 @@ class Compactor:
         """`stored_ns` of the newest expired segment whose data the catalog file may still
         hold. Initially set, because the previous process may not have erased it."""
         version = segment_set.current
-        listed = {segment.number for segment in (*version.segments, *version.damaged)}
+        segments = (*version.segments, *version.damaged)
+        self.disk_usage: Final = DiskUsage(catalog, files.directory, bounds, segments)
+        listed = {segment.number for segment in segments}
         self._obsolete = [] if catalog.read_only else list(files.disposable() - listed)
         self._unrecorded: list[int] = []
         """Expired segments that the catalog still lists."""
@@ -170,29 +173,32 @@ class Compactor:
         try:
             self._files.require_directory()
             self._expire()
-            for group in list(
-                mergeable(self._segment_set.current.segments, self._bounds)
-            ):
+            for group in self._mergeable():
                 if not self._closing.is_set():
                     self._merge(group)
             self._finaliser.finalise(self._time.now().store_ns)
             if self._signal.sums:
                 merge_blocks(self._catalog, self._segment_set.current.segments)
             self._erase_expired()
+            self._catalog.shrink()
         except StoreUnavailableError as error:
             self.failures.failed(error)
         else:
             self.failures.recovered()
 
+    def _mergeable(self) -> list[Sequence[Segment]]:
+        segments = set(self._segment_set.current.segments)
+        # Merged with new data, that of an earlier release would lose its exemption.
+        earlier = set(filter(self.disk_usage.predates_upgrade, segments))
+        parts = earlier, segments - earlier
+        return [group for part in parts for group in mergeable(part, self._bounds)]
+
     def _expire(self) -> None:
         self.delete_obsolete_files()
         version = self._segment_set.current
         now = self._time.now()
-        old, evicted = expired(
-            (*version.segments, *version.damaged),
-            self._bounds,
-            now.store_ns,
-            self.derived_bytes(),
+        old, evicted = self.disk_usage.surplus(
+            (*version.segments, *version.damaged), now.store_ns, self.derived_bytes()
         )
         doomed = [*old, *evicted]
         self._quarantine.expire(now.store_ns - round(self._bounds.keep_s * NS_PER_S))

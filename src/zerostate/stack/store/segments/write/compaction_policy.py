@@ -1,7 +1,7 @@
 """Selection of segments for retention and compaction."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.segments.format.segment import Segment
@@ -17,11 +17,19 @@ _MAX_COLUMNS: Final = 128
 """Maximum attribute columns in a compacted segment, which has the union of its inputs' columns."""
 
 
+class Overhead(NamedTuple):
+    """The space of the other files that share the size limit with the segments."""
+
+    derived_bytes: int = 0
+    log_bytes: int = 0
+    catalog_bytes: int = 0
+
+
 def expired(
-    segments: Iterable[Segment],
+    segments: Sequence[Segment],
     bounds: StoreBounds,
     now_ns: int,
-    derived_bytes: int = 0,
+    overhead: Overhead,
 ) -> tuple[list[Segment], list[Segment]]:
     """Return the segments past the retention period, and those over the size limits.
 
@@ -33,10 +41,17 @@ def expired(
     old: list[Segment] = []
     evicted: list[Segment] = []
     # Incidents are never evicted, but must not displace all spans either.
-    spans, size = 0, min(derived_bytes, bounds.max_bytes // 2)
+    fixed_bytes = min(overhead.derived_bytes, bounds.max_bytes // 2)
+    # A log that is longer, after a burst or a large request, is about to be sealed.
+    fixed_bytes += min(overhead.log_bytes, 2 * bounds.log_file_bytes)
+    total_bytes = max(1, sum(segment.file_bytes for segment in segments))
+    spans = file_bytes = 0
     for segment in sorted(segments, key=_age, reverse=True):
         spans += segment.span_count
-        size += segment.file_bytes
+        file_bytes += segment.file_bytes
+        # An eviction also frees the segment's share of the catalog.
+        catalog_bytes = overhead.catalog_bytes * file_bytes // total_bytes
+        size = fixed_bytes + file_bytes + catalog_bytes
         if segment.stored_ns < oldest_ns:
             old.append(segment)
         elif spans > segment.span_count and (

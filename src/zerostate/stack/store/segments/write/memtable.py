@@ -176,6 +176,7 @@ class Memtable:
     def is_full(self, bounds: StoreBounds) -> bool:
         return (
             self.span_count >= bounds.generation_spans
+            or self.body_bytes >= bounds.log_file_bytes
             or self.body_bytes >= max_request_bytes(bounds, self.span_count)
             or self._memory_bytes
             >= max(bounds.generation_bytes, _MIN_MEMORY_LIMIT_BYTES)

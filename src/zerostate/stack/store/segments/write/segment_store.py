@@ -164,6 +164,7 @@ class SegmentStore:
             self.catalog.sync_log()
             self.compactor.delete_obsolete_files()
             self.catalog.replace(self._time.now())
+            self.compactor.disk_usage.save()
         except StoreUnavailableError as error:
             # Queries work on a full disk, and expiry may free it.
             self.compactor.failures.failed(error)

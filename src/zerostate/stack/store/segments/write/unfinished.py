@@ -71,7 +71,7 @@ def split_unfinished(
     # Each span may need its own copy of its resource and scope.
     size_bytes = np.concatenate([_request_bytes(part) for part in parts])
     rows = rows[
-        size_bytes[rows].cumsum() <= min(_MAX_BYTES, bounds.generation_bytes // 4)
+        size_bytes[rows].cumsum() <= min(_MAX_BYTES, bounds.log_file_bytes // 4)
     ]
     if not len(rows):
         return None
