@@ -9,7 +9,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from typing_extensions import override
 
-from zerostate.errors import ZeroStateError
+from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.derived.feed import Entry, FeedState
 from zerostate.stack.derived.follower import MinuteDigests, is_large
 from zerostate.stack.derived.limits import SLICE_S
@@ -89,11 +89,18 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         starts_ns = range(start_ns, end_ns)
         return None if starts_ns == whole_ns else starts_ns
 
-    async def _poll(self, *, waits: bool) -> None:
+    async def _poll(self, *, waits: bool) -> bool:
+        """Return False if the feed cannot advance, as on a full disk, but has a stored state."""
         waits = waits or not self.data.is_scheduled
         # A shared database has no version, and is too costly to poll for each refresh.
         if waits or self._feed.version is not None or not self._feed.state.entries:
-            await self._feed.poll()
+            try:
+                await self._feed.poll()
+            except StoreUnavailableError:
+                if not self._feed.state.entries:
+                    raise
+                return False
+        return True
 
     async def _recent(
         self, minutes: range, starts_ns: range | None, *, waits: bool
@@ -104,7 +111,7 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         `starts_ns` is the result of `counted_range`.
         """
         waits = waits or not self.data.is_scheduled
-        await self._poll(waits=waits)
+        is_polled = await self._poll(waits=waits)
         state = self._feed.state
         outdated = await self._outdated(state)
         first_open = self._first_open_minute()
@@ -131,7 +138,8 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
             # Neither the next view nor the next round has to read them again.
             self._offers |= {n: (state.sequence, each) for n, each in read.items()}
         counters |= read
-        return Recent(counters, outdated | counters.keys(), missing <= read.keys())
+        is_complete = is_polled and missing <= read.keys()
+        return Recent(counters, outdated | counters.keys(), is_complete)
 
     async def _read(
         self, minutes: Collection[int], state: FeedState, deadline_s: float

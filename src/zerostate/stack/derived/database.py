@@ -12,7 +12,12 @@ from typing import Any, Final, TypeVar, final
 
 from zerostate._base.files import ensure_private
 from zerostate._base.platform.files import make_private_directory, remove, replace
-from zerostate._base.sqlite import open_store, transaction, translate_errors
+from zerostate._base.sqlite import (
+    DISK_ERRORS,
+    open_store,
+    transaction,
+    translate_errors,
+)
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.derived.records import (
     FORMAT_VERSION,
@@ -27,6 +32,9 @@ _DRAFT_FILE: Final = f"{INCIDENTS_FILE}.new"
 
 _DAMAGED_FILES: Final = tuple(f"{INCIDENTS_FILE}.damaged-{n}" for n in range(1, 9))
 """The names under which damaged files are kept. Recurring damage must not fill the disk."""
+
+_MAX_COPY_BYTES: Final = 250 * 10**6
+"""The memory for a brief copy. The file of 10 million spans takes about 100 MB."""
 
 _SUFFIXES: Final = ("", "-wal", "-shm")
 
@@ -102,7 +110,6 @@ _MIGRATIONS: Final = (
 incidents. `records` reads all three. `Presence.upgrade` completes the migration to 6."""
 
 _PRAGMAS: Final = (
-    "PRAGMA auto_vacuum = INCREMENTAL",
     "PRAGMA journal_mode = WAL",
     # A power failure may lose the last rounds, which are then evaluated again.
     "PRAGMA synchronous = NORMAL",
@@ -135,7 +142,7 @@ class Database:
         self._connection: sqlite3.Connection | None = None
         self._resources = ExitStack()
         self._lock = RLock()
-        self._is_closed = False
+        self._is_closed = self._is_exclusive = False
 
     def rows(self, statement: str, *values: object) -> list[Any]:
         with self._connected() as connection:
@@ -179,6 +186,9 @@ class Database:
         with self._connected() as connection:
             # As a single statement, it would release only one page.
             connection.executescript("PRAGMA incremental_vacuum")
+            if self._is_exclusive:
+                # The disk may have room again, and the lock would exclude backups.
+                self._disconnect()
         [(is_busy, _, _)] = self.rows("PRAGMA wal_checkpoint(TRUNCATE)")
         if is_busy:
             raise StoreUnavailableError(f"{self._path} is being read by a backup")
@@ -190,6 +200,17 @@ class Database:
             with suppress(OSError):
                 total_bytes += Path(f"{self._path}{suffix}").stat().st_size
         return total_bytes
+
+    def in_memory(self) -> "Database":
+        """Return a private copy, which can be written even on a full disk."""
+        if self.size_bytes() > _MAX_COPY_BYTES:
+            raise StoreUnavailableError(
+                f"{self._path} is too large to copy into memory"
+            )
+        copy = Database(None)
+        with self._connected() as source, copy._connected() as target:
+            source.backup(target)
+        return copy
 
     def recover(self) -> None:
         """Set the damaged file aside, and continue with its readable history in a new one."""
@@ -269,7 +290,15 @@ class Database:
             if not self._path.exists():
                 replace(draft, self._path)
             _remove(draft)
-        return _connect(self._path)
+        self._is_exclusive = False
+        try:
+            return _connect(self._path)
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & 0xFF not in DISK_ERRORS:
+                raise
+        # A full disk has no room for the shared memory file, which this mode does not need.
+        self._is_exclusive = True
+        return _connect(self._path, "PRAGMA locking_mode = EXCLUSIVE")
 
     def _copy(self, path: Path) -> Path | None:
         """Copy the file to a temporary directory, or return None to work in memory."""
@@ -285,14 +314,18 @@ class Database:
         return Path(directory, INCIDENTS_FILE)
 
 
-def _connect(path: Path | None) -> sqlite3.Connection:
+def _connect(path: Path | None, *first: str) -> sqlite3.Connection:
     if path:
         make_private_directory(path.parent)
         ensure_private(path, *_SUFFIXES[1:])
+    if not (path and path.exists() and path.stat().st_size):
+        # In an existing file, this would be a write.
+        first = *first, "PRAGMA auto_vacuum = INCREMENTAL"
     return open_store(
         path or Path(":memory:"),
         FORMAT_VERSION,
         lambda _, stored: ";".join(_MIGRATIONS[stored:]),
+        first=first,
         pragmas=_PRAGMAS,
     )
 

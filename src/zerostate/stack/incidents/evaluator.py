@@ -4,13 +4,13 @@ import asyncio
 import logging
 import math
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Final, final
 
 from typing_extensions import override
 
-from zerostate.errors import StoreUnavailableError
+from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.data import DerivedData
@@ -152,9 +152,31 @@ class Evaluator(Consumer):
                 # Others may have found the same damage in the meantime.
                 self.data.damage = None
                 await self._evaluate(now_s)
+        except StoreUnavailableError:
+            self._state = None
+            if not self.health.rounds:
+                with suppress(ZeroStateError), self.data.reporting_damage():
+                    await self._show_stored(now_s)
+            raise
         except BaseException:
             self._state = None
             raise
+
+    async def _show_stored(self, now_s: float) -> None:
+        """List the stored incidents although no round succeeds, as on a full disk."""
+        await asyncio.to_thread(self.data.presence.load_services)
+        with closing(await asyncio.to_thread(self.data.database.in_memory)) as copy:
+            state = await self._load(copy)
+            await asyncio.to_thread(state.summariser.follow, self.data.feed.state)
+            accepted = accepted_times_s(self.data.sources.triage)
+            changes = [with_acceptance(e, accepted) for e in state.changes.values()]
+            await state.tracker.update(changes, now_s, has_changed=True)
+        self.results = state.tracker.results
+
+    async def _load(self, database: Database) -> _State:
+        return await asyncio.to_thread(
+            _State, database, self.data.sources, self.data.problems, self._offer
+        )
 
     def _rebuild(self) -> None:
         """Start a new file, with the incidents that were loaded before the damage showed."""
@@ -170,13 +192,7 @@ class Evaluator(Consumer):
             raise damage
         self.data.problems.now_s = now_s
         if self._state is None:
-            self._state = await asyncio.to_thread(
-                _State,
-                self.data.database,
-                self.data.sources,
-                self.data.problems,
-                self._offer,
-            )
+            self._state = await self._load(self.data.database)
         state, erasures = self._state, self._erasures
         is_upkeep_due = now_s - state.upkeep_s >= min(
             _UPKEEP_INTERVAL_S, self.data.retention.keep_s / 10
