@@ -27,7 +27,8 @@ _PROBLEM_WAIT_S: Final = 120.0
 """How long the command waits for a deletion whose attempts fail."""
 
 _HISTORY: Final = (
-    "the text of all incidents that have outlived their spans or are damaged"
+    "the error history and the text of all incidents that have outlived their spans "
+    "or are damaged"
 )
 
 _TRACE_ID: Final = re.compile(r"(?:0x)?([0-9a-fA-F]{32})")

@@ -137,7 +137,11 @@ class ErrorHistory(Consumer):
         await asyncio.to_thread(self._follow, feed)
         await asyncio.to_thread(self._mark_distant_quotes)
         await self._refresh(math.inf)
-        await asyncio.to_thread(self.table.erase_unsearchable)
+
+    async def erase_history(self) -> None:
+        """Remove the history of expired telemetry. Call it after `erase_deleted`."""
+        async with self._lock:
+            await asyncio.to_thread(self.table.erase_unsearchable)
 
     @override
     async def _run_round(self) -> None:
@@ -266,6 +270,8 @@ class ErrorHistory(Consumer):
             if feed.epoch == self.data.feed.state.epoch:
                 self.table.start_revision(_REVISION)
                 self.table.add_successors(renamed)
+                for number in found:
+                    self._forget_deleted(number)
                 self.table.store(periods, [*occurrences, *gaps])
                 self._digests.store(digests, feed.sequence)
         for number, digest in digests.items():
@@ -282,8 +288,19 @@ class ErrorHistory(Consumer):
         # The feed knows nothing of the time before an upgrade or a recovery.
         has_shrunk = not known and (new.spans < old.spans or new.logs < old.logs)
         is_expired = old.is_expired or last.expired > known or has_shrunk
-        is_replaced = last.deleted > max(known, last.expired)
-        return new._replace(is_expired=is_expired and not is_replaced, searched_s=now_s)
+        return new._replace(is_expired=is_expired, searched_s=now_s)
+
+    def _forget_deleted(self, number: int) -> None:
+        """Remove the occurrences that a deletion may have removed from a period.
+
+        The search finds those again that remain. The groups that the last digest lacks had
+        expired before the deletion, so they are kept.
+        """
+        if _last(number, self._feed).deleted > self._sequences.get(number, 0):
+            earlier = self._digests.get(number)
+            self.table.forget(
+                number, None if earlier is None else _occurrences(earlier)
+            )
 
 
 def _minutes(period: int) -> range:

@@ -90,6 +90,16 @@ class ErrorTable:
                 [(number, *each) for number, each in periods.items()],
             )
 
+    def forget(self, period: int, found: Iterable[Occurrences] | None) -> None:
+        """Remove some occurrences of a period, or with None all."""
+        if found is None:
+            self._database.rows("delete from errors where period = ?", period)
+        else:
+            self._database.write(
+                "delete from errors where (period, id, environment, version) = (?, ?, ?, ?)",
+                [(period, e.group_id, e.environment, e.version) for e in found],
+            )
+
     def start_revision(self, revision: int) -> None:
         """List the groups that predate a revision of the rules as their own successors, once."""
         if self._database.rows(

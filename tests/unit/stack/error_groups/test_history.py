@@ -108,8 +108,9 @@ def test_history_outlasts_its_spans_while_the_error_continues(with_stack):
         await expire(stack, [span(1, 1).trace_id])
         await history.advance()
         assert (await stack.groups())[0]["history"] == group["history"]
-        # A deletion cannot search the expired spans, so their names go.
         await history.erase_deleted()
+        assert (await stack.groups())[0]["history"] == group["history"]
+        await history.erase_history()
         [erased] = await stack.groups()
         assert erased["firstSeenUnixNano"] == group["firstSeenUnixNano"]
         assert erased["firstVersion"] == ""
@@ -297,7 +298,26 @@ def test_deletion_fails_if_the_logged_exceptions_cannot_be_counted(
     with_stack(scenario)
 
 
-def test_deletion_erases_the_environments_that_only_expired_spans_had(with_stack):
+@pytest.mark.parametrize("later_s", [0, DAY_S], ids=["same period", "another day"])
+def test_deletion_keeps_the_history_of_other_expired_errors(with_stack, later_s):
+    async def scenario(stack):
+        await stack.fail("KeyError", version="1.0")
+        [expired] = await stack.groups()
+        stack.clock.advance(later_s)
+        await stack.fail("OSError", version="2.0")
+        [deleted] = (e for e in await stack.groups() if e["id"] != expired["id"])
+        before = await stack.triage.environments(expired["id"])
+        await expire(stack, [span(1, 1).trace_id])
+        await stack.triage.history.advance()
+        await _erase(stack, 2)
+        await stack.triage.history.erase_deleted()
+        assert await stack.triage.environments(expired["id"]) == before != []
+        assert await stack.triage.environments(deleted["id"]) == []
+
+    with_stack(scenario)
+
+
+def test_erased_history_lacks_the_environments_that_only_expired_spans_had(with_stack):
     async def scenario(stack):
         await stack.fail("KeyError", environment="private")
         stack.clock.advance(DAY_S)
@@ -305,7 +325,7 @@ def test_deletion_erases_the_environments_that_only_expired_spans_had(with_stack
         [group] = await stack.groups()
         await expire(stack, [span(1, 1).trace_id])
         await stack.triage.history.advance()
-        await stack.triage.history.erase_deleted()
+        await stack.triage.history.erase_history()
         remaining = await stack.triage.environments(group["id"])
         assert [each["environment"] for each in remaining] == ["production"]
 
