@@ -76,7 +76,7 @@ _EXEMPLAR_IDS: Final = "Exemplars.TraceId"
 
 _REQUIREMENTS: Final = (
     "deleting requires a ClickHouse user with readonly = 0, the ALTER DELETE and INSERT "
-    "privileges, and SELECT on system.mutations"
+    "privileges, and SELECT on system.mutations; on a cluster, also CLUSTER and REMOTE"
 )
 
 _Value = TypeVar("_Value")
