@@ -14,13 +14,13 @@ from google.protobuf.message import DecodeError
 from zerostate.errors import EnvelopeError
 from zerostate.evidence import envelope_pb2 as pb
 from zerostate.evidence.identity import Identity, peer_id_of, verify_signature
+from zerostate.evidence.protobuf_fields import varint, with_field
 from zerostate.ids import PeerId
 
 MAX_ENVELOPE_BYTES: Final = 17 << 20
 """Maximum envelope size: the largest direct message plus its framing."""
 
 _KEY_TYPE_ED25519: Final = 1
-_VARINT_MORE: Final = 0x80
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,12 +41,15 @@ def seal(
 ) -> bytes:
     """Return `payload` in a deterministic envelope signed by `identity`."""
     to_sign = _signing_input(domain, payload_type, payload)
-    return pb.Envelope(
+    head = pb.Envelope(
         public_key=pb.PublicKey(type=_KEY_TYPE_ED25519, data=identity.public_key),
         payload_type=payload_type,
-        payload=payload,
-        signature=identity.sign(to_sign),
-    ).SerializeToString(deterministic=True)
+    )
+    tail = pb.Envelope(signature=identity.sign(to_sign))
+    number = pb.Envelope.PAYLOAD_FIELD_NUMBER
+    return with_field(
+        head.SerializeToString(), number, payload, tail.SerializeToString()
+    )
 
 
 def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
@@ -75,9 +78,10 @@ def unseal(data: bytes, *, domain: str, payload_type: bytes) -> SignedEnvelope:
         )
     public_key = envelope.public_key.data
     author = peer_id_of(public_key)
-    to_verify = _signing_input(domain, payload_type, envelope.payload)
+    payload = envelope.payload  # Each access makes a copy.
+    to_verify = _signing_input(domain, payload_type, payload)
     verify_signature(public_key, envelope.signature, to_verify)
-    return SignedEnvelope(author, public_key, envelope.payload)
+    return SignedEnvelope(author, public_key, payload)
 
 
 def unverified_payload(data: bytes) -> bytes:
@@ -90,20 +94,11 @@ def unverified_payload(data: bytes) -> bytes:
 
 def _signing_input(domain: str, payload_type: bytes, payload: bytes) -> bytes:
     prefix = _signing_prefix(domain, payload_type)
-    return b"".join((prefix, _varint(len(payload)), payload))
+    return b"".join((prefix, varint(len(payload)), payload))
 
 
 # There are only a few distinct prefixes, and every message needs one.
 @lru_cache(maxsize=64)
 def _signing_prefix(domain: str, payload_type: bytes) -> bytes:
     parts = (domain.encode(), payload_type)
-    return b"".join(_varint(len(part)) + part for part in parts)
-
-
-def _varint(number: int) -> bytes:
-    encoded = bytearray()
-    while number >= _VARINT_MORE:
-        encoded.append(number & 0x7F | _VARINT_MORE)
-        number >>= 7
-    encoded.append(number)
-    return bytes(encoded)
+    return b"".join(varint(len(part)) + part for part in parts)

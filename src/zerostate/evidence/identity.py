@@ -1,13 +1,16 @@
 """Ed25519 identities and their libp2p peer ids.
 
 Uses libsodium, a dependency of py-libp2p, which verifies twice as fast as OpenSSL.
-Every message between peers waits for two verifications.
+Every message between peers waits for two verifications. Large data goes to OpenSSL if it is
+installed, which hashes faster and makes no copies. The results are identical.
 """
 
+from contextlib import suppress
 from functools import lru_cache
 from typing import Final, Self, final
 
 import base58
+from nacl.bindings import crypto_core_ed25519_is_valid_point
 from nacl.exceptions import BadSignatureError
 from nacl.signing import SigningKey, VerifyKey
 from typing_extensions import override
@@ -23,6 +26,9 @@ PUBLIC_KEY_BYTES: Final = 32
 
 MAX_KNOWN_KEYS: Final = 1024
 """Size of the decoded key caches; base58 alone costs a third of a verification."""
+
+LARGE_DATA_BYTES: Final = 64 << 10
+"""Size from which hashing dominates the time of a signature."""
 
 _ED25519: Final = b"\x08\x01\x12\x20"
 _IDENTITY_MULTIHASH: Final = b"\x00\x24"
@@ -64,10 +70,24 @@ def parse_peer_id(text: str) -> PeerId:
 
 def verify_signature(public_key: bytes, signature: bytes, data: bytes) -> None:
     """Verify an Ed25519 signature; raise `EnvelopeError` if it or the key is invalid."""
+    if len(data) >= LARGE_DATA_BYTES and _openssl_accepts(public_key, signature, data):
+        return
     try:
         _key_of(public_key).verify(data, signature)
     except (BadSignatureError, ValueError) as exc:
         raise EnvelopeError("the signature does not match") from exc
+
+
+def _openssl_accepts(public_key: bytes, signature: bytes, data: bytes) -> bool:
+    try:
+        from zerostate.evidence import _openssl  # noqa: PLC0415  # optional
+    except ImportError:
+        return False
+    # Unlike libsodium, OpenSSL accepts points of small order, which need no secret key.
+    return all(
+        len(point) == PUBLIC_KEY_BYTES and crypto_core_ed25519_is_valid_point(point)
+        for point in (public_key, signature[:PUBLIC_KEY_BYTES])
+    ) and _openssl.is_valid(public_key, signature, data)
 
 
 @lru_cache(MAX_KNOWN_KEYS)
@@ -97,6 +117,11 @@ class Identity:
 
     def sign(self, data: bytes) -> bytes:
         """Return the 64-byte signature of `data`."""
+        if len(data) >= LARGE_DATA_BYTES:
+            with suppress(ImportError):
+                from zerostate.evidence import _openssl  # noqa: PLC0415  # optional
+
+                return _openssl.sign(self._seed, data)
         return self._key.sign(data).signature
 
     @override

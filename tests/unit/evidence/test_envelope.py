@@ -3,11 +3,17 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from nacl.signing import SigningKey
 
 from zerostate.errors import EnvelopeError
 from zerostate.evidence import envelope_pb2 as pb
 from zerostate.evidence.envelope import MAX_ENVELOPE_BYTES, seal, unseal
-from zerostate.evidence.identity import Identity, parse_peer_id
+from zerostate.evidence.identity import (
+    LARGE_DATA_BYTES,
+    Identity,
+    parse_peer_id,
+    verify_signature,
+)
 
 IDENTITY = Identity(bytes(range(32)))
 DOMAIN = "zerostate-test"
@@ -83,3 +89,25 @@ def test_malformed_peer_id_is_rejected(text):
 
 def test_valid_peer_id_is_accepted():
     assert parse_peer_id(IDENTITY.peer_id) == IDENTITY.peer_id
+
+
+@pytest.mark.parametrize("size_bytes", [0, 127, 128, LARGE_DATA_BYTES])
+def test_envelope_has_the_encoding_of_protobuf(size_bytes):
+    data = sealed(bytes(size_bytes))
+    assert pb.Envelope.FromString(data).SerializeToString(deterministic=True) == data
+
+
+def test_large_data_has_the_signature_of_libsodium():
+    data = bytes(LARGE_DATA_BYTES)
+    signature = IDENTITY.sign(data)
+    assert signature == SigningKey(IDENTITY.seed).sign(data).signature
+    verify_signature(IDENTITY.public_key, signature, data)
+    for wrong in ((signature, data + b"x"), (signature[:40], data), (b"", data)):
+        with pytest.raises(EnvelopeError):
+            verify_signature(IDENTITY.public_key, *wrong)
+
+
+def test_large_data_signed_with_a_key_of_small_order_is_rejected():
+    neutral = (1).to_bytes(32, "little")
+    with pytest.raises(EnvelopeError):
+        verify_signature(neutral, neutral + bytes(32), bytes(LARGE_DATA_BYTES))
