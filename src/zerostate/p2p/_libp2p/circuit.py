@@ -22,6 +22,8 @@ from typing_extensions import override
 
 from zerostate.errors import PeerUnreachableError, RelayRefusedError
 from zerostate.p2p._libp2p.failures import close_quietly, translate_errors
+from zerostate.p2p._libp2p.stream_writer import send_frame_now
+from zerostate.p2p._libp2p.yamux import yamux_stream
 from zerostate.p2p.host import CircuitUsage, RelayLimits
 
 HOP_PROTOCOL: Final = TProtocol("/libp2p/circuit/relay/0.2.0/hop")
@@ -98,12 +100,12 @@ class RelayedConnection(RawConnection):
             addresses=[Multiaddr(f"/p2p/{usage.relay}/p2p-circuit")],
         )
         self._usage = usage
-        self._opened_s = self.last_received_s = trio.current_time()
+        self._yamux = yamux_stream(stream)
+        self._opened_s = trio.current_time()
 
     @override
     async def read(self, n: int | None = None) -> bytes:
         data = await super().read(n)
-        self.last_received_s = trio.current_time()
         self._record(len(data))
         return data
 
@@ -111,6 +113,13 @@ class RelayedConnection(RawConnection):
     async def write(self, data: bytes) -> None:
         self._record(len(data))
         await super().write(data)
+
+    def write_now(self, data: bytes) -> int:
+        """See `zerostate.p2p._libp2p.transports.Transport`."""
+        if not send_frame_now(self._yamux, data):
+            return 0
+        self._record(len(data))
+        return len(data)
 
     def _record(self, size_bytes: int) -> None:
         self._usage.used_bytes += size_bytes

@@ -12,6 +12,7 @@ from libp2p.exceptions import BaseLibp2pError, MultiError
 from libp2p.tools.anyio_service.trio_manager import TrioManager
 
 from zerostate.errors import P2PError
+from zerostate.p2p._libp2p.stream_writer import write_directly
 from zerostate.p2p._libp2p.yamux import (
     is_within_stream_limit,
     reduce_window_updates,
@@ -116,6 +117,7 @@ class ExceptionBarrier:
                 await close_quietly(stream.reset)
                 return
             reduce_window_updates(yamux_stream(stream))
+            write_directly(yamux_stream(stream))
             try:
                 await serve(stream)
             except Exception as exc:  # noqa: BLE001  # top-level stream handler

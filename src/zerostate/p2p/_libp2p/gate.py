@@ -21,7 +21,7 @@ from libp2p.peer.id import ID
 from zerostate.ids import PeerId
 from zerostate.p2p._libp2p.failures import END_TIMEOUT_S, NETWORK_ERRORS, close_quietly
 from zerostate.p2p._libp2p.packets import send_directly
-from zerostate.p2p._libp2p.yamux import UnreadLimit, write_whole_frames
+from zerostate.p2p._libp2p.yamux import UnreadLimit
 from zerostate.p2p.host import HostListener, PendingConnection
 
 if TYPE_CHECKING:
@@ -130,8 +130,7 @@ class ConnectionGate:
             with trio.move_on_after(END_TIMEOUT_S):
                 await muxed_conn.close()
             raise NotAdmittedError(f"connection with {remote} was not admitted")
-        if not send_directly(muxed_conn):
-            write_whole_frames(muxed_conn)
+        send_directly(muxed_conn)
         self._unread.watch(muxed_conn)
         self._being_added[remote] += 1
         try:

@@ -1,4 +1,4 @@
-"""Fast path that reads and writes a connection's Noise packets directly on its socket.
+"""Fast path that reads and writes a connection's Noise packets directly on its transport.
 
 libp2p 0.8.1 acquires a trio lock in every layer, and each lock costs an event loop
 iteration: seven to send a small frame, and five plus three system calls to receive one.
@@ -6,7 +6,6 @@ Without contention, none of them is needed.
 """
 
 import logging
-import os
 import struct
 import sys
 from contextlib import suppress
@@ -28,11 +27,9 @@ from libp2p.stream_muxer.yamux.yamux import Yamux
 
 from zerostate.p2p._libp2p.circuit import RelayedConnection
 from zerostate.p2p._libp2p.failures import NETWORK_ERRORS, close_quietly
+from zerostate.p2p._libp2p.transports import RECEIVE_BYTES, SocketTransport, Transport
 from zerostate.p2p._libp2p.yamux import send_shielded, yamux_of
 from zerostate.p2p.host import PacketCounts
-
-RECEIVE_BYTES: Final = 64 << 10
-"""Socket read size. At most this much ciphertext is buffered, plus one partial packet."""
 
 MAX_READS_PER_TURN: Final = 64
 """Maximum buffered reads (two per frame) between checkpoints."""
@@ -52,14 +49,14 @@ class NoisePacketIO:
     """
 
     def __init__(
-        self, conn: Yamux, secured: SecureSession, socket: trio.socket.SocketType
+        self, conn: Yamux, secured: SecureSession, transport: Transport
     ) -> None:
         self._conn = conn
         self._secured = secured
         self._noise = secured.conn
-        self._socket = socket
+        self._transport = transport
         self._sending = UncontendedLock()
-        self._unsent = bytearray()
+        self._unsent = b""
         self._received = bytearray()
         # Data that arrived together with the end of the handshake.
         self._decrypted = bytearray(secured._drain(None))  # noqa: SLF001  # no public API; libp2p is pinned
@@ -73,18 +70,14 @@ class NoisePacketIO:
     def send_now(self, frame: bytes) -> bool:
         """Send `frame` without blocking; return False if other data is pending.
 
-        A background task sends what the socket does not accept immediately.
+        A background task sends what the transport does not accept immediately.
         """
         if self._unsent or self._sending.is_held or not self._conn.is_established:
             return False
         packets = self._encrypt(frame)
-        try:
-            sent_bytes = os.write(self._socket.fileno(), packets)
-        except OSError:
-            # The socket is full or broken; the background task handles both.
-            sent_bytes = 0
+        sent_bytes = self._transport.write_now(packets)
         if sent_bytes < len(packets):
-            self._unsent += packets[sent_bytes:]
+            self._unsent = packets[sent_bytes:]
             trio.lowlevel.spawn_system_task(self._flush_in_background)
         return True
 
@@ -169,34 +162,13 @@ class NoisePacketIO:
     async def _send(self, data: bytes) -> None:
         await self._flush()
         if data:
-            self._unsent += self._encrypt(data)
+            self._unsent = self._encrypt(data)
             await self._flush()
 
     async def _flush(self) -> None:
-        unsent = self._unsent
-        while unsent:
-            try:
-                sent_bytes = os.write(self._descriptor(), unsent)
-            except BlockingIOError:
-                await self._wait_writable()
-            except OSError as exc:
-                raise ConnectionClosedError(f"cannot send: {exc}") from exc
-            else:
-                del unsent[:sent_bytes]
-
-    async def _wait_writable(self) -> None:
-        try:
-            await trio.lowlevel.wait_writable(self._descriptor())
-        except (OSError, trio.ClosedResourceError) as exc:
-            raise ConnectionClosedError(
-                "connection closed with a write pending"
-            ) from exc
-
-    def _descriptor(self) -> int:
-        descriptor = self._socket.fileno()
-        if descriptor < 0:
-            raise ConnectionClosedError("connection was closed locally")
-        return descriptor
+        if self._unsent:
+            await self._transport.write(self._unsent)
+            self._unsent = b""
 
     def _encrypt(self, frame: bytes) -> bytes:
         parts = []
@@ -221,16 +193,7 @@ class NoisePacketIO:
 
     async def _receive(self) -> None:
         self._reads = 0
-        try:
-            # Wait before reading, since usually no data has arrived yet.
-            await trio.lowlevel.wait_readable(self._descriptor())
-            data = os.read(self._descriptor(), RECEIVE_BYTES)
-        except BlockingIOError:
-            return
-        except trio.ClosedResourceError:
-            data = b""
-        except OSError as exc:
-            raise ConnectionClosedError(f"cannot receive: {exc}") from exc
+        data = await self._transport.read(RECEIVE_BYTES)
         if not data:
             raise IncompleteReadError("connection closed", received_bytes=0)
         self.last_received_s = trio.current_time()
@@ -258,18 +221,17 @@ class UncontendedLock:
         self._lock.release()
 
 
-def send_directly(muxed_conn: IMuxedConn) -> bool:
-    """Install the direct socket fast path on a connection; return whether it applies.
-
-    A relayed connection has no socket. Must be called before the connection is started.
-    """
+def send_directly(muxed_conn: IMuxedConn) -> None:
+    """Install the fast path on a connection that has not been started yet."""
     conn = yamux_of(muxed_conn)
-    socket = _socket_of(conn)
-    secured = conn.secured_conn
-    if socket is None or not isinstance(secured, SecureSession):
-        return False
-    install(NoisePacketIO(conn, secured, socket), conn, secured)
-    return True
+    socket, secured = _socket_of(conn), conn.secured_conn
+    transport = _raw_of(conn) if socket is None else SocketTransport(socket)
+    if not (
+        isinstance(secured, SecureSession)
+        and isinstance(transport, SocketTransport | RelayedConnection)
+    ):
+        raise TypeError(f"not Noise over TCP or a relay: {type(transport).__name__}")
+    install(NoisePacketIO(conn, secured, transport), conn, secured)
 
 
 def install(packets: NoisePacketIO, conn: Yamux, secured: SecureSession) -> None:
@@ -278,11 +240,12 @@ def install(packets: NoisePacketIO, conn: Yamux, secured: SecureSession) -> None
     secured.write = packets.write  # type: ignore[method-assign]  # see above
     conn._write_frame = packets.write_frame  # type: ignore[method-assign]  # noqa: SLF001  # see above
     conn._read_data_body = packets.read_body  # type: ignore[method-assign]  # noqa: SLF001  # see above
+    conn.send_now = packets.send_now  # type: ignore[attr-defined]  # for `send_frame_now`
     conn.streams_lock = UncontendedLock()  # type: ignore[assignment]  # see above
 
 
 def packets_of(conn: Yamux) -> NoisePacketIO | None:
-    """Return the `NoisePacketIO` installed on `conn`, or None for a relayed connection."""
+    """Return the `NoisePacketIO` installed on `conn`, if any."""
     packets = getattr(conn._write_frame, "__self__", None)  # noqa: SLF001  # see `install`
     return packets if isinstance(packets, NoisePacketIO) else None
 
@@ -312,11 +275,8 @@ def packet_counts(muxed_conn: IMuxedConn) -> PacketCounts:
 
 def last_received_s(muxed_conn: IMuxedConn) -> float:
     """Return the trio time at which bytes last arrived, directly or through a relay."""
-    conn = yamux_of(muxed_conn)
-    reader = packets_of(conn) or _raw_of(conn)
-    if isinstance(reader, NoisePacketIO | RelayedConnection):
-        return reader.last_received_s
-    return -inf
+    packets = packets_of(yamux_of(muxed_conn))
+    return -inf if packets is None else packets.last_received_s
 
 
 def _raw_of(conn: Yamux) -> object:

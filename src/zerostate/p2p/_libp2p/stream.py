@@ -1,18 +1,11 @@
 """`zerostate.p2p.host.Stream` implementation on py-libp2p."""
 
-import struct
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast, final
 
 from libp2p.abc import IHost, INetStream
 from libp2p.custom_types import TProtocol
 from libp2p.peer.id import ID
-from libp2p.stream_muxer.yamux.yamux import (
-    HEADER_SIZE,
-    MAX_MESSAGE_SIZE,
-    TYPE_DATA,
-    YAMUX_HEADER_FORMAT,
-)
 
 from zerostate.errors import (
     PeerLostError,
@@ -21,14 +14,11 @@ from zerostate.errors import (
 )
 from zerostate.ids import PeerId
 from zerostate.p2p._libp2p.failures import close_quietly, translate_errors
-from zerostate.p2p._libp2p.packets import packets_of
+from zerostate.p2p._libp2p.stream_writer import send_frame_now, write_directly
 from zerostate.p2p._libp2p.yamux import reduce_window_updates, yamux_stream
 
 if TYPE_CHECKING:
     from libp2p.network.swarm import Swarm
-
-MAX_NOW_BYTES: Final = MAX_MESSAGE_SIZE - HEADER_SIZE
-"""Maximum size of a non-blocking write: one libp2p frame."""
 
 _ALL_AVAILABLE: Final = -1
 """Read size that makes Yamux return all buffered bytes, waiting for at least one."""
@@ -47,7 +37,6 @@ class Libp2pStream:
         self._stream = stream
         self._yamux = yamux_stream(stream)
         self._ahead = bytearray()
-        self._packets = packets_of(self._yamux.conn)
         self.remote: Final = PeerId(str(stream.muxed_conn.peer_id))
 
     @property
@@ -71,22 +60,7 @@ class Libp2pStream:
 
     def write_now(self, data: bytes) -> bool:
         """Send `data` without blocking; return False if the write would block."""
-        yamux = self._yamux
-        size_bytes = len(data)
-        if (
-            self._packets is None
-            or size_bytes > min(MAX_NOW_BYTES, yamux.send_window)
-            or yamux.closed
-            or yamux.send_closed
-        ):
-            return False
-        header = struct.pack(
-            YAMUX_HEADER_FORMAT, 0, TYPE_DATA, 0, yamux.stream_id, size_bytes
-        )
-        if not self._packets.send_now(header + data):
-            return False
-        yamux.send_window -= size_bytes
-        return True
+        return send_frame_now(self._yamux, data)
 
     async def write(self, data: bytes) -> None:
         with translate_errors(self._lost):
@@ -115,6 +89,7 @@ async def open_stream(host: IHost, peer_id: PeerId, protocol: str) -> INetStream
     with translate_errors(partial(_no_stream, peer_id)):
         stream = await host.new_stream(remote, [TProtocol(protocol)])
     reduce_window_updates(yamux_stream(stream))
+    write_directly(yamux_stream(stream))
     return stream
 
 

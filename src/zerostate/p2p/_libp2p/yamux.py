@@ -145,29 +145,15 @@ def _is_too_full(conn: Yamux, stream_id: int) -> bool:
     return unread_bytes > WINDOW_FACTOR * window_bytes + CHECK_BYTES
 
 
-def write_whole_frames(muxed_conn: IMuxedConn) -> None:
-    """Make frame writes atomic: send each frame completely or close the connection.
-
-    libp2p 0.8.1 encrypts and sends a frame in the caller's task. Cancellation in
-    between consumes a Noise nonce for bytes that are never sent, so the peer cannot
-    decrypt the next frame and the connection is lost. One request's timeout would then
-    fail all other streams.
-    """
-    secured = yamux_of(muxed_conn).secured_conn
-    write = secured.write
-
-    async def write_whole(data: bytes) -> None:
-        await send_shielded(write, data, secured.close)
-
-    secured.write = write_whole  # type: ignore[method-assign]  # no public API; libp2p is pinned
-
-
 async def send_shielded(
     write: Callable[[bytes], Awaitable[None]],
     frame: bytes,
     close: Callable[[], Awaitable[None]],
 ) -> None:
     """Write `frame` even if the caller is cancelled, or `close` the connection.
+
+    Cancellation between encrypting and sending would consume a Noise nonce, so the peer
+    could not decrypt the next frame. One request's timeout would then fail all streams.
 
     Raises:
         RawConnError: The write timed out. Exceptions from `write` propagate.

@@ -150,7 +150,9 @@ class FrameWriter:
         self._check_usable()
         check_size(len(data), max_bytes=self._max_bytes)
         is_busy = self._queue or self._is_writing
-        if is_busy or not self._stream.write_now(_framed([data])):
+        # The transport would reject a large message only after it was copied.
+        is_large = len(data) > MAX_BATCH_BYTES
+        if is_busy or is_large or not self._stream.write_now(_framed([data])):
             self._reserve(data)
             self._queue[key] = data
             self._wake.unpark()

@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 from zerostate.errors import EnvelopeError, MessageRefusedError
 from zerostate.evidence.envelope import seal, unseal
 from zerostate.evidence.identity import Identity
+from zerostate.evidence.protobuf_fields import with_field
 from zerostate.ids import MESSAGE_ID_BYTES, MessageId, PeerId, new_message_id
 from zerostate.p2p import wire_pb2 as pb
 from zerostate.p2p.types import REGISTERED_TYPES, Message, require_registered
@@ -39,6 +40,12 @@ MAX_ERROR_CHARS: Final = 1024
 TRACE_HEADERS: Final = frozenset({TRACEPARENT, TRACESTATE, BAGGAGE})
 _MAX_CODE_CHARS: Final = 64
 _MAX_TASK_ID_CHARS: Final = 128
+
+_AFTER_BODY: Final = frozenset(
+    field.name
+    for field in pb.Message.DESCRIPTOR.fields
+    if field.number > pb.Message.BODY_FIELD_NUMBER
+)
 
 _CANONICAL_PARENT: Final = re.compile(
     "00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-0[0-3]"
@@ -88,12 +95,17 @@ def encode_message(
         "sent_unix_ns": sent_unix_ns,
         "expires_unix_ns": expires_unix_ns,
         "headers": carrier.headers(),
-        "body": body,
         "error_message": fields.get("error_message", "")[:MAX_ERROR_CHARS],
     }
     wire["id"] = wire.pop("message_id", None) or new_message_id()
-    payload = pb.Message(**wire).SerializeToString(deterministic=True)  # type: ignore[arg-type]  # "from" is a keyword, so the fields go in as a mapping
+    tail = {name: wire.pop(name) for name in _AFTER_BODY.intersection(wire)}
+    number = pb.Message.BODY_FIELD_NUMBER
+    payload = with_field(_serialise(wire), number, body, _serialise(tail))
     return seal(identity, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
+
+
+def _serialise(fields: Mapping[str, object]) -> bytes:
+    return pb.Message(**fields).SerializeToString(deterministic=True)  # type: ignore[arg-type]  # "from" is a keyword, so the fields go in as a mapping
 
 
 def decode_message(

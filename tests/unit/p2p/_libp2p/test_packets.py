@@ -27,6 +27,7 @@ from zerostate.p2p._libp2p.packets import (
     UncontendedLock,
     install,
 )
+from zerostate.p2p._libp2p.transports import SocketTransport
 
 KEY = 0x5A
 BIG_BYTES = 1 << 20
@@ -88,7 +89,7 @@ class End:
         self.socket = trio.socket.from_stdlib_socket(raw)
         self.conn = Muxed()
         secured = Secured(self.socket, left)
-        self.packets = NoisePacketIO(self.conn, secured, self.socket)
+        self.packets = NoisePacketIO(self.conn, secured, SocketTransport(self.socket))
 
     def fill(self):
         """Send numbered frames until the socket is full; return how many."""
@@ -318,7 +319,7 @@ async def test_partial_body_is_never_parsed_as_frames(break_it):
         conn=noise,
     )
     conn = Yamux(secured, secured.remote_peer, is_initiator=False)
-    packets = NoisePacketIO(conn, secured, socket)
+    packets = NoisePacketIO(conn, secured, SocketTransport(socket))
     install(packets, conn, secured)
     sealing = Noise()
 
