@@ -20,6 +20,9 @@ MAX_LINKS: Final = 4096
 SAME_CAUSE_S: Final = 5.0
 """Connections that end within this time of each other have the same cause."""
 
+_PING_SPREAD: Final = 1.5
+"""The same for silent connections, in ping intervals, with a margin for late pings."""
+
 RECONNECT_S: Final = 60.0
 """After an outage, each of the two hops of a route may wait 30 s for its next redial."""
 
@@ -151,7 +154,13 @@ class Links:
         """Return the direct connections or, if there are none, those that ended last."""
         direct = [each for each in self._links.values() if each.relay is None]
         last_s = max((each.seen_s for each in direct), default=0)
-        return [each for each in direct if last_s - each.seen_s < SAME_CAUSE_S]
+        return [each for each in direct if self._lasted_until(each, last_s)]
+
+    def _lasted_until(self, link: Link, at_s: float) -> bool:
+        """Return whether a link ended late enough to share the cause of an event."""
+        # A silent connection ends only after its next ping, and each has its own schedule.
+        spread_s = _PING_SPREAD * self._peers.ping_interval_s if link.is_silent else 0
+        return at_s - link.seen_s < max(SAME_CAUSE_S, spread_s)
 
     def _mark_cut_off(self, responsive: frozenset[PeerId]) -> None:
         now_s = trio.current_time()
@@ -159,7 +168,7 @@ class Links:
         is_absent = self.is_offline or now_s - self._resumed_s < SAME_CAUSE_S
         for peer_id, link in self._links.items():
             lacks_relay = link.relay is not None and link.relay not in responsive
-            was_connected = self._observed_s - link.seen_s < SAME_CAUSE_S
+            was_connected = self._lasted_until(link, self._observed_s)
             if peer_id in responsive:
                 link.cut_off_s = -math.inf
             elif (is_absent or lacks_relay) and (was_connected or link.is_cut_off):

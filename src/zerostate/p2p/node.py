@@ -48,6 +48,7 @@ class PeerNode:
         parts.trust.relations.is_group_member = parts.access.is_member
         self._context = parts
         self._serve_group: StreamServer | None = None
+        self.ping_interval_s = parts.config.ping_interval_s
         self._codec = MessageCodec(parts.config, parts.identity, parts.clock)
         streams = RequestStreams(parts, self._codec)
         self._requests = Requests(parts, self._codec, streams)
