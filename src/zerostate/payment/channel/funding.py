@@ -2,12 +2,14 @@
 
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, final
 
 import trio
 
 from zerostate.errors import (
     ChannelFrozenError,
+    ChannelNotFoundError,
     ChannelNotFundedError,
     InsufficientBalanceError,
     PaymentError,
@@ -26,6 +28,7 @@ from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus, OnChainChannel
 from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.context import ChannelContext, FundedChannel
+from zerostate.payment.channel.ledger import MAX_IN_MEMORY
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.config import MAX_TTL_S, MIN_TTL_S
 from zerostate.payment.contract import peer_hash
@@ -262,6 +265,8 @@ class Opener:
         self._party: Final = ctx.party
         self._ledger: Final = ctx.ledger
         self._funder: Final = funder
+        self._known: Final[dict[PeerId, list[ChannelId]]] = {}
+        """The channels that the last query found, since every task needs one twice."""
 
     async def open_channel(
         self,
@@ -312,13 +317,26 @@ class Opener:
     async def _usable_channel(
         self, peer_id: PeerId, needed: Minor
     ) -> ChannelState | None:
+        with suppress(ChannelNotFoundError):  # A rejected opening is deleted.
+            if state := await self._first_usable(self._known.get(peer_id, []), needed):
+                return state
         rows = await self._ledger.store.channels(peer_id=peer_id, role=Role.PAYER)
-        for row in rows:
-            if row.life is not None and row.life.phase not in _USABLE:
-                continue
+        if len(self._known) >= MAX_IN_MEMORY:
+            self._known.clear()
+        known = self._known[peer_id] = [
+            row.channel_id
+            for row in rows
+            if row.life is None or row.life.phase in _USABLE
+        ]
+        return await self._first_usable(known, needed)
+
+    async def _first_usable(
+        self, channel_ids: list[ChannelId], needed: Minor
+    ) -> ChannelState | None:
+        for channel_id in channel_ids:
             # Do not lock: waiting for the in-flight state would make the caller miss
             # the next batch.
-            state = await self._ledger.load(row.channel_id, Role.PAYER)
+            state = await self._ledger.load(channel_id, Role.PAYER)
             if self._is_usable(state) and await self._spendable(state) >= needed:
                 return state
         return None

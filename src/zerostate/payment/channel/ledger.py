@@ -77,6 +77,8 @@ class Ledger:
         self._cache: OrderedDict[ChannelId, _CacheEntry] = OrderedDict()
         self._max_in_memory = max_in_memory
         self._writes = 0
+        self._being_replaced: dict[ChannelId, _CacheEntry] = {}
+        """The last committed states of the channels that are being written."""
 
     async def load(
         self, channel_id: ChannelId, role: Role, *, peer_id: PeerId | None = None
@@ -89,7 +91,9 @@ class Ledger:
         """
         cached = self._cache.get(channel_id)
         if cached is None:
-            cached = await self._read(channel_id)
+            cached = self._being_replaced.get(channel_id) or await self._read(
+                channel_id
+            )
         else:
             self._cache.move_to_end(channel_id)
         if (
@@ -224,12 +228,17 @@ class Ledger:
         self, state: ChannelState, row: ChannelRow, payments: Sequence[PaymentRow]
     ) -> None:
         before = self._evict(state.channel_id)
-        await self.store.save(
-            row,
-            *payments,
-            now_unix_ns=self._clock.wall_ns(),
-            with_life=before is None or before.row.life != row.life,
-        )
+        if before is not None:
+            self._being_replaced[state.channel_id] = before
+        try:
+            await self.store.save(
+                row,
+                *payments,
+                now_unix_ns=self._clock.wall_ns(),
+                with_life=before is None or before.row.life != row.life,
+            )
+        finally:
+            self._being_replaced.pop(state.channel_id, None)
         self._cache_put(state, row)
         self.on_saved(state, row)
 
@@ -245,6 +254,7 @@ class Ledger:
 
     def _evict(self, channel_id: ChannelId) -> "_CacheEntry | None":
         self._writes += 1
+        self._being_replaced.pop(channel_id, None)
         return self._cache.pop(channel_id, None)
 
     def _cache_put(self, state: ChannelState, row: ChannelRow) -> "_CacheEntry":

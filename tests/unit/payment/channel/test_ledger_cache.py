@@ -122,3 +122,24 @@ async def test_cached_load_checks_role_and_peer(
         for role, peer_id in ((Role.PAYEE, None), (Role.PAYER, pair.network.author)):
             with pytest.raises(ChannelNotFoundError):
                 await ledger.load(channel_id, role, peer_id=peer_id)
+
+
+async def test_known_channel_is_found_without_disk_reads_during_a_payment(tmp_path):
+    async with open_pair(tmp_path) as pair:
+
+        async def find():
+            return await pair.payer.open_channel(
+                PAYEE.peer_id, Minor(1000), needed=Minor(100)
+            )
+
+        channel_id, statements = await find(), []
+        await find()
+        pair.payer._ledger.store._connection.set_trace_callback(statements.append)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(pay, pair, channel_id)
+            while nursery.child_tasks:
+                assert await find() == channel_id
+                await trio.lowlevel.checkpoint()
+        assert not [line for line in statements if line.startswith("SELECT")]
+        await pay(pair, channel_id, 950)
+        assert await find() != channel_id
