@@ -192,7 +192,7 @@ class ControlServer:
 
         async def send(reply: Mapping[str, object]) -> None:
             data = json.dumps({"id": request_id, **reply}).encode() + b"\n"
-            await stream.send_all(data)
+            await _send(stream, data)
 
         async def progress(
             stage: str, text: str, data: Mapping[str, object] | None = None, /
@@ -234,6 +234,15 @@ class ControlServer:
         if not isinstance(params, dict):
             raise InvalidQueryError("params: must be a JSON object")
         return name, params
+
+
+async def _send(stream: trio.SocketStream, data: bytes) -> None:
+    await trio.lowlevel.checkpoint_if_cancelled()
+    # A direct write saves an event loop iteration; `send_all` handles any error.
+    with suppress(OSError):
+        data = data[os.write(stream.socket.fileno(), data) :]
+    if data:
+        await stream.send_all(data)
 
 
 def _decode(line: bytes) -> Params:

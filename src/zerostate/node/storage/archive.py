@@ -10,8 +10,6 @@ from errno import EEXIST
 from pathlib import Path
 from typing import Final, final
 
-import trio
-
 from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
 from zerostate.ids import TaskId, parse_task_id
@@ -22,6 +20,7 @@ from zerostate.node.storage.disk import (
     SPARE_NAMES,
     SharedFileStore,
 )
+from zerostate.node.storage.io_queue import IoQueue
 
 MAX_TASKS: Final = 1_000
 """Maximum number of archived tasks. The oldest task without a debt is evicted first."""
@@ -107,7 +106,7 @@ class TaskArchive:
         self._max_bytes = max_bytes
         self._max_spare_bytes = max_spare_bytes
         self._spare = SharedFileStore(self._directory / SHARED_NAME)
-        self._io_limiter = trio.CapacityLimiter(1)
+        self._io = IoQueue()
         try:
             self._directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             _remove_drafts(self._directory)
@@ -116,6 +115,10 @@ class TaskArchive:
         except OSError as exc:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
         self._evict_to_fit(0)
+
+    def link_from(self, directory: Path) -> None:
+        """Reuse the files of another `SharedFileStore` instead of writing copies."""
+        self._spare.source = directory
 
     async def save(
         self,
@@ -128,22 +131,16 @@ class TaskArchive:
         `spare` holds the files needed for a replay, keyed by `SPARE_NAMES`. They are
         skipped if space is short, and evicted before any evidence.
         """
-        return await trio.to_thread.run_sync(
-            self._store, task_id, files, spare or {}, limiter=self._io_limiter
-        )
+        return await self._io.run(self._store, task_id, files, spare or {})
 
     async def add(self, task_id: TaskId, name: str, data: bytes) -> bool:
         """Add or replace one file of a task; return False after logging a failure."""
-        return await trio.to_thread.run_sync(
-            self._add, task_id, name, data, limiter=self._io_limiter
-        )
+        return await self._io.run(self._add, task_id, name, data)
 
     async def reclaim_space(self) -> None:
         """Evict modules and inputs until `RESERVED_BYTES` are free. Evidence is retained."""
         if self._unreserved_bytes() < 0:
-            await trio.to_thread.run_sync(
-                self._evict_spare, 0, {}, limiter=self._io_limiter
-            )
+            await self._io.run(self._evict_spare, 0, {})
 
     def directory_of(self, task_id: TaskId) -> Path:
         return self._directory / task_id
@@ -158,21 +155,15 @@ class TaskArchive:
             StoreCorruptError: The file is larger than `max_bytes`.
         """
         path = self._directory / task_id / name
-        return await trio.to_thread.run_sync(
-            _read, path, max_bytes, limiter=self._io_limiter
-        )
+        return await self._io.run(_read, path, max_bytes)
 
     async def remove(self, task_id: TaskId, name: str) -> None:
         """Delete a task's file if it exists. A failure is logged, not raised."""
-        await trio.to_thread.run_sync(
-            self._remove, task_id, name, limiter=self._io_limiter
-        )
+        await self._io.run(self._remove, task_id, name)
 
     async def tasks_with_file(self, name: str) -> tuple[TaskId, ...]:
         """Return the ids of the tasks that have a file called `name`, oldest first."""
-        return await trio.to_thread.run_sync(
-            self._tasks_with_file, name, limiter=self._io_limiter
-        )
+        return await self._io.run(self._tasks_with_file, name)
 
     def _tasks_with_file(self, name: str) -> tuple[TaskId, ...]:
         return tuple(task_id for task_id in self._sizes if self._has(task_id, name))
@@ -223,7 +214,7 @@ class TaskArchive:
                 write_new(draft / name, data)
             if has_room:
                 self._link(draft, spare, task_id)
-            if task_dir.exists():
+            if is_replacement := task_dir.exists():
                 # A failure was archived earlier, and a late result has now arrived.
                 _check_new(files, task_dir)
                 self._spare.release(task_dir)
@@ -237,7 +228,8 @@ class TaskArchive:
                 backup.rename(task_dir)
             return None
         else:
-            shutil.rmtree(backup, ignore_errors=True)
+            if is_replacement:
+                shutil.rmtree(backup, ignore_errors=True)
             self._sizes.pop(task_id, None)
             self._sizes[task_id] = size
             self._spare.adopt(task_dir)

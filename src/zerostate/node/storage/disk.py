@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, final
 
 from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.execution.contents import sha256_of
+from zerostate.execution.contents import HashedBytes, sha256_of
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -96,6 +96,8 @@ class SharedFileStore:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
+        self.source: Path | None = None
+        """The directory of another store, whose files are linked instead of written again."""
         self._inodes: dict[str, int] = {}
         self._sizes: dict[int, int] = {}
         self._refcounts: Counter[int] = Counter()
@@ -155,18 +157,34 @@ class SharedFileStore:
             OSError: Linking failed. The caller must then call `drop_unused`, as it must
                 after discarding the task directory.
         """
-        if not files:
-            return
-        self._directory.mkdir(mode=DIRECTORY_MODE, exist_ok=True)
         for name, data in files.items():
             shared = self._directory / _sha256(data)
-            if not shared.exists():
-                draft = shared.with_suffix(DRAFT_SUFFIX)
-                draft.unlink(missing_ok=True)
-                write_new(draft, data, mode=_SHARED_MODE)
-                draft.replace(shared)
-            self._inodes[shared.name] = shared.stat().st_ino
+            try:
+                status = shared.stat()
+            except FileNotFoundError:
+                self._create(shared, data)
+                status = shared.stat()
+            self._inodes[shared.name] = status.st_ino
             (task_dir / name).hardlink_to(shared)
+
+    def _create(self, shared: Path, data: bytes) -> None:
+        with suppress(FileExistsError):
+            self._directory.mkdir(mode=DIRECTORY_MODE)
+        if self.source is not None:
+            with suppress(OSError):
+                shared.hardlink_to(self.source / shared.name)
+                return
+        draft = shared.with_suffix(DRAFT_SUFFIX)
+        draft.unlink(missing_ok=True)
+        write_new(draft, data, mode=_SHARED_MODE)
+        draft.replace(shared)
+
+    def read(self, path: Path) -> HashedBytes:
+        """Read a linked file, whose digest is that of the data that was stored."""
+        data = HashedBytes(path.read_bytes())
+        if (digest := self.sha256_of(path)) is not None:
+            data.sha256 = bytes.fromhex(digest)
+        return data
 
     def adopt(self, task_dir: Path) -> None:
         """Register the files in `task_dir` as the newest entry."""

@@ -11,8 +11,6 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final, Self, final, get_args
 
-import trio
-
 from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import (
     BundleError,
@@ -37,6 +35,7 @@ from zerostate.node.storage.disk import (
     load_json,
     require_free_space,
 )
+from zerostate.node.storage.io_queue import IoQueue
 from zerostate.node.submission import JobPart, SpotCheckBy, TaskFiles, TaskSubmission
 
 MAX_PENDING: Final = 1_000
@@ -139,8 +138,9 @@ class PendingTaskStore:
         self, directory: Path, *, min_free_bytes: int = MIN_FREE_BYTES
     ) -> None:
         self._directory: Final = directory
+        self.shared_directory: Final = directory / SUBMISSIONS_NAME / _SHARED_NAME
         self._min_free_bytes: Final = min_free_bytes
-        self._io_limiter: Final = trio.CapacityLimiter(1)
+        self._io: Final = IoQueue()
         try:
             directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             self._tasks: Final = _load_all(directory)
@@ -173,9 +173,7 @@ class PendingTaskStore:
         Raises:
             StoreUnavailableError: The write failed; the previous state is unchanged.
         """
-        await trio.to_thread.run_sync(
-            self._persist, task_id, pending, submitted, limiter=self._io_limiter
-        )
+        await self._io.run(self._persist, task_id, pending, submitted)
         self._tasks[task_id] = pending
         while len(self._tasks) > MAX_PENDING:
             await self.end(next(iter(self._tasks)))
@@ -197,17 +195,13 @@ class PendingTaskStore:
         Raises:
             StoreError: The submission is unreadable.
         """
-        return await trio.to_thread.run_sync(
-            self._submissions.read, task_id, limiter=self._io_limiter
-        )
+        return await self._io.run(self._submissions.read, task_id)
 
     def has_submission(self, task_id: TaskId) -> bool:
         return (self._directory / SUBMISSIONS_NAME / task_id).exists()
 
     async def drop_submission(self, task_id: TaskId) -> None:
-        await trio.to_thread.run_sync(
-            self._submissions.drop, task_id, limiter=self._io_limiter
-        )
+        await self._io.run(self._submissions.drop, task_id)
 
     def cancel(self, task_id: TaskId) -> None:
         """Clear a task's executor assignment, in memory only."""
@@ -218,7 +212,7 @@ class PendingTaskStore:
     async def end(self, task_id: TaskId) -> None:
         """Remove a task whose outcome has been persisted elsewhere."""
         self._tasks.pop(task_id, None)
-        await trio.to_thread.run_sync(self._remove, task_id, limiter=self._io_limiter)
+        await self._io.run(self._remove, task_id)
 
     def _persist(
         self,
@@ -354,11 +348,11 @@ class Submissions:
         try:
             document = (task_dir / _SUBMISSION_NAME).read_bytes()
             module = self._read_module(task_dir / MODULE_NAME)
-            task_input = (task_dir / INPUT_NAME).read_bytes()
+            task_input = self._shared.read(task_dir / INPUT_NAME)
             if (task_dir / FILES_NAME).exists():
                 named = unpack((task_dir / FILES_NAME).read_bytes()).files
-                task_input = pack(task_input, named)
-            return _parse_submission(document, module, HashedBytes(task_input))
+                task_input = HashedBytes(pack(task_input, named))
+            return _parse_submission(document, module, task_input)
         except FileNotFoundError:
             return None
         except OSError as exc:
@@ -380,7 +374,7 @@ class Submissions:
 def split_files(files: TaskFiles, stdin_name: str) -> dict[str, bytes]:
     """Return the contents to store by file name; tasks can then share their named files."""
     if files.manifest.files and (bundle := unpack(files.input)).files:
-        stdin, named = bytes(bundle.stream), pack(b"", bundle.files)
+        stdin, named = HashedBytes(bundle.stream), HashedBytes(pack(b"", bundle.files))
         return {MODULE_NAME: files.module, stdin_name: stdin, FILES_NAME: named}
     return {MODULE_NAME: files.module, INPUT_NAME: files.input}
 

@@ -161,9 +161,10 @@ class Assignment:
             self.uncached = without_ranges(self.files, cached)
             self.cached = cached
         piece = input_for(accept, self.uncached)
-        if accept.offset >= self.sent_bytes and piece.piece:
+        size_bytes = len(piece.piece)  # Each access makes a copy.
+        if accept.offset >= self.sent_bytes and size_bytes:
             # Repeated requests for the same chunk must not extend the deadline.
-            self.sent_bytes = accept.offset + len(piece.piece)
+            self.sent_bytes = accept.offset + size_bytes
             self.last_progress_s = trio.current_time()
         return piece
 

@@ -141,16 +141,18 @@ def choose(
         manifest: The task, with the requester's terms.
         now_ns: Current monotonic time.
     """
-    fuel = manifest.limits.fuel
-    price_floor = PRICE_FLOOR_SHARE * manifest.price.price(fuel)
     faults: dict[PeerId, Fault] = {}
     eligible: list[Bid] = []
     for bid in bids:
-        fault = _fault(bid, manifest, now_ns)
+        fault = fault_of(bid, manifest, now_ns)
         if fault is None:
             eligible.append(bid)
         else:
             faults[bid.executor] = fault
+    if len(eligible) <= 1:
+        return BidRanking(tuple(eligible), faults)
+    fuel = manifest.limits.fuel
+    price_floor = PRICE_FLOOR_SHARE * manifest.price.price(fuel)
 
     def preference(
         bid: Bid,
@@ -197,7 +199,8 @@ def with_seed_of(manifest: Manifest, earlier: Manifest) -> Manifest:
     )
 
 
-def _fault(bid: Bid, manifest: Manifest, now_ns: int) -> Fault | None:
+def fault_of(bid: Bid, manifest: Manifest, now_ns: int) -> Fault | None:
+    """Return why a bid is ineligible, if it is."""
     if not set(manifest.capabilities) <= set(bid.capabilities):
         return "capability"
     if not bid.terms.is_within(manifest.price):

@@ -27,7 +27,7 @@ from zerostate.guild import Member, Membership
 from zerostate.guild.config import MAX_TTL_S
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node.storage.history import Record
-from zerostate.node.task.bids import choose, standing_bid
+from zerostate.node.task.bids import choose, fault_of, standing_bid
 from zerostate.node.task.cancellation import cancel_task
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.queue import INITIAL_BACKOFF_S, MAX_BACKOFF_S
@@ -149,7 +149,8 @@ class ExecutorPool:
             while True:
                 if on_absence is not None and self._lacks_executors():
                     await on_absence("no known executor is connected")
-                guild = await self._guild(absent_until_s)
+                await trio.lowlevel.checkpoint_if_cancelled()
+                guild = self._open_guild() or await self._guild(absent_until_s)
                 changed, now_s = self._changed, trio.current_time()
                 candidates = self._candidates(guild, manifest, passed_over)
                 if failed_on:
@@ -175,7 +176,8 @@ class ExecutorPool:
         finally:
             del self._waiting[task_id]
             self._used_s = trio.current_time()
-            self._wake()  # the next task may have left a free worker to this one
+            if any(each.is_free(self._used_s) for each in self._executors.values()):
+                self._wake()  # the next task may have left that worker to this one
 
     def acquire_idle(
         self, task_id: TaskId, manifest: Manifest, among: Collection[PeerId]
@@ -308,7 +310,7 @@ class ExecutorPool:
     def _candidates(
         self, guild: Membership, manifest: Manifest, passed_over: Collection[PeerId]
     ) -> list[PeerId]:
-        """Return the connected executors within the task's terms, best first.
+        """Return the connected executors within the task's terms, the best free one first.
 
         If there are none, return the others, whose rejection then reports their price.
         """
@@ -320,9 +322,19 @@ class ExecutorPool:
             and member.peer_id in connected
             and member.peer_id not in passed_over
         ]
-        reliability = self._parts.history.reliability
-        ranked = choose(bids, reliability, manifest, now_ns=0).ranked
-        return [bid.executor for bid in ranked or bids]
+        eligible = [bid for bid in bids if fault_of(bid, manifest, 0) is None]
+        # Ranking is costly, and during a job nearly all executors are busy.
+        now_s, unused = trio.current_time(), _Executor()
+        free = (
+            bid
+            for bid in eligible
+            if self._executors.get(bid.executor, unused).is_free(now_s)
+        )
+        ranked = choose(
+            free, self._parts.history.reliability, manifest, now_ns=0
+        ).ranked
+        ordered = (*ranked, *eligible) or bids
+        return list(dict.fromkeys(bid.executor for bid in ordered))
 
     def _is_capable(self, member: Member) -> bool:
         return set(self._needs) <= set(member.capabilities)

@@ -205,7 +205,7 @@ class TaskReport:
                 "program": self.program,
                 "outcome": self.outcome or self.error_code,
                 "executor": self.executor,
-                "output_sha256": _sha256(output),
+                "output_sha256": self._output_sha256(),
                 "output_bytes": None if output is None else len(output),
                 "output_preview": _preview(stream),
                 "files": files,
@@ -225,9 +225,12 @@ class TaskReport:
             "witness": self.witness,
         }
 
-
-def _sha256(output: bytes | None) -> str | None:
-    return None if output is None else hashlib.sha256(output).hexdigest()
+    def _output_sha256(self) -> str | None:
+        if self.output is None:
+            return None
+        if self.receipt is not None and self.receipt_verified:
+            return self.receipt.output_sha256
+        return hashlib.sha256(self.output).hexdigest()
 
 
 def _preview(output: bytes | None) -> str | None:

@@ -103,6 +103,7 @@ class Requester:
     ) -> None:
         self._checker: Final = checker
         self._parts: Final = parts
+        parts.archive.link_from(parts.pending.shared_directory)
         self._completion: Final = TaskCompletion(parts)
         self._proofs = TaskProofs(parts.archive, parts.debts)
         self.late: Final = LateResults(

@@ -10,6 +10,7 @@ from zerostate.errors import StoreCorruptError
 from zerostate.execution.bundle import pack
 from zerostate.execution.manifest import Manifest, PriceTerms
 from zerostate.ids import new_task_id
+from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.pending_tasks import SUBMISSIONS_NAME, PendingTaskStore
 from zerostate.node.submission import JobPart, TaskFiles, TaskSubmission
 
@@ -102,3 +103,25 @@ async def test_tasks_with_different_input_share_one_copy_of_their_files(tmp_path
         assert await PendingTaskStore(tmp_path).submission(task_id) == submitted
     sizes = {path.stat().st_ino: path.stat().st_size for path in files_in(tmp_path)}
     assert sum(sizes.values()) < 110_000
+
+
+async def test_damaged_input_retains_the_digest_of_the_submitted_one(tmp_path):
+    tasks, task_id = PendingTaskStore(tmp_path), new_task_id()
+    await tasks.save(task_id, PENDING, (SUBMISSION, FILES))
+    stored = tmp_path / SUBMISSIONS_NAME / task_id / "input"
+    stored.chmod(0o600)
+    stored.write_bytes(b"damaged")
+    _, files = await tasks.submission(task_id)
+    assert files.input_sha256 == FILES.input_sha256
+
+
+async def test_archive_links_a_stored_input_and_outlives_it(tmp_path):
+    tasks, task_id = PendingTaskStore(tmp_path), new_task_id()
+    archive = TaskArchive(tmp_path / "archive")
+    archive.link_from(tasks.shared_directory)
+    await tasks.save(task_id, PENDING, (SUBMISSION, FILES))
+    saved = await archive.save(task_id, {}, {"input": FILES.input, "module": b"other"})
+    assert (saved / "input").samefile(tmp_path / SUBMISSIONS_NAME / task_id / "input")
+    await tasks.end(task_id)
+    assert (saved / "input").read_bytes() == FILES.input
+    assert (saved / "module").read_bytes() == b"other"
