@@ -10,6 +10,8 @@ from errno import EEXIST
 from pathlib import Path
 from typing import Final, final
 
+import trio
+
 from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
 from zerostate.ids import TaskId, parse_task_id
@@ -20,7 +22,6 @@ from zerostate.node.storage.disk import (
     SPARE_NAMES,
     SharedFileStore,
 )
-from zerostate.node.storage.io_queue import IoQueue
 
 MAX_TASKS: Final = 1_000
 """Maximum number of archived tasks. The oldest task without a debt is evicted first."""
@@ -106,7 +107,7 @@ class TaskArchive:
         self._max_bytes = max_bytes
         self._max_spare_bytes = max_spare_bytes
         self._spare = SharedFileStore(self._directory / SHARED_NAME)
-        self._io = IoQueue()
+        self._io_limiter = trio.CapacityLimiter(1)
         try:
             self._directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             _remove_drafts(self._directory)
@@ -131,16 +132,22 @@ class TaskArchive:
         `spare` holds the files needed for a replay, keyed by `SPARE_NAMES`. They are
         skipped if space is short, and evicted before any evidence.
         """
-        return await self._io.run(self._store, task_id, files, spare or {})
+        return await trio.to_thread.run_sync(
+            self._store, task_id, files, spare or {}, limiter=self._io_limiter
+        )
 
     async def add(self, task_id: TaskId, name: str, data: bytes) -> bool:
         """Add or replace one file of a task; return False after logging a failure."""
-        return await self._io.run(self._add, task_id, name, data)
+        return await trio.to_thread.run_sync(
+            self._add, task_id, name, data, limiter=self._io_limiter
+        )
 
     async def reclaim_space(self) -> None:
         """Evict modules and inputs until `RESERVED_BYTES` are free. Evidence is retained."""
         if self._unreserved_bytes() < 0:
-            await self._io.run(self._evict_spare, 0, {})
+            await trio.to_thread.run_sync(
+                self._evict_spare, 0, {}, limiter=self._io_limiter
+            )
 
     def directory_of(self, task_id: TaskId) -> Path:
         return self._directory / task_id
@@ -155,15 +162,21 @@ class TaskArchive:
             StoreCorruptError: The file is larger than `max_bytes`.
         """
         path = self._directory / task_id / name
-        return await self._io.run(_read, path, max_bytes)
+        return await trio.to_thread.run_sync(
+            _read, path, max_bytes, limiter=self._io_limiter
+        )
 
     async def remove(self, task_id: TaskId, name: str) -> None:
         """Delete a task's file if it exists. A failure is logged, not raised."""
-        await self._io.run(self._remove, task_id, name)
+        await trio.to_thread.run_sync(
+            self._remove, task_id, name, limiter=self._io_limiter
+        )
 
     async def tasks_with_file(self, name: str) -> tuple[TaskId, ...]:
         """Return the ids of the tasks that have a file called `name`, oldest first."""
-        return await self._io.run(self._tasks_with_file, name)
+        return await trio.to_thread.run_sync(
+            self._tasks_with_file, name, limiter=self._io_limiter
+        )
 
     def _tasks_with_file(self, name: str) -> tuple[TaskId, ...]:
         return tuple(task_id for task_id in self._sizes if self._has(task_id, name))

@@ -11,6 +11,8 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final, Self, final, get_args
 
+import trio
+
 from zerostate._base.files import replace_atomically, write_new
 from zerostate.errors import (
     BundleError,
@@ -35,7 +37,6 @@ from zerostate.node.storage.disk import (
     load_json,
     require_free_space,
 )
-from zerostate.node.storage.io_queue import IoQueue
 from zerostate.node.submission import JobPart, SpotCheckBy, TaskFiles, TaskSubmission
 
 MAX_PENDING: Final = 1_000
@@ -140,7 +141,7 @@ class PendingTaskStore:
         self._directory: Final = directory
         self.shared_directory: Final = directory / SUBMISSIONS_NAME / _SHARED_NAME
         self._min_free_bytes: Final = min_free_bytes
-        self._io: Final = IoQueue()
+        self._io_limiter: Final = trio.CapacityLimiter(1)
         try:
             directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             self._tasks: Final = _load_all(directory)
@@ -173,7 +174,9 @@ class PendingTaskStore:
         Raises:
             StoreUnavailableError: The write failed; the previous state is unchanged.
         """
-        await self._io.run(self._persist, task_id, pending, submitted)
+        await trio.to_thread.run_sync(
+            self._persist, task_id, pending, submitted, limiter=self._io_limiter
+        )
         self._tasks[task_id] = pending
         while len(self._tasks) > MAX_PENDING:
             await self.end(next(iter(self._tasks)))
@@ -195,13 +198,17 @@ class PendingTaskStore:
         Raises:
             StoreError: The submission is unreadable.
         """
-        return await self._io.run(self._submissions.read, task_id)
+        return await trio.to_thread.run_sync(
+            self._submissions.read, task_id, limiter=self._io_limiter
+        )
 
     def has_submission(self, task_id: TaskId) -> bool:
         return (self._directory / SUBMISSIONS_NAME / task_id).exists()
 
     async def drop_submission(self, task_id: TaskId) -> None:
-        await self._io.run(self._submissions.drop, task_id)
+        await trio.to_thread.run_sync(
+            self._submissions.drop, task_id, limiter=self._io_limiter
+        )
 
     def cancel(self, task_id: TaskId) -> None:
         """Clear a task's executor assignment, in memory only."""
@@ -212,7 +219,7 @@ class PendingTaskStore:
     async def end(self, task_id: TaskId) -> None:
         """Remove a task whose outcome has been persisted elsewhere."""
         self._tasks.pop(task_id, None)
-        await self._io.run(self._remove, task_id)
+        await trio.to_thread.run_sync(self._remove, task_id, limiter=self._io_limiter)
 
     def _persist(
         self,
