@@ -39,7 +39,7 @@ setup: $(FULL) ## Check the prerequisites and install everything into .venv
 	@echo "$(VENV) is ready: make demo, make test"
 
 demo: $(RUNTIME) ## Run one task across real peers and show its trace (Ctrl-C to stop)
-	@$(VENV)/bin/zerostate demo $(ARGS)
+	@$(VENV)/bin/zerostate demo --settle $(ARGS)
 
 # One worker per core computes, and the others mostly wait for subprocesses.
 WORKERS = --workers $$((2 * $$(nproc) + 1))

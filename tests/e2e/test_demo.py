@@ -203,7 +203,7 @@ CHECKS = [
 
 def test_demo_report_passes_all_checks(tmp_path):
     """All checks share one run, because starting a network is expensive."""
-    with demo_program(tmp_path, "--json", "--shared-stack") as running:
+    with demo_program(tmp_path, "--json", "--settle", "--shared-stack") as running:
         code, out = running.finish()
 
     assert code == 0, "".join(running.progress)
@@ -265,5 +265,6 @@ def test_printed_commands_survive_the_kill_and_lead_to_its_incident(tmp_path):
         running.signal(signal.SIGINT)
         code, out = running.finish()
     assert code == 0
+    assert re.search(r"settled +True", out)
     assert f"View it at {running.ui()}/task/" in out
     assert running.processes_left() == []

@@ -177,8 +177,9 @@ def demo(
         ),
     ] = None,
     settle: Annotated[
-        bool, option("--settle/--no-settle", "Settle the task's payment on chain.")
-    ] = True,
+        bool,
+        option("--settle", "Settle the payment on chain even with --once or --json."),
+    ] = False,
     incident: Annotated[
         bool,
         option(

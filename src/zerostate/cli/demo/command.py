@@ -66,8 +66,8 @@ class DemoOptions:
     peers: int = MIN_PEERS
     """Number of peers, not counting the stack and the chain."""
 
-    settle: bool = True
-    """Whether to settle the payment of the task; ignored with `incident`."""
+    settle: bool = False
+    """Whether to settle even without `keeps_running`; ignored with `incident`."""
 
     incident: bool = False
     """Whether to run a steady job and kill an executor, instead of running one task."""
@@ -224,7 +224,8 @@ class _Demo:
             await show_incident(network, submission, self._report, self._progress)
         else:
             scenario = Scenario(network, self._report, self._progress)
-            await scenario.run(submission, settles=options.settle)
+            settles = options.settle or options.keeps_running
+            await scenario.run(submission, settles=settles)
             await connect_spare(network)
         return network
 
