@@ -7,12 +7,15 @@ import sys
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from zerostate._base.caches import LruCache
 from zerostate._base.data_home import data_home
 from zerostate.errors import ConfigError, InputFileError, OutputError
 from zerostate.jobs.options import TaskOptions, manifest_fields
+
+if TYPE_CHECKING:
+    from zerostate.execution.python.image import ImageBuilder
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
@@ -66,6 +69,13 @@ def import_hint(stderr: str) -> str | None:
             f"{name} needs C extensions, which the sandbox cannot load; use pure Python,"
             " or compile a program to WebAssembly"
         )
+    if name == "tzdata":
+        return (
+            "the sandbox has no time zone database; for zoneinfo, add the package tzdata"
+            " with --requirements FILE or inline metadata"
+        )
+    if name in {"concurrent", "multiprocessing"}:
+        return "the sandbox has no threads or processes; divide the work with 'zerostate task map'"
     if name in sys.stdlib_module_names:
         return f"the WASI build of Python does not include {name}"
     return (
@@ -111,7 +121,28 @@ def resolve_script(options: TaskOptions) -> TaskOptions:
         files={script.name: script.absolute(), **options.files},
         defaults={"name": name, "limits": SCRIPT_LIMITS},
     )
-    return _with_dependencies(task, [script.name, *map(str, args)])
+    prepared = _with_dependencies(task, [script.name, *map(str, args)])
+    return _with_adapted_interpreter(task) if prepared is task else prepared
+
+
+def _with_adapted_interpreter(task: TaskOptions) -> TaskOptions:
+    """Adapt the interpreter of a script without an image, if it is the supported build."""
+    try:
+        builder = _image_builder(task.module)
+        return replace(task, module=builder.plain()) if builder else task
+    except OutputError as exc:
+        _log.warning("the script runs on the unmodified interpreter: %s", exc)
+        return task
+
+
+def _image_builder(path: Path) -> "ImageBuilder | None":
+    """Return a builder for the interpreter at `path`, or None for a custom one."""
+    interpreter = _read(path)
+    if hashlib.sha256(interpreter).hexdigest() != INTERPRETER_SHA256:
+        return None
+    from zerostate.execution.python.image import ImageBuilder
+
+    return ImageBuilder(interpreter, path.with_name("cache"))
 
 
 def _with_dependencies(task: TaskOptions, argv: list[str]) -> TaskOptions:
@@ -155,20 +186,18 @@ def _with_image(task: TaskOptions, argv: list[str], source: bytes) -> TaskOption
         return task
     if task.requirements is not None and not task.requirements.is_file():
         raise InputFileError(f"--requirements: {task.requirements}: no such file")
-    interpreter = _read(task.module)
-    if hashlib.sha256(interpreter).hexdigest() != INTERPRETER_SHA256:
+    builder = _image_builder(task.module)
+    if builder is None:
         _log.warning(
             "dependencies are ignored with a custom interpreter; %s", _SETUP_HINT
         )
         return task
-    from zerostate.execution.python.image import ImageBuilder
-
     scripts = {
         name: _read(path)
         for name, path in task.files.items()
         if name.lower().endswith(".py")
     }
-    image, data = ImageBuilder(interpreter, task.module.with_name("cache")).build(
+    image, data = builder.build(
         Requirements(specifiers or (), task.requirements), argv, task.env, scripts
     )
     return replace(task, module=image, files={**data, **task.files}, requirements=None)

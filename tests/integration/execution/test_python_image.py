@@ -14,9 +14,10 @@ from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
 from zerostate.execution._wasmtime.guest import RunInputs
 from zerostate.execution._wasmtime.run import Run
 from zerostate.execution.bundle import pack, unpack
+from zerostate.execution.python import image
 from zerostate.execution.python.image import STACK_BYTES, STEP_LIMITS
 from zerostate.jobs.options import TaskOptions
-from zerostate.jobs.scripts import resolve_script
+from zerostate.jobs.scripts import import_hint, resolve_script
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -29,6 +30,16 @@ dice, loaded_dice = random.Random(), random.Random(1)
 def fail():
     raise ValueError("closed")
 """,
+    "native.py": """
+import ctypes
+def backend():
+    import fractions
+    try:
+        from . import mapped
+    except ImportError:
+        return "fallback"
+""",
+    "mapped.py": "import mmap",
     "banner.py": "print('welcome')",
     "template.py": "{% not python %}",
     "plugins/tax.py": "RATE = 7",
@@ -38,10 +49,8 @@ def fail():
 
 @pytest.fixture(scope="module")
 def package(tmp_path_factory):
-    def package(source):
-        Path("main.py").write_text(
-            f'# /// script\n# dependencies = ["shop"]\n# ///\n{source}'
-        )
+    def package(source, metadata='# /// script\n# dependencies = ["shop"]\n# ///\n'):
+        Path("main.py").write_text(metadata + source)
         return resolve_script(
             TaskOptions(module=Path("main.py"), input=None, manifest=None)
         )
@@ -59,7 +68,17 @@ def package(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def run(package):
-    task = package("import shop")
+    return runner_of(package("import shop.native; shop.native.backend()"))
+
+
+@pytest.fixture(scope="module", params=["image", "plain"])
+def run_either(request, package):
+    if request.param == "image":
+        return request.getfixturevalue("run")
+    return runner_of(package("", metadata=""))
+
+
+def runner_of(task):
     code = compile_module(task.module.read_bytes(), stack_bytes=STACK_BYTES)
     compiled = CompiledModule(code, stack_bytes=STACK_BYTES)
     data = {name: path.read_bytes() for name, path in task.files.items()}
@@ -92,10 +111,10 @@ def test_task_does_not_repeat_imports(run):
 
 def test_image_is_reproducible_and_survives_script_edits(package):
     path = package("import shop").module
-    image = path.read_bytes()
+    module = path.read_bytes()
     path.unlink()
 
-    assert package("import shop; print(1)").module.read_bytes() == image
+    assert package("import shop; print(1)").module.read_bytes() == module
 
 
 @pytest.mark.parametrize(
@@ -136,7 +155,7 @@ print(resources.read_text("shop", "prices.txt"), metadata.version("shop"), end="
 print(*(module.name for module in pkgutil.iter_modules(shop.__path__)))
 """)
 
-    assert done.text.splitlines()[0] == "3 1 banner template"
+    assert done.text.splitlines()[0] == "3 1 banner mapped native template"
 
 
 @pytest.mark.parametrize(
@@ -165,3 +184,87 @@ shop.log.write("a"), packed.write("b")
 """)
 
     assert (done.files["log"], gzip.decompress(done.files["packed"])) == (b"a", b"b")
+
+
+def test_standard_imports_of_script_do_not_change_image(package):
+    source = "import shop.native; shop.native.backend()"
+    edited = f"import csv, fractions, ssl\n{source}\nimport email.message"
+
+    assert package(edited).module == package(source).module
+
+
+def test_dependencies_beyond_module_limit_become_input_file(package, monkeypatch):
+    monkeypatch.setattr(image, "MAX_MODULE_BYTES", 1)
+    source = "import shop.plugins.tax as tax; print(tax.RATE)"
+
+    assert runner_of(package(source))(source).text == "7"
+
+
+def test_image_preloads_lazy_imports_and_preserves_fallbacks(run):
+    done = run("""
+import shop, sys
+print("fractions" in sys.modules, shop.native.backend())
+""")
+
+    assert done.text == "True fallback"
+
+
+@pytest.mark.parametrize(
+    "definition",
+    [
+        "import functools\n@functools.cache\ndef f(n): return n and f(n - 1)",
+        "def f(n): return sum(f(m) for m in [n - 1] if n)",
+        "class f:\n def __init__(self, n): n and f(n - 1)",
+        "def f(n): return n and sorted([n - 1], key=f)",
+        "def f(n): return n and list(map(f, [n - 1]))",
+    ],
+)
+def test_recursion_through_c_reaches_limit_and_raises(run_either, definition):
+    done = run_either(f"""
+{definition}
+f(490)
+try: f(-1)
+except RecursionError: print("too deep")
+""")
+
+    assert done.text == "too deep"
+
+
+def test_unavailable_module_is_importable_unless_import_is_optional(run_either):
+    done = run_either("""
+import ctypes.util, importlib.util, lzma, ssl
+from ctypes import Structure, c_long, sizeof
+class Point(Structure): pass
+try: import ssl
+except ImportError: print(sizeof(c_long), importlib.util.find_spec("ssl"))
+""")
+
+    assert done.text == "4 None"
+
+
+@pytest.mark.parametrize(
+    ("module", "use", "hint"),
+    [
+        ("ctypes", "ctypes.cdll.LoadLibrary('c')", "does not include ctypes"),
+        ("mmap", "print(mmap.PAGESIZE)", "does not include mmap"),
+        ("multiprocessing", "multiprocessing.Pool()", "task map"),
+        ("concurrent.futures as f", "f.ThreadPoolExecutor()", "task map"),
+        ("zoneinfo", "zoneinfo.ZoneInfo('Europe/Oslo')", "add the package tzdata"),
+    ],
+)
+def test_unavailable_feature_fails_on_use_with_hint(run_either, module, use, hint):
+    done = run_either(f"import {module}; print('imported'); {use}")
+
+    assert (done.exit_code, done.text.split()[0]) == (1, "imported")
+    assert hint in import_hint(done.text)
+
+
+def test_asyncio_runs_tasks_and_timers(run_either):
+    done = run_either("""
+import asyncio
+async def wait(delay_s): print(await asyncio.sleep(delay_s, delay_s))
+async def main(): await asyncio.gather(wait(20), wait(10))
+asyncio.run(main())
+""")
+
+    assert done.text == "10\n20"

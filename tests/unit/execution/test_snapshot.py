@@ -27,3 +27,19 @@ def test_module_starts_with_snapshot_and_calls_below_its_frames():
     memory[:8] = 2 * (0x5000 - snapshot.LIVE_STACK_BYTES).to_bytes(4, "little")
     assert exports["memory"].read(store) == memory
     assert len(wasm) < 1000
+
+
+def test_moved_stack_lies_above_initial_memory():
+    save = "(drop (call $save_stack (i32.const 0)))"
+    original = bytes(wat2wasm(MODULE.replace("unreachable", save)))
+    wasm = snapshot.with_stack(original, snapshot.initial_memory(original), 100)
+    store = Store()
+    exports = Instance(store, Module(store.engine, wasm), []).exports(store)
+
+    exports["_start"](store)
+
+    memory = exports["memory"].read(store)
+    assert (
+        int.from_bytes(memory[:4], "little") == len(memory) == 2 * snapshot.PAGE_BYTES
+    )
+    assert memory[3000:3008] == b"replaced"

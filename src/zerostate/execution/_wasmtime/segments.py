@@ -51,7 +51,9 @@ def merge_segments(
     refers to a segment.
     """
     parsed = list(sections(wasm))
-    segments = next((_segments(part.body) for part in parsed if part.kind == _DATA), [])
+    segments = next(
+        (parse_segments(part.body) for part in parsed if part.kind == _DATA), []
+    )
     if len(segments) <= threshold:
         return wasm
     runs = _runs(segments)
@@ -72,7 +74,7 @@ def merge_segments(
     return bytes(merged)
 
 
-def _segments(body: bytes) -> list[Segment]:
+def parse_segments(body: bytes) -> list[Segment]:
     """Parse the segments, or return [] unless all are active with constant offsets."""
     count, offset = decode_uleb128(body, 0)
     segments = []

@@ -11,14 +11,19 @@ from zerostate.execution._wasmtime.sections import (
     section,
     sections,
 )
-from zerostate.execution._wasmtime.segments import Segment, data_section, encode_address
+from zerostate.execution._wasmtime.segments import (
+    Segment,
+    data_section,
+    encode_address,
+    parse_segments,
+)
 
 PAGE_BYTES: Final = 64 << 10
 
 LIVE_STACK_BYTES: Final = 16 << 10
 """Top part of the C stack that is skipped, because the snapshot's frames are in it."""
 
-_CUSTOM, _MEMORIES, _CODE, _DATA = 0, 5, 10, 11
+_CUSTOM, _MEMORIES, _GLOBALS, _CODE, _DATA = 0, 5, 6, 10, 11
 _CALL, _CALL_INDIRECT, _DROP, _END = b"\x10", b"\x11", b"\x1a", b"\x0b"
 _GET_STACK, _SET_STACK, _CONST, _SUBTRACT = b"\x23\0", b"\x24\0", b"\x41", b"\x6b"
 
@@ -45,13 +50,40 @@ def with_snapshot(wasm: bytes, memory: bytes, calls: Iterable[bytes]) -> bytes:
     skip_frames = _GET_STACK + _push([LIVE_STACK_BYTES]) + _SUBTRACT + _SET_STACK
     no_locals = encode_uleb128(0)
     start = b"".join((no_locals, skip_frames, *calls, _END))
+    code = next(part.body for part in sections(wasm) if part.kind == _CODE)
+    return _rewrite(wasm, memory, {_CODE: _replace_first_function(code, start)})
+
+
+def initial_memory(wasm: bytes) -> bytearray:
+    """Return the memory with which a module starts. Its segments must have constant offsets."""
+    bodies = {part.kind: part.body for part in sections(wasm)}
+    pages, _ = decode_uleb128(bodies[_MEMORIES], 2)  # after the count and the flags
+    memory = bytearray(pages * PAGE_BYTES)
+    for start, data in parse_segments(bodies[_DATA]):
+        memory[start : start + len(data)] = data
+    return memory
+
+
+def with_stack(wasm: bytes, memory: bytes, stack_bytes: int) -> bytes:
+    """Return a module that starts with `memory` and a C stack above it, without debug sections.
+
+    The only global of `wasm` must be the stack pointer.
+    """
+    padding_bytes = -(len(memory) + stack_bytes) % PAGE_BYTES
+    memory += bytes(stack_bytes + padding_bytes)
+    one_mutable_i32 = b"\x01\x7f\x01"
+    pointer = one_mutable_i32 + _push([len(memory)]) + _END
+    return _rewrite(wasm, memory, {_GLOBALS: pointer})
+
+
+def _rewrite(wasm: bytes, memory: bytes, bodies: dict[int, bytes]) -> bytes:
     parts = [PREAMBLE]
     for part in sections(wasm):
         if part.kind == _MEMORIES:
             pages = encode_uleb128(len(memory) // PAGE_BYTES)
             parts.append(section(_MEMORIES, b"\x01\0" + pages))  # one, with no maximum
-        elif part.kind == _CODE:
-            parts.append(section(_CODE, _replace_first_function(part.body, start)))
+        elif part.kind in bodies:
+            parts.append(section(part.kind, bodies[part.kind]))
         elif part.kind == _DATA:
             parts.append(data_section(_segments(memory)))
         elif part.kind != _CUSTOM:
@@ -72,6 +104,6 @@ def _replace_first_function(code: bytes, body: bytes) -> bytes:
 def _segments(memory: bytes) -> Iterable[Segment]:
     address = 0
     for data in _GAP.split(memory):
-        if any(data):
+        if data.count(0) < len(data):
             yield Segment(address, data)
         address += len(data)

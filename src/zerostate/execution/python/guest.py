@@ -25,7 +25,7 @@ import re
 import traceback
 import zlib
 from array import array
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
@@ -39,9 +39,19 @@ BYTECODE = ".bytecode"
 PROFILE = ".profile"
 RESULT = ".result"
 
+EXTERNAL_BYTECODE = f"{PACKAGES}/{BYTECODE}"
+"""The input file of each task whose dependencies are too large for an image."""
+
 MAX_STRINGS_BYTES = 128 << 10
 """Capacity for a task's arguments, and for its variables; a manifest is smaller."""
 
+COMMON_MODULES = (
+    *("argparse", "csv", "dataclasses", "datetime", "decimal", "hashlib", "logging"),
+    "pathlib",
+)
+"""Standard modules that every image imports, besides those of this module."""
+
+_FAILED = "failed"
 _ROOT = f"/{PACKAGES}"
 _ALL_VARIABLES = b"="
 
@@ -142,33 +152,79 @@ def compile_packages() -> None:
 
 
 def profile_script() -> None:
-    """Run the script, and log its imports and the patterns that its dependencies compile."""
+    """Run the script, and log the imports and the patterns of its dependencies.
+
+    The log is independent of the standard modules that the script itself imports, so that
+    executors need not compile another image when those change.
+    """
     _mount_packages()
     log = os.open(RESULT, os.O_WRONLY | os.O_CREAT)
-    settings = dict(os.environ), list(sys.path)
-    compiler: Any = sys.modules["re._compiler"]
-    compile_pattern = compiler.compile
+    compile_pattern = vars(re)["_compile"]
+    recorded: set[object] = set()
 
     def record(*entry: object) -> None:
-        os.write(log, json.dumps(entry).encode() + b"\n")
+        if entry not in recorded:
+            recorded.add(entry)
+            os.write(log, json.dumps(entry).encode() + b"\n")
 
-    class ImportRecorder:
-        def find_spec(self, name: str, *_context: object) -> None:
-            # An import that follows a change of these settings may depend on it.
-            if settings == (dict(os.environ), sys.path) and not name.endswith(
-                "__main__"
-            ):
-                record(name)
-
-    def record_pattern(pattern: object, flags: int = 0) -> object:
-        callers = (frame.f_code.co_filename for frame, _ in traceback.walk_stack(None))
-        if isinstance(pattern, str) and any(path in _sources for path in callers):
+    def watch_pattern(pattern: object, flags: int) -> object:
+        is_new = isinstance(pattern, str) and (pattern, flags) not in recorded
+        if is_new and _in_dependency():
             record(pattern, flags)
         return compile_pattern(pattern, flags)
 
-    sys.meta_path.insert(0, ImportRecorder())
-    compiler.compile = record_pattern
+    _watch_imports(record)
+    vars(re)["_compile"] = watch_pattern
     _run_script(sys.argv[2:])
+
+
+def _watch_imports(record: Callable[..., None]) -> None:
+    settings = dict(os.environ), list(sys.path)
+    execute, import_name = Loader.exec_module, builtins.__import__
+
+    def record_import(name: str) -> None:
+        if name.endswith("__main__"):
+            return
+        # An import that follows a change of these settings may depend on it.
+        if settings == (dict(os.environ), sys.path):
+            record(name)
+
+    def watch_module(loader: Loader, module: ModuleType) -> None:
+        record_import(loader.name)
+        try:
+            execute(loader, module)
+        except ImportError:
+            record(loader.name, _FAILED)
+            raise
+
+    def watch_import(name: str, *args: Any, **kwargs: Any) -> ModuleType:  # noqa: ANN401  # forwarded
+        module = import_name(name, *args, **kwargs)
+        importer = sys._getframe(1).f_code.co_filename  # noqa: SLF001  # no public equivalent
+        # A relative import can have the name of a standard module.
+        names = (name, getattr(module, "__name__", ""))
+        if importer in _sources and all(map(_is_standard, names)):
+            record_import(name)
+        return module
+
+    # The substitutes of missing modules ignore these frames when they seek the importer.
+    for hook in (watch_module, watch_import):
+        hook.__code__ = hook.__code__.replace(co_filename="<frozen importlib hook>")
+    Loader.exec_module = watch_module  # type: ignore[method-assign, assignment]  # until the exit
+    vars(builtins)["__import__"] = watch_import
+
+
+def _is_standard(module: str) -> bool:
+    return module.partition(".")[0] in sys.stdlib_module_names
+
+
+def _in_dependency() -> bool:
+    """Return whether a dependency made this call, other than by importing another module."""
+    for frame, _ in traceback.walk_stack(sys._getframe(2)):  # noqa: SLF001  # the hook's caller
+        if frame.f_code.co_filename in _sources:
+            return True
+        if frame.f_code.co_filename.startswith("<frozen importlib"):
+            return False
+    return False
 
 
 def preload() -> None:
@@ -185,8 +241,12 @@ def preload() -> None:
 
     random.Random.seed = watch_seed  # type: ignore[method-assign, assignment]  # temporary
     with open(PROFILE, "rb") as profile:
-        for line in profile:
-            _replay(*json.loads(line))
+        entries = [json.loads(line) for line in profile]
+    # Outside its package's try statement, a failed import could succeed with a substitute.
+    failed = {text for text, *flags in entries if flags == [_FAILED]}
+    for text, *flags in [*([name] for name in COMMON_MODULES), *entries]:
+        if text not in failed:
+            _replay(text, *flags)
     random.Random.seed = seed  # type: ignore[method-assign]  # see above
 
     buffers = HostStrings("args"), HostStrings("environ")
@@ -202,6 +262,8 @@ def preload() -> None:
 
 def resume(arguments: HostStrings, variables: HostStrings) -> NoReturn:
     """Adapt the snapshot to a task, and run the script that follows ``--``."""
+    with suppress(FileNotFoundError, NotADirectoryError):
+        _load_sources(EXTERNAL_BYTECODE)
     environment = dict(variable.split("=", 1) for variable in variables.read())
     names = set(map(os.fsencode, environment))
     if names and _variables_read & {_ALL_VARIABLES, *names}:
@@ -221,9 +283,13 @@ def resume(arguments: HostStrings, variables: HostStrings) -> NoReturn:
     _run_script(argv[argv.index("--") + 1 :])
 
 
-def _mount_packages() -> None:
-    with open(BYTECODE, "rb") as file:
+def _load_sources(path: str) -> None:
+    with open(path, "rb") as file:
         _sources.update(marshal.load(file))  # noqa: S302  # our own
+
+
+def _mount_packages() -> None:
+    _load_sources(BYTECODE)
     sys.path_hooks.insert(0, Finder)
     sys.path.append(_ROOT)
     sys.path.insert(0, "")

@@ -8,6 +8,7 @@ import fcntl
 import hashlib
 import json
 import logging
+import marshal
 import platform
 import struct
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -30,6 +31,7 @@ from zerostate.execution._wasmtime.snapshot import call, call_pointer, with_snap
 from zerostate.execution.bundle import pack, unpack
 from zerostate.execution.frames import MAX_MODULE_BYTES
 from zerostate.execution.python import guest
+from zerostate.execution.python.interpreter import adapt, fingerprint
 from zerostate.execution.python.packages import Requirements
 
 MAX_CACHE_BYTES: Final = 512 << 20
@@ -62,6 +64,12 @@ class ImageBuilder:
         self._interpreter = interpreter
         self._directory = directory
         self._guest_source = Path(guest.__file__).read_text()
+        self._version = __version__ + hashlib.sha256(fingerprint()).hexdigest()
+
+    def plain(self) -> Path:
+        """Return the module for scripts without dependencies, or raise `OutputError`."""
+        with self._locked():
+            return self._adapted()
 
     def build(
         self,
@@ -75,18 +83,28 @@ class ImageBuilder:
         `argv` starts with the script's name in `scripts`.
 
         Raises:
-            InputFileError: The dependencies are unavailable, native or too large.
+            InputFileError: The dependencies are unavailable or native.
             OutputError: The cache cannot be written.
         """
+        with self._locked():
+            return self._build(requirements, argv, env, scripts)
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
         try:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             with self._directory.with_suffix(".lock").open("w") as lock:
                 # This also excludes other threads, which the engine does not tolerate.
                 fcntl.flock(lock, fcntl.LOCK_EX)
                 self._evict()
-                return self._build(requirements, argv, env, scripts)
+                yield
         except OSError as exc:
-            raise OutputError(f"cannot prepare the dependencies: {exc}") from exc
+            raise OutputError(f"cannot prepare the script: {exc}") from exc
+
+    def _adapted(self) -> Path:
+        return self._cached(
+            partial(adapt, self._interpreter), b"adapted", self._version.encode()
+        )
 
     def _build(
         self,
@@ -100,14 +118,22 @@ class ImageBuilder:
         sources = {name: data.pop(name) for name in list(data) if name.endswith(".py")}
         bytecode = self._step(self._compile_packages, sources)
         files = {**data, guest.BYTECODE: bytecode.read_bytes()}
-        profile = self._step(self._profile, {**files, **scripts}, argv, env)
-        image = self._step(
-            self._snapshot, {**files, guest.PROFILE: profile.read_bytes()}
-        )
-        return image, {
+        paths = {
             name: self._cached(partial(bytes, contents), b"data", contents)
             for name, contents in data.items()
         }
+        least_bytes = self._adapted().stat().st_size + bytecode.stat().st_size
+        if least_bytes <= MAX_MODULE_BYTES:
+            profile = self._step(self._profile, {**files, **scripts}, argv, env)
+            image = self._step(
+                self._snapshot, {**files, guest.PROFILE: profile.read_bytes()}
+            )
+            if image.stat().st_size <= MAX_MODULE_BYTES:
+                return image, paths
+        # The dependencies do not fit into a module, so they become an input file.
+        nothing = {guest.BYTECODE: marshal.dumps({}, 2), guest.PROFILE: b""}
+        paths[guest.EXTERNAL_BYTECODE] = bytecode
+        return self._step(self._snapshot, nothing), paths
 
     def _compile_packages(self, sources: _Files) -> bytes:
         with self._run(["compile_packages"], sources, {}, STEP_LIMITS) as run:
@@ -133,18 +159,13 @@ class ImageBuilder:
         (tp_call,) = struct.unpack_from("<I", memory, function_type + _TP_CALL_OFFSET)
         calls.append(call_pointer(tp_call, _TP_CALL_TYPE, [function, arguments, 0]))
         optimised = self._cached(
-            partial(optimise, self._interpreter), __version__.encode()
+            lambda: optimise(self._adapted().read_bytes()), self._version.encode()
         )
         image = with_snapshot(optimised.read_bytes(), memory, calls)
         is_too_large = len(image) > MAX_MODULE_BYTES
         if (has_output or is_too_large) and files[guest.PROFILE]:
             # Each task then imports the dependencies itself, from their bytecode.
             return self._snapshot({**files, guest.PROFILE: b""})
-        if is_too_large:
-            raise InputFileError(
-                f"the interpreter and the dependencies take {len(image):,} bytes, but the"
-                f" module limit is {MAX_MODULE_BYTES:,}"
-            ).with_hint("pass the largest package with --file instead")
         return image
 
     @contextmanager
@@ -173,17 +194,19 @@ class ImageBuilder:
             _log.warning(
                 "compiling the Python interpreter once; this can take a minute"
             )
-            return compile_module(self._interpreter, stack_bytes=STACK_BYTES)
+            return compile_module(self._adapted().read_bytes(), stack_bytes=STACK_BYTES)
 
         # Hosts with different CPUs may share a home directory.
         engine = engine_version() + engine_config_sha256(STACK_BYTES) + platform.node()
-        code = self._cached(compile_interpreter, engine.encode())
+        code = self._cached(compile_interpreter, (engine + self._version).encode())
         return CompiledModule(code.read_bytes(), stack_bytes=STACK_BYTES)
 
     def _step(
         self, step: Callable[..., bytes], files: _Files, *arguments: object
     ) -> Path:
-        description = repr((__version__, step.__name__, self._guest_source, arguments))
+        description = repr(
+            (self._version, step.__name__, self._guest_source, arguments)
+        )
         return self._cached(
             partial(step, files, *arguments), pack(description.encode(), files)
         )

@@ -7,6 +7,7 @@ import pytest
 
 from zerostate.cli.task.python_script import install_interpreter
 from zerostate.errors import ConfigError, InputFileError
+from zerostate.execution.python import image
 from zerostate.execution.python.packages import Requirements
 from zerostate.jobs import scripts
 from zerostate.jobs.options import TaskOptions, build_manifest_fields
@@ -119,11 +120,20 @@ def failed_installs(monkeypatch):
         raise InputFileError("no pure-Python wheel")
 
     monkeypatch.setattr(Requirements, "install", install)
+    monkeypatch.setattr(image, "adapt", lambda wasm: wasm + b"adapted")
     monkeypatch.setattr(
         scripts, "INTERPRETER_SHA256", hashlib.sha256(MODULE).hexdigest()
     )
     install_interpreter("python.wasm", None)
     return attempts
+
+
+@pytest.mark.usefixtures("failed_installs")
+def test_script_runs_on_unmodified_interpreter_if_cache_is_unwritable(caplog):
+    installed_interpreter().with_name("cache").touch()
+
+    assert resolve_script(options()).module == installed_interpreter()
+    assert "unmodified interpreter" in caplog.text
 
 
 def yaml_script(source, file, **fields):
@@ -154,9 +164,9 @@ def test_script_that_may_not_need_dependencies_survives_failed_install(
 ):
     script = yaml_script(source, file)
 
-    modules = {resolve_script(script).module for _ in range(2)}
+    modules = {resolve_script(script).module.read_bytes() for _ in range(2)}
 
-    assert modules == {installed_interpreter()}
+    assert modules == {MODULE + b"adapted"}
     assert len(failed_installs) == caplog.text.count("no pure-Python wheel") == 1
 
 

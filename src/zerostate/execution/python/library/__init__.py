@@ -1,0 +1,1 @@
+"""Modules that are added to the sandbox's standard library, under their file names."""
