@@ -41,7 +41,7 @@ def test_killed_executor_is_reported_with_partial_trace(tmp_path):
         "execution.wasm.compile",
         "execution.wasm.instantiate",
     ]
-    assert "`zerostate up` to view the trace" in out
+    assert "`zerostate up` to view the task" in out
     assert "error: " in "".join(running.progress)
     assert running.processes_left() == []
 
@@ -112,8 +112,16 @@ def test_demo_serves_trace_until_ctrl_c(tmp_path, capsys):
     assert show_code == code == 0
     assert f"View it at {url}/trace/{trace_id}" in capsys.readouterr().out
     processes = out.partition("\nProcesses\n")[2].splitlines()
-    names = ["requester", "executor", "member", "member-2", "chain", "stack"]
-    assert [line.split()[0] for line in processes[:6]] == names
+    names = [
+        "requester",
+        "executor",
+        "member",
+        "member-2",
+        "executor-2",
+        "chain",
+        "stack",
+    ]
+    assert [line.split()[0] for line in processes[:7]] == names
     assert running.processes_left() == []
 
 

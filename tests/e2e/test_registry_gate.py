@@ -167,7 +167,8 @@ async def job_scenario(world):
             trace_headers=headers,
             manifest={"limits": {"fuel": 10**11}},
         )
-        record_end({"completed": 1, "failed": 0, "cost": report.payment.amount}, "")
+        totals = {"completed": 1, "failed": 0, "cost": report.payment.amount}
+        record_end({**totals, "suspect_outputs": 1}, "", report.executor)
     with trio.fail_after(10):
         await until(
             lambda: any(
@@ -201,6 +202,15 @@ async def stalled_group_spans():
     return [e for e in network.requester.recorder.spans if e.name.endswith(".check")]
 
 
+async def duplicate_scenario(world):
+    """Check and disconnect a named peer whose identity is reported as duplicated."""
+    requester, member = (world.layers[name].peers for name in ("requester", "member"))
+    requester._context.tracer.name_of = {member.peer_id: "member"}.get
+    requester.health.set_duplicated(frozenset({member.peer_id}))
+    await requester.health.check(member.peer_id)
+    await requester.disconnect(member.peer_id)
+
+
 async def doctor_scenario(world):
     with DoctorTracer(world.recorders["member"].provider).trace_test():
         """The span needs no content."""
@@ -210,7 +220,7 @@ async def run_scenarios(directory):
     """Return the spans of all scenarios."""
     spans = []
     for name, settings, scenarios in (
-        ("availability", {}, (availability_scenario,)),
+        ("availability", {}, (availability_scenario, duplicate_scenario)),
         (
             "trusted",
             {"requester": {"heartbeat_interval_s": 1.0, "health_interval_s": 2.0}},

@@ -6,6 +6,8 @@ import pytest
 import trio
 
 from kit.node.task_commands import TASK, open_commands
+from kit.node.task_world import open_world
+from zerostate.execution.examples import sha256_module
 from zerostate.ids import new_task_id
 from zerostate.node.control.jobs import JobCommands
 from zerostate.node.control.record import Stage, TaskRecord
@@ -106,6 +108,16 @@ async def test_update_records_failed_inputs_without_failing_the_job():
 
     span = recorder.named("job.run")
     assert (span.attributes["job.failed"], span.status.is_ok) == (2, True)
+
+
+async def test_is_paid_is_true_only_for_a_countersigned_task(tmp_path):
+    async with open_world(tmp_path) as world:
+        report = await world.run(sha256_module())
+        commands = JobCommands(world.layers["requester"], None, None, None)
+
+        for task_id, is_paid in ((report.task_id, True), (new_task_id(), False)):
+            response = await commands.is_paid({"task_id": task_id}, None)
+            assert response == {"is_paid": is_paid}
 
 
 async def submit_and_disconnect(harness, task_id, node=None):
