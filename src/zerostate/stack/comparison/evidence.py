@@ -1,6 +1,6 @@
 """The reading of the spans, logs and metrics from which the reasons of a fault are found.
 
-`docs/internals/incident-evidence.md` describes the method.
+`docs/internals/incidents.md` describes the method.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """The logs and OTLP metrics that changed with an incident.
 
-`docs/internals/incident-evidence.md` describes the method.
+`docs/internals/incidents.md` describes the method.
 """
 
 import asyncio
