@@ -92,7 +92,7 @@ def silences(
 def send_test(
     file: Annotated[
         Path | None,
-        argument("[FILE]", "Rules file. Default: that of the running stack."),
+        argument("FILE", "Rules file. Default: that of the running stack."),
     ] = None,
     *,
     url: StackUrl = DEFAULT_UI_URL,

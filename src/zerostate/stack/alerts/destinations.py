@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import yaml
 
 from zerostate.errors import ConfigError
-from zerostate.stack.alerts.transports.addresses import (
+from zerostate.stack.config.email_addresses import (
     parse_mailbox,
     split_mailboxes,
     with_port,

@@ -18,13 +18,13 @@ from urllib.parse import urlsplit
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.alerts.transports.addresses import parse_mailbox
 from zerostate.stack.alerts.transports.failures import (
     DeliveryError,
     UnreachableError,
     quotable,
 )
 from zerostate.stack.alerts.transports.webhook import TIMEOUT_S
+from zerostate.stack.config.email_addresses import parse_mailbox
 from zerostate.stack.pipelines.exporters.http_client import origin_of
 from zerostate.units import NS_PER_S
 
