@@ -254,7 +254,12 @@ class Proxy:
 class Peer:
     """A node process with default settings, except that it dials no other peers."""
 
-    def __init__(self, data_dir: Path, **settings: object) -> None:
+    def __init__(
+        self,
+        data_dir: Path,
+        environment: dict[str, str] | None = None,
+        **settings: object,
+    ) -> None:
         data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.data_dir = data_dir
         config = data_dir / "node.json"
@@ -267,6 +272,7 @@ class Peer:
                 [ZEROSTATE, "node", "run", "--config", config, "--json"],
                 stdout=subprocess.PIPE,
                 stderr=log,
+                env=environment,
             )
         self.pid = self._process.pid
 
@@ -277,9 +283,12 @@ class Peer:
         self._process.terminate()
         self._process.communicate(timeout=TIMEOUT_S)
 
+    def wait_ready(self) -> dict:
+        return json.loads(self._process.stdout.readline())
+
     def address(self) -> str:
         """Wait until the peer is ready, and return its address."""
-        return json.loads(self._process.stdout.readline())["addresses"][0]
+        return self.wait_ready()["addresses"][0]
 
     def run(self, *words: str) -> dict:
         command = [ZEROSTATE, *words, "--node", self.data_dir, "--json"]
