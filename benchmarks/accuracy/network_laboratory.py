@@ -34,13 +34,13 @@ REST_S = 15
 SLACK_S = 20
 
 REASONS = {
-    "slow": "was slow.*(?<!as fast as before); ",
+    "slow": "was slow (intermittently )?for (?!.*as fast as before)",
     "dead": "crash",
     "suspended": "suspended",
     "disk": "disk",
     "clock": "clock",
-    "loss": "^The connection to|losing packets",
-    "relay": "^The relay.*cut off executor-2, executor-4",
+    "loss": "The connection to|losing packets",
+    "relay": "The relay.*cut off executor-[0-9]*[02468], executor-[0-9]*[02468]",
     "own_loss": "losing packets.*own link",
     "offline": "offline.*own link",
     "all_dead": "crash",
