@@ -81,6 +81,7 @@ def test_non_2xx_response_raises_without_leaking_url_path(response, error):
         (404, "<html><pre>Cannot POST /secret</pre>", "Cannot POST REDACTED", True),
         (403, r'{"path":"\/secret"}', '{"path": "REDACTED"}', True),
         (401, "pw is not YW5uOnB3", "REDACTED is not REDACTED", True),
+        (401, "wrong key secret", "wrong key REDACTED", True),
         (502, "<html><title>Bad &amp; slow</title>x", "Bad & slow", False),
         pytest.param(429, "[" * 9_000, "[" * 300 + "…", False, id="long"),
     ],

@@ -14,7 +14,7 @@ from zerostate.stack.collector.health import FULL_DISK
 from zerostate.units import NS_PER_S
 
 _HOLD_NS: Final = 15 * NS_PER_S
-"""How long the problem must be seen in total. Exporters retry a shorter refusal."""
+"""How long the problem must be seen, with only shorter pauses. Exporters retry a shorter refusal."""
 
 _MAX_STEP_NS: Final = 5 * NS_PER_S
 """The most that one check adds to that time, which is the usual interval of the checks."""
@@ -29,7 +29,8 @@ def storage_alerts(
     """Return the alert, if any, after a check. `problem` is empty if there is none."""
     alert = before.get(STORAGE)
     if not problem:
-        if alert and now_ns - alert.seen_ns >= _CALM_NS:
+        calm_ns = _CALM_NS if alert and alert.state is State.FIRING else _HOLD_NS
+        if alert and now_ns - alert.seen_ns >= calm_ns:
             alert = on_condition_false(alert, now_ns)
         return {STORAGE: alert} if alert else {}
     if alert is None or not alert.is_active:

@@ -165,6 +165,9 @@ class YamlDocument:
             cause = "indented with a tab; YAML must be indented with spaces"
         elif unquoted := _UNQUOTED.match(line):
             cause = f"put the text after {unquoted[1]}: in quotes, because it starts with “{{”"
+        elif (error.problem or "").startswith("found undefined"):
+            # PyYAML would quote the name, which is often the start of a password.
+            cause = "undefined alias or tag; text that starts with * or ! needs quotes"
         else:
             cause = f"not YAML: {error.problem or error.context}"
             if "mapping values" in cause:

@@ -94,11 +94,18 @@ class ErrorTable:
         """Remove some occurrences of a period, or with None all."""
         if found is None:
             self._database.rows("delete from errors where period = ?", period)
-        else:
-            self._database.write(
-                "delete from errors where (period, id, environment, version) = (?, ?, ?, ?)",
-                [(period, e.group_id, e.environment, e.version) for e in found],
+            return
+        same = "(period, id, environment, version) = (?, ?, ?, ?)"
+        for each in found:
+            key = period, each.group_id, each.environment, each.version
+            # A row that starts earlier also stands for an occurrence that had expired.
+            self._database.rows(
+                f"delete from errors where {same} and first_ns >= ?",  # noqa: S608  # a constant
+                *(*key, each.first_ns),
             )
+            self._database.rows(
+                f"update errors set last_ns = first_ns where {same}", *key
+            )  # noqa: S608  # a constant
 
     def start_revision(self, revision: int) -> None:
         """List the groups that predate a revision of the rules as their own successors, once."""

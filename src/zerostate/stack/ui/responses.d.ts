@@ -621,6 +621,7 @@ export interface JobSummary {
   /** in the list, this and the other totals are null until the job ends */
   completed: number | null;
   failed: number | null;
+  suspectOutputs: number;
   cost: string | null;
   budget: string | null;
 }
@@ -636,6 +637,7 @@ export interface JobTaskRow {
   waitNano: number;
   runNano: number | null;
   isStraggler: boolean;
+  isSuspect: boolean;
   executions: JobExecution[];
   /** index into the job's `failures` */
   failureGroup: number | null;
@@ -820,6 +822,7 @@ export interface MetricList {
 export interface Network {
   peers: Peer[];
   connections: PeerConnection[];
+  duplicatedPeers: string[];
 }
 
 export interface NotificationStatus {
@@ -1539,6 +1542,17 @@ export interface Transmission {
   durationNano: string;
   attempts: number;
   error: string | null;
+}
+
+export interface TrialDeliveries {
+  deliveries: TrialDelivery[];
+  warnings: string[];
+}
+
+export interface TrialDelivery {
+  destination: string;
+  recipient: string | null;
+  problem: string | null;
 }
 
 export interface ValueShares {

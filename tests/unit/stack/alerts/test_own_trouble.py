@@ -5,6 +5,7 @@ import pytest
 from kit.stack.notifier import WEBHOOK
 from kit.stack.recording import Recording
 from unit.stack.alerts.test_transitions import _INCIDENTS, _run
+from zerostate.stack.alerts.storage_alert import storage_alerts
 from zerostate.stack.collector.health import FULL_DISK
 
 _QUIET = f"{WEBHOOK}notify: []\n"
@@ -88,3 +89,26 @@ def test_no_data_counts_only_the_time_in_which_the_stack_ran(tmp_path):
         assert _received(stack) == [("firing", "ZeroStateIncident")]
 
     _run(tmp_path, _INCIDENTS, scenario)
+
+
+def test_excess_fires_in_an_incomplete_window(tmp_path):
+    async def scenario(stack):
+        await _run_for(stack, 3)
+        await stack.tick(600)
+        await _serve(stack, range(780, 840))
+        await _run_for(stack, 1)
+        assert _received(stack) == [("firing", "Few")]
+
+    _run(tmp_path, _rule("> 1"), scenario)
+
+
+@pytest.mark.parametrize(
+    ("checks", "state"),
+    [("xxx", "pending"), ("xxxx", "firing"), ("x...x...x...x", "pending")],
+)
+def test_storage_alert_needs_15_seconds_without_a_long_pause(tmp_path, checks, state):
+    alerts = {}
+    for number, check in enumerate(checks):
+        alerts = storage_alerts(alerts, check.strip("."), tmp_path, number * 5 * 10**9)
+
+    assert [each.state for each in alerts.values()] == [state]

@@ -1,12 +1,22 @@
 """Permanent refusals, which are retried rarely, and the test message."""
 
+import smtplib
+from unittest.mock import Mock
+
 import pytest
 
+from kit.stack.alerts import rules
 from kit.stack.notifier import PAGE
 from unit.stack.alerts.test_destinations import _queue, _run
-from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
+from zerostate.stack.alerts.transports.failures import (
+    DeliveryError,
+    UnreachableError,
+    quotable,
+)
+from zerostate.stack.alerts.transports.mailer import Account
 from zerostate.stack.alerts.transports.webhook import Webhook
 from zerostate.stack.app.background_health import background_warnings
+from zerostate.testing import FakeClock
 
 _REVOKED = UnreachableError("HTTP 404", reason="Unknown Webhook", is_permanent=True)
 _MALFORMED = DeliveryError("HTTP 400", is_permanent=True)
@@ -23,7 +33,7 @@ async def _send_for(stack, seconds):
 
 
 @pytest.mark.parametrize("kind", ["webhook", "discord", "alertmanager"])
-@pytest.mark.parametrize(("error", "requests"), [(_REVOKED, 4), (_MALFORMED, 6)])
+@pytest.mark.parametrize(("error", "requests"), [(_REVOKED, 4), (_MALFORMED, 7)])
 def test_refused_messages_are_kept_and_retried_rarely(tmp_path, kind, error, requests):
     async def scenario(stack, receivers):
         receivers.fails = lambda *_: error
@@ -52,6 +62,16 @@ def test_new_message_does_not_wait_for_refused_ones(tmp_path, kind, refused, del
         assert len(receivers.accepted) == 1
 
     _run(tmp_path, _file(kind), scenario)
+
+
+def test_message_behind_refused_ones_waits_at_most_a_minute_for_each(tmp_path):
+    async def scenario(stack, receivers):
+        receivers.fails = lambda _, body: "poison" in body and _MALFORMED
+        _queue(stack, *(f"poison{number}" for number in range(8)), "good")
+        await _send_for(stack, 8 * 60)
+        assert receivers.parts("a") == [("firing", "good")]
+
+    _run(tmp_path, _file("webhook"), scenario)
 
 
 def test_stream_of_new_messages_is_tried_once_a_minute(tmp_path):
@@ -84,3 +104,37 @@ def test_accepted_test_releases_the_refused_messages(tmp_path, monkeypatch):
         assert names == ["ZeroStateTest", "A"]
 
     _run(tmp_path, _file("webhook"), scenario)
+
+
+def test_reason_omits_the_value_of_a_header():
+    text = f"webhook: {{url: '{PAGE}/a', headers: {{X-Key: plumtree}}}}"
+    [destination] = rules(text).destinations
+
+    assert quotable("plumtree is unknown", destination) == "REDACTED is unknown"
+
+
+def test_accepted_message_releases_the_refused_ones(tmp_path):
+    async def scenario(stack, receivers):
+        receivers.fails = lambda *_: _REVOKED
+        _queue(stack, "old")
+        await _send_for(stack, 1_200)
+        receivers.fails = lambda *_: None
+        _queue(stack, "new")
+        await _send_for(stack, 80)
+        assert len(receivers.accepted) == 2
+
+    _run(tmp_path, _file("webhook"), scenario)
+
+
+def test_refused_login_is_retried_with_one_mechanism_at_a_time():
+    clock, tried = FakeClock(), []
+    account = Account("user", "password", clock)
+    for _ in range(3):
+        client = Mock(esmtp_features={"auth": "LOGIN PLAIN"})
+        client.login.side_effect = smtplib.SMTPAuthenticationError(535, b"no")
+        with pytest.raises(smtplib.SMTPAuthenticationError):
+            account.log_in(client)
+        tried.append(client.esmtp_features["auth"])
+        clock.advance(60)
+
+    assert tried == ["PLAIN LOGIN", "PLAIN", "LOGIN"]

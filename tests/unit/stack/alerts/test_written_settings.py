@@ -58,6 +58,7 @@ def test_separate_port_applies_to_the_url(url, port, expected):
         ({"to": "a@x.test B <b@x.test>"}, "to: expected an address"),
         ({"to": "[]"}, "to: expected an address"),
         ({"to": "${env:UNSET}"}, "UNSET is not set"),
+        ({"password": "*abc"}, r"line 5: undefined alias or tag; text that starts"),
         ({"hello": "two words"}, "hello: expected a host name"),
     ],
 )

@@ -317,6 +317,23 @@ def test_deletion_keeps_the_history_of_other_expired_errors(with_stack, later_s)
     with_stack(scenario)
 
 
+def test_deletion_keeps_an_expired_occurrence_of_the_same_period(with_stack):
+    async def scenario(stack):
+        await stack.fail("KeyError")
+        [group] = await stack.groups()
+        before = await stack.triage.environments(group["id"])
+        stack.clock.advance(5)
+        await stack.fail("KeyError")
+        await stack.groups()
+        await expire(stack, [span(1, 1).trace_id])
+        await stack.triage.history.advance()
+        await _erase(stack, 2)
+        await stack.triage.history.erase_deleted()
+        assert await stack.triage.environments(group["id"]) == before
+
+    with_stack(scenario)
+
+
 def test_erased_history_lacks_the_environments_that_only_expired_spans_had(with_stack):
     async def scenario(stack):
         await stack.fail("KeyError", environment="private")

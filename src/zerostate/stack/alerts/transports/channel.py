@@ -84,8 +84,9 @@ class _Refusals:
         self._numbers = self._numbers.union(numbers).intersection(waiting)
         if now_ns >= self._retry_ns:
             self._retry_ns = now_ns + round(self._backoff.next_s() * NS_PER_S)
-        if isinstance(error, UnreachableError) or len(self._numbers) >= _MAX_FAILURES:
+        if concerns_all := isinstance(error, UnreachableError):
             self._numbers.update(waiting)
+        if concerns_all or len(self._numbers) >= _MAX_FAILURES:
             self.paused_until_ns = now_ns + round(REFUSAL_BACKOFF_S * NS_PER_S)
 
 

@@ -4,7 +4,7 @@ import base64
 import re
 from collections.abc import Iterator
 from typing import Final
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from zerostate._base.control_characters import escape
 from zerostate.stack.alerts.destinations import Destination
@@ -13,7 +13,7 @@ from zerostate.trace_analysis.credentials import without_secrets
 _MAX_REASON_CHARS: Final = 300
 
 _MIN_TOKEN_CHARS: Final = 12
-"""A shorter part of a URL or a header, such as ``webhooks`` or ``Bearer``, is no secret."""
+"""A shorter inner part of a path or a header, such as ``webhooks`` or ``Bearer``, is no secret."""
 
 
 class DeliveryError(Exception):
@@ -74,8 +74,8 @@ def _secrets(destination: Destination) -> Iterator[str]:
             yield base64.b64encode(text.encode(errors="replace")).decode()
     yield url.path.rstrip("/")
     yield url.query
-    if destination.kind == "ntfy":
-        yield url.path.rpartition("/")[2]
+    yield url.path.rstrip("/").rpartition("/")[2]
+    yield from (value for _, value in parse_qsl(url.query))
     for value in settings.headers.values():
         yield value.rpartition(" ")[2]
     for text in (url.path, url.query, *settings.headers.values()):

@@ -34,7 +34,6 @@ _SESSION_TIMEOUT_S: Final = 6 * TIMEOUT_S
 _SUBMISSION_PORT: Final = 587
 
 _PERMANENT_CODES: Final = range(500, 600)
-_INVALID_CREDENTIALS: Final = 535
 
 _SHARED_REFUSAL_NS: Final = 45 * NS_PER_S
 """How long a refused login also counts for other recipients. A retry comes later than this."""
@@ -58,7 +57,7 @@ class Account:
         self._username, self._password, self._clock = username, password, clock
         self._lock = threading.Lock()
         self._refusal: smtplib.SMTPAuthenticationError | None = None
-        self._refused_ns = 0
+        self._refused_ns = self._refusals = 0
 
     def log_in(self, client: smtplib.SMTP) -> None:
         """Authenticate a connection. Thread-safe, and raises like `smtplib.SMTP.login`."""
@@ -70,6 +69,7 @@ class Account:
                 self._authenticate(client)
             except smtplib.SMTPAuthenticationError as error:
                 self._refusal, self._refused_ns = error, now_ns
+                self._refusals += 1
                 raise
 
     def _authenticate(self, client: smtplib.SMTP) -> None:
@@ -78,16 +78,11 @@ class Account:
         usable = [each for each in ("PLAIN", "LOGIN", "CRAM-MD5") if each in offered]
         if not usable:
             raise smtplib.SMTPNotSupportedError("it offers no login with a password")
-        for mechanism in usable:
+        if self._refusals:
             # Otherwise smtplib would repeat a wrong password with every mechanism.
-            client.esmtp_features["auth"] = mechanism
-            try:
-                client.login(self._username, self._password)
-            except smtplib.SMTPAuthenticationError as error:
-                if error.smtp_code == _INVALID_CREDENTIALS or mechanism == usable[-1]:
-                    raise
-            else:
-                return
+            usable = [usable[(self._refusals - 1) % len(usable)]]
+        client.esmtp_features["auth"] = " ".join(usable)
+        client.login(self._username, self._password)
 
 
 @final

@@ -354,8 +354,8 @@ class Catalog:
 
     def shrink(self) -> None:
         """Release unused space. If that fails, as on a full disk, the next call tries again."""
-        with self._read_lock, self._lock, suppress(sqlite3.Error):
-            catalog_file.shrink(self._db)
+        with self._read_lock, self._lock, suppress(sqlite3.Error, OSError):
+            catalog_file.shrink(self._db, self._path.parent)
 
     def vacuum(self) -> None:
         """Rebuild the file. Call `erase_deleted` afterwards.

@@ -1,6 +1,7 @@
 """The catalog's SQLite file: schema, connections, and erasure of deleted data."""
 
 import os
+import shutil
 import sqlite3
 import zlib
 from collections.abc import Callable, Iterable, Sequence
@@ -237,18 +238,25 @@ def metadata_bytes(db: sqlite3.Connection) -> int:
     return max(0, int(_used_pages(db) * page_bytes - logged_bytes))
 
 
-def shrink(db: sqlite3.Connection) -> None:
+def shrink(db: sqlite3.Connection, directory: Path) -> None:
     """Return the free pages and the ``-wal`` file to the file system."""
     [(is_incremental,)] = db.execute("pragma auto_vacuum")
     try:
         if is_incremental and _free_pages(db):
             # As a single statement, it would release only one page.
             db.executescript("pragma incremental_vacuum")
-        elif _free_pages(db) > _used_pages(db) // 4:
+        elif _is_worth_rewriting(db, directory):
             # The file of an earlier release has to be rewritten, once.
             db.executescript(f"{_AUTO_VACUUM}; vacuum")
     finally:
         truncate_wal(db)
+
+
+def _is_worth_rewriting(db: sqlite3.Connection, directory: Path) -> bool:
+    used = _used_pages(db)
+    # The copy is written twice, and must not fill the disk.
+    has_room = shutil.disk_usage(directory).free > 3 * used * PAGE_BYTES
+    return has_room and _free_pages(db) > used // 4
 
 
 def truncate_wal(db: sqlite3.Connection) -> bool:

@@ -96,9 +96,9 @@ class Compactor:
         """`stored_ns` of the newest expired segment whose data the catalog file may still
         hold. Initially set, because the previous process may not have erased it."""
         version = segment_set.current
-        segments = (*version.segments, *version.damaged)
-        self.disk_usage: Final = DiskUsage(catalog, files.directory, bounds, segments)
-        listed = {segment.number for segment in segments}
+        now_ns = time.now().store_ns
+        self.disk_usage: Final = DiskUsage(catalog, files.directory, bounds, now_ns)
+        listed = {segment.number for segment in (*version.segments, *version.damaged)}
         self._obsolete = [] if catalog.read_only else list(files.disposable() - listed)
         self._unrecorded: list[int] = []
         """Expired segments that the catalog still lists."""

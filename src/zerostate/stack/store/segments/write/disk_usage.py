@@ -12,6 +12,10 @@ from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write import catalog_file
 from zerostate.stack.store.segments.write.catalog import Catalog
 from zerostate.stack.store.segments.write.compaction_policy import Overhead, expired
+from zerostate.units import NS_PER_S
+
+_SEALING_NS: Final = 600 * NS_PER_S
+"""The time after an upgrade in which the log of the earlier release becomes a segment."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -29,12 +33,12 @@ class DiskUsage:
         catalog: Catalog,
         directory: Path,
         bounds: StoreBounds,
-        segments: Sequence[Segment],
+        now_ns: int,
     ) -> None:
         self._catalog, self._directory, self._bounds = catalog, directory, bounds
         stored_ns = catalog.read(_read_upgrade)
         self._is_saved = stored_ns is not None
-        newest_ns = max((each.stored_ns for each in segments), default=-1)
+        newest_ns = now_ns + _SEALING_NS if catalog.moment() else -1
         self._upgrade_ns = newest_ns if stored_ns is None else stored_ns
         self._has_warned = False
 

@@ -60,6 +60,14 @@ def test_upgrade_evicts_nothing_that_fitted(tmp_path, caplog):
     assert _run(tmp_path, clock, "1MB", range(8, 16), step_s=86_400)[0] < 6
 
 
+def test_upgrade_keeps_what_was_still_in_the_log(tmp_path):
+    clock = FakeClock()
+    _run(tmp_path, clock, "1GB", range(1, 15))
+    _as_released(tmp_path)
+
+    assert _run(tmp_path, clock, "1MB", [15], step_s=3_600)[0] == 15
+
+
 @pytest.mark.parametrize("is_released", [False, True])
 def test_catalog_releases_the_log_of_the_last_run(tmp_path, is_released):
     clock = FakeClock()
@@ -70,3 +78,24 @@ def test_catalog_releases_the_log_of_the_last_run(tmp_path, is_released):
 
     assert _run(tmp_path, clock, "1GB")[0] == 20
     assert _size_bytes(tmp_path, "catalog.db") < 1_000_000
+
+
+def test_released_segments_are_not_merged_with_new_ones(tmp_path):
+    clock = FakeClock()
+
+    async def sealed(traces):
+        async with aclosing(DurableStore.open(tmp_path, clock=clock)) as store:
+            for number in traces:
+                clock.advance(601)
+                await store.write(batch(of_service("shop", span(number, 1))))
+                await store._spans.flush()
+            await store.tidy()
+            return [each.number for each in store._spans.segment_set.current.segments]
+
+    [released] = asyncio.run(sealed([1]))
+    _as_released(tmp_path)
+
+    numbers = asyncio.run(sealed(range(2, 20)))
+
+    assert len(numbers) < 19
+    assert released in numbers
