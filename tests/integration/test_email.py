@@ -88,6 +88,7 @@ def deliver(tmp_path, monkeypatch):
     [
         {"mode": "starttls"},
         {"mode": "implicit"},
+        {"username": "jörg"},
         {"mode": "plain", "username": "", "password": "", "tls": {"insecure": True}},
     ],
 )

@@ -94,6 +94,18 @@ def test_error_quotes_the_receiver_without_secrets(status, body, reason, is_perm
     assert caught.value.is_permanent == is_permanent
 
 
+@pytest.mark.parametrize(
+    "body", [b'{"ok":false}', b'{"code":19002}', b"<!DOCTYPE html><title>Sign in"]
+)
+def test_chat_must_acknowledge_but_a_plain_webhook_need_not(body):
+    head, chat = b"HTTP/1.1 200 OK\r\n\r\n", "slack: http://{}/secret"
+
+    assert _post(head + body)
+    assert _post(head + b'{"ok":true,"code":0}', settings=chat)
+    with pytest.raises(DeliveryError, match="200 without an acknowledgement"):
+        _post(head + body, settings=chat)
+
+
 _DONE = b"HTTP/1.1 204 Done\r\n\r\n"
 
 

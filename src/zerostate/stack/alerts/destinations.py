@@ -296,8 +296,6 @@ def _validated_email(settings: _Settings) -> _Settings:
             "headers, proxy_url and tls.server_name_override apply only to HTTP"
         )
     credentials = settings.username + settings.password
-    if not credentials.isascii():
-        raise ValueError("username and password must be ASCII")
     if credentials and settings.tls.insecure:
         raise ValueError("credentials are only sent over TLS; remove tls.insecure")
     return replace(settings, url=with_port(url, settings.port.strip()), to=recipient)

@@ -9,7 +9,7 @@ import json
 import logging
 import sqlite3
 from collections.abc import Container, Iterable, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, final
@@ -30,6 +30,9 @@ MAX_QUEUED_NOTIFICATIONS: Final = 10_000
 
 MAX_INCIDENT_DELIVERIES: Final = 20_000
 """The deliveries that remain listed for incidents: months of them, in 4 MB."""
+
+_RESERVED_BYTES: Final = 64 * 1024
+"""Room for a few notifications and their deliveries."""
 
 FORMAT: Final = 2
 
@@ -120,6 +123,22 @@ class AlertStateStore:
         self._dirty_rules: set[str] = set()
         self._has_dirty_roles = False
         self._dirty_notifications: dict[int, Notification | None] = {}
+        self._reserve_space()
+
+    def _reserve_space(self) -> None:
+        """Allocate free pages and a journal, so that a full disk's alert can be recorded.
+
+        Otherwise a restart would repeat that alert, or never resolve it. In exclusive
+        locking mode, the journal keeps its size.
+        """
+        with suppress(sqlite3.Error):
+            self._db.execute("pragma journal_mode=delete")
+            self._db.execute(
+                f"create table if not exists reserve as select zeroblob({_RESERVED_BYTES}) space"
+            )
+            with transaction(self._db):
+                self._db.execute("update reserve set space = randomblob(length(space))")
+                self._db.execute("drop table reserve")
 
     def _read_alerts(self) -> dict[str, Alerts]:
         alerts: dict[str, dict[str, Alert]] = {}
@@ -263,6 +282,7 @@ class AlertStateStore:
             self._db.execute(f"pragma user_version={FORMAT}")
         except sqlite3.Error as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error
+        self._reserve_space()
 
     def close(self) -> None:
         self._db.close()

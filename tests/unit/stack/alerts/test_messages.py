@@ -100,7 +100,6 @@ def test_chat_and_topic_are_taken_from_the_url():
         ("email: smtp://a:secret@127.0.0.1:1", "credentials belong in"),
         ("email: smtp://127.0.0.1:1", "from: expected an address"),
         (f"email: {{{_MAIL}, password: secret, tls: {{insecure: true}}}}", "over TLS"),
-        (f"email: {{{_MAIL}, password: secreté}}", "ASCII"),
         (f"email: {{{_MAIL}, headers: {{a: secret}}}}", "only to HTTP"),
     ],
 )

@@ -77,6 +77,19 @@ def test_full_disk_sends_one_notification_despite_relief_and_restart(tmp_path):
     _run(tmp_path, _rule("< 1"), scenario)
 
 
+def test_alert_of_a_full_disk_needs_no_further_space(tmp_path):
+    def sizes():
+        return {each.name: each.stat().st_size for each in tmp_path.glob("alerts.db*")}
+
+    async def scenario(stack):
+        before, stack.storage_problem = sizes(), FULL_DISK
+        await _run_for(stack, 5)
+        assert len(stack.alerts()) == 1
+        assert sizes() == before
+
+    _run(tmp_path, _QUIET, scenario)
+
+
 def test_no_data_counts_only_the_time_in_which_the_stack_ran(tmp_path):
     async def scenario(stack):
         await _serve(stack, range(0, 1_200, 5))

@@ -1,6 +1,7 @@
 """The SMTP connection to a destination."""
 
 import asyncio
+import base64
 import smtplib
 import socket
 import ssl
@@ -33,6 +34,7 @@ _SESSION_TIMEOUT_S: Final = 6 * TIMEOUT_S
 
 _SUBMISSION_PORT: Final = 587
 
+_AUTHENTICATED: Final = 235
 _PERMANENT_CODES: Final = range(500, 600)
 
 _SHARED_REFUSAL_NS: Final = 45 * NS_PER_S
@@ -78,11 +80,21 @@ class Account:
         usable = [each for each in ("PLAIN", "LOGIN", "CRAM-MD5") if each in offered]
         if not usable:
             raise smtplib.SMTPNotSupportedError("it offers no login with a password")
+        if not (self._username + self._password).isascii():
+            self._authenticate_in_utf8(client)
+            return
         if self._refusals:
             # Otherwise smtplib would repeat a wrong password with every mechanism.
             usable = [usable[(self._refusals - 1) % len(usable)]]
         client.esmtp_features["auth"] = " ".join(usable)
         client.login(self._username, self._password)
+
+    def _authenticate_in_utf8(self, client: smtplib.SMTP) -> None:
+        # PLAIN is defined for UTF-8 (RFC 4616), but smtplib encodes only ASCII.
+        text = f"\0{self._username}\0{self._password}".encode(errors="replace")
+        code, reply = client.docmd("AUTH", f"PLAIN {base64.b64encode(text).decode()}")
+        if code != _AUTHENTICATED:
+            raise smtplib.SMTPAuthenticationError(code, reply)
 
 
 @final
@@ -167,14 +179,15 @@ class Mailer:
         else:
             port = url.port or _SUBMISSION_PORT
             client = smtplib.SMTP(host, port, name, timeout=TIMEOUT_S)
-        with closing(client):
+        try:
             if url.scheme == "smtp" and not settings.tls.insecure:
                 client.starttls(context=context)
             if settings.username:
                 self._account.log_in(client)
             client.sendmail(self._sender.address, [settings.to], message.as_bytes())
-            # The message has been accepted, so an error must not cause a retry.
-            with suppress(OSError):
+        finally:
+            # An error after the message was accepted must not cause a retry.
+            with closing(client), suppress(OSError):
                 client.quit()
 
 

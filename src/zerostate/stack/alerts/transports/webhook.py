@@ -65,7 +65,9 @@ class Webhook:
             reply = await client.post(body, {"Content-Type": "application/json"})
         except (RetryableError, ConfigError) as error:
             raise UnreachableError(str(error)) from error
-        if not reply.is_success:
+        # For a plain webhook, the status is the whole contract.
+        is_plain = self._destination.kind == "webhook"
+        if not reply.is_success or (not is_plain and _denies_success(reply.body)):
             raise self._failure(client.origin, reply)
 
     def _failure(self, origin: str, reply: Reply) -> DeliveryError:
@@ -73,8 +75,9 @@ class Webhook:
         is_throttled = status == HTTPStatus.TOO_MANY_REQUESTS
         is_client_error = status < HTTPStatus.INTERNAL_SERVER_ERROR
         kind = UnreachableError if status in _ABOUT_DESTINATION else DeliveryError
+        remark = " without an acknowledgement" if reply.is_success else ""
         return kind(
-            f"{origin} returned HTTP {status}",
+            f"{origin} returned HTTP {status}{remark}",
             reply.retry_after_s or (_THROTTLED_S if is_throttled else 0),
             reason=quotable(_reason(reply.body), self._destination),
             is_permanent=is_client_error and status not in _TEMPORARY,
@@ -99,6 +102,22 @@ class Webhook:
             raise ConfigError(
                 "unsupported proxy; check HTTP_PROXY, HTTPS_PROXY and ALL_PROXY"
             ) from error
+
+
+def _denies_success(body: bytes) -> bool:
+    """Recognise a proxy's sign-in page, and the errors that some chats send with HTTP 200."""
+    if body.lstrip().lower().startswith((b"<!doctype html", b"<html")):
+        return True
+    try:
+        value = json.loads(body)
+    except (ValueError, RecursionError):
+        return False
+    match value:
+        case {"ok": False} | {"success": False}:
+            return True
+        case {"errcode": int(code)} | {"code": int(code)}:
+            return code >= HTTPStatus.BAD_REQUEST
+    return False
 
 
 def _reason(body: bytes) -> str:

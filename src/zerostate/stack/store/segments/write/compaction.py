@@ -25,7 +25,10 @@ from zerostate.stack.store.segments.rollups.service_graph import ServiceGraph
 from zerostate.stack.store.segments.rollups.service_graph import merged as merged_calls
 from zerostate.stack.store.segments.write.block_merge import merge_blocks
 from zerostate.stack.store.segments.write.catalog import Catalog
-from zerostate.stack.store.segments.write.compaction_policy import mergeable
+from zerostate.stack.store.segments.write.compaction_policy import (
+    MAX_EXCESS_RATIO,
+    mergeable,
+)
 from zerostate.stack.store.segments.write.disk_usage import DiskUsage
 from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.quarantine import Quarantine
@@ -105,7 +108,7 @@ class Compactor:
         self._needs_vacuum = True
         """Whether the catalog may hold remnants of a rewrite, also by an earlier process."""
         self._evicted_spans = 0
-        self._warned_ns = 0
+        self._warned_ns = self._unchecked_bytes = 0
 
     def seal(self, memtable: Memtable) -> None:
         """Flush `memtable` to a segment, retrying failed writes indefinitely.
@@ -134,6 +137,11 @@ class Compactor:
         sums = self._rollups(segment.table)
         new = self._retry(write)
         self._commit(new, [memtable], sums, logged=memtable.logged)
+        self._unchecked_bytes += new.file_bytes
+        if self._unchecked_bytes > self._bounds.max_bytes * MAX_EXCESS_RATIO:
+            # A burst must not wait for the next round, which also reports any failure.
+            with suppress(StoreUnavailableError):
+                self._expire()
 
     def _quarantine_undecodable(self, memtable: Memtable) -> None:
         while bodies := memtable.undecodable:
@@ -194,6 +202,7 @@ class Compactor:
         return [group for part in parts for group in mergeable(part, self._bounds)]
 
     def _expire(self) -> None:
+        self._unchecked_bytes = 0
         self.delete_obsolete_files()
         version = self._segment_set.current
         now = self._time.now()

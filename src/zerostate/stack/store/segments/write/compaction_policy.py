@@ -13,8 +13,9 @@ _WINDOWS: Final = 10
 span, so compacting only within a window limits how long older spans outlive
 `StoreBounds.keep_s`."""
 
-_MAX_SHARE: Final = 0.05
-"""The share of the size limit in one compacted segment. Its inputs remain for a round."""
+MAX_EXCESS_RATIO: Final = 0.05
+"""The share of the size limit that new segments, or the inputs of one compaction, may add
+until the next round."""
 
 _MAX_COLUMNS: Final = 128
 """Maximum attribute columns in a compacted segment, which has the union of its inputs' columns."""
@@ -90,7 +91,8 @@ def _can_merge(group: Sequence[Segment], bounds: StoreBounds) -> bool:
         and sum(each.request_bytes for each in group)
         <= max_request_bytes(bounds, spans)
         and len({segment.stored_ns // window_ns for segment in group}) == 1
-        and sum(each.file_bytes for each in group) <= bounds.max_bytes * _MAX_SHARE
+        and sum(each.file_bytes for each in group)
+        <= bounds.max_bytes * MAX_EXCESS_RATIO
         and len(columns) <= _MAX_COLUMNS
     )
 

@@ -30,7 +30,7 @@ def _run(directory, clock, max_disk, traces=(), *, step_s=60):
                 own = replace(span(number, 1), attributes=(("text", text),))
                 await store.write(batch(of_service("shop", own)))
                 clock.advance(step_s)
-                await store.tidy()
+                await (store.tidy() if step_s else store._spans.run(bool))
                 peak_bytes = max(peak_bytes, _size_bytes(directory))
             return store.counters.spans, peak_bytes
 
@@ -47,6 +47,12 @@ def test_directory_stays_near_its_limit(tmp_path):
 
     assert 20 < spans < 60
     assert peak_bytes < 1.2 * 4_000_000
+
+
+def test_burst_is_evicted_before_the_next_round(tmp_path):
+    _run(tmp_path, FakeClock(), "4MB", range(1, 150), step_s=0)
+
+    assert _size_bytes(tmp_path, "*.parquet") < 4_000_000
 
 
 def test_upgrade_evicts_nothing_that_fitted(tmp_path, caplog):
