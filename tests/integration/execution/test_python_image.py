@@ -268,3 +268,30 @@ asyncio.run(main())
 """)
 
     assert done.text == "10\n20"
+
+
+@pytest.mark.parametrize(
+    ("modules", "values", "text"),
+    [
+        ("os", "os.getuid() == os.geteuid() == os.stat('.').st_uid", "True"),
+        ("os", "os.umask(0o77), os.umask(0)", "18 63"),
+        ("os", "os.path.expanduser('~/a'), os.path.expanduser('~b')", "/a ~b"),
+        ("getpass, pathlib", "getpass.getuser(), pathlib.Path().group()", "root root"),
+        ("os, socket", "socket.gethostname() == os.uname().nodename", "True"),
+        ("multiprocessing as m", "m.freeze_support(), m.cpu_count()", "None 1"),
+    ],
+)
+def test_script_can_query_its_user_and_host(run_either, modules, values, text):
+    assert run_either(f"import {modules}; print({values})").text == text
+
+
+def test_tar_archive_is_extracted_as_root(run_either):
+    done = run_either("""
+import tarfile
+with tarfile.open("a.tar", "w") as archive: archive.add("main.py", "copy")
+with tarfile.open("a.tar") as archive:
+    archive.extractall(filter="fully_trusted")
+    print(archive.getmember("copy").uname)
+""")
+
+    assert (done.text, "copy" in done.files) == ("root", True)

@@ -1,17 +1,24 @@
-"""Substitutes for standard modules that the sandbox lacks. They fail when they are used."""
+"""Substitutes for standard modules that the sandbox lacks. Most fail when they are used."""
 
 # The sandbox lacks typing_extensions, and Python 3.11 lacks typing.override.
 # mypy: disable-error-code="explicit-override"
+import os
 import sys
 from types import CodeType, FrameType, ModuleType
 
 MODULES = (
     *("concurrent.futures.process", "concurrent.futures.thread", "ctypes", "curses"),
-    *("fcntl", "grp", "lzma", "mmap", "multiprocessing", "pty", "pwd", "readline"),
+    *("fcntl", "lzma", "mmap", "multiprocessing", "pty", "readline"),
     *("resource", "rlcompleter", "ssl", "syslog", "termios", "tkinter", "tty"),
     *("venv", "webbrowser"),
 )
 """Modules that a program may expect on any Linux system."""
+
+_ROOT = {"name": "root", "passwd": "x"}
+_ACCOUNTS = {
+    "pwd": _ROOT | {"uid": 0, "gid": 0, "gecos": "", "dir": "/", "shell": ""},
+    "grp": _ROOT | {"gid": 0, "mem": []},
+}
 
 _C_TYPES_BY_SIZE = {
     1: "bool byte char int8 ubyte uint8",
@@ -36,7 +43,7 @@ class Placeholder(type):
     def __call__(cls, *_args: object, **_kwargs: object) -> object:
         raise ModuleNotFoundError(
             f"No module named {cls._missing_module!r}: {cls.__name__} is not available"
-            " in the sandbox",
+            " in the sandbox; avoid it, or do this step outside the task",
             name=cls._missing_module,
         )
 
@@ -46,6 +53,8 @@ class Placeholder(type):
 
 def substitute(name: str, importer: FrameType | None) -> ModuleType | None:
     """Return a substitute for the missing module `name`, or None if the import must fail."""
+    if name in _ACCOUNTS:
+        return sys.modules.setdefault(name, _account_database(name))
     if not any(f"{name}.".startswith(f"{module}.") for module in MODULES):
         return None
     while importer and importer.f_code.co_filename == "<frozen importlib hook>":
@@ -57,6 +66,30 @@ def substitute(name: str, importer: FrameType | None) -> ModuleType | None:
     vars(module)["__getattr__"] = lambda attribute: _placeholder(name, name, attribute)
     if name == "ctypes":
         vars(module)["sizeof"] = _sizeof
+    elif name == "multiprocessing":
+        # Programs call these before they decide whether to start processes.
+        vars(module).update(cpu_count=os.cpu_count, freeze_support=lambda: None)
+    return module
+
+
+def _account_database(name: str) -> ModuleType:
+    """Return the module ``pwd`` or ``grp``, whose only entry is root."""
+    prefix, fields = name[:2], _ACCOUNTS[name]
+    kind, id_field = ("passwd", "uid") if name == "pwd" else ("group", "gid")
+    entry_type = __import__("collections").namedtuple(
+        f"struct_{kind}", [f"{prefix}_{field}" for field in fields], module=name
+    )
+    entry = entry_type(*fields.values())
+    module = ModuleType(name)
+    module.__spec__ = sys.modules["_frozen_importlib"].ModuleSpec(name, None)
+    vars(module).update(
+        {
+            entry_type.__name__: entry_type,
+            f"get{prefix}{id_field}": {fields[id_field]: entry}.__getitem__,
+            f"get{prefix}nam": {fields["name"]: entry}.__getitem__,
+            f"get{prefix}all": lambda: [entry],
+        }
+    )
     return module
 
 
