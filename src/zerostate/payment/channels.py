@@ -344,8 +344,8 @@ class ChannelManager(ChannelHandlers):
                 raise EvidenceError("; ".join(verdict.problems))
         return verdict
 
-    async def is_paid(self, task_id: TaskId, receipt_sha256: str) -> bool:
-        """Return whether a co-signed state pays for this receipt of the task.
+    async def is_paid(self, task_id: TaskId, receipt_sha256: str | None) -> bool:
+        """Return whether a co-signed state pays for this receipt of the task, or any if None.
 
         Raises:
             StoreError: The disk failed.
@@ -353,6 +353,8 @@ class ChannelManager(ChannelHandlers):
         row = await self._ledger.store.payment(task_id)
         if row is None or row.status != PaymentStatus.AGREED:
             return False
+        if receipt_sha256 is None:
+            return not row.interim
         paid = decode_state(row.state).update.payment_of(task_id)
         return paid is not None and paid.receipt_sha256 == receipt_sha256
 

@@ -183,19 +183,12 @@ class JobCommands:
     async def is_paid(
         self, params: Params, _progress: Progress
     ) -> Mapping[str, object]:
-        """Return whether the executor has countersigned the payment for ``task_id``.
-
-        Once the archive has evicted the receipt, a payment counts unless it is being retried.
-        """
+        """Return whether the executor has countersigned the payment for ``task_id``."""
         task_id = identifier(params, "task_id", parse_task_id)
         receipt = await self._layers.archive.read(task_id, RECEIPT_NAME)
         channels = self._layers.payments.channels
-        if receipt is None:
-            has_begun = await channels.begun_on(task_id) is not None
-            return {
-                "is_paid": has_begun and not self._layers.debts.is_retrying(task_id)
-            }
-        return {"is_paid": await channels.is_paid(task_id, receipt_sha256(receipt))}
+        digest = None if receipt is None else receipt_sha256(receipt)
+        return {"is_paid": await channels.is_paid(task_id, digest)}
 
     async def abandon(
         self, params: Params, _progress: Progress

@@ -7,10 +7,13 @@ import trio
 
 from kit.node.task_commands import TASK, open_commands
 from kit.node.task_world import open_world
+from kit.payment.parties import PAYEE, open_pair
+from zerostate.errors import PeerLostError
 from zerostate.execution.examples import sha256_module
 from zerostate.ids import new_task_id
 from zerostate.node.control.jobs import JobCommands
 from zerostate.node.control.record import Stage, TaskRecord
+from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.task.assignment_state import COMPILING
 from zerostate.node.tracing import NodeTracer
 from zerostate.testing import SpanRecorder
@@ -116,6 +119,29 @@ async def test_is_paid_is_true_only_for_a_countersigned_task(tmp_path):
         commands = JobCommands(world.layers["requester"], None, None, None)
 
         for task_id, is_paid in ((report.task_id, True), (new_task_id(), False)):
+            response = await commands.is_paid({"task_id": task_id}, None)
+            assert response == {"is_paid": is_paid}
+
+
+async def test_is_paid_needs_a_countersignature_after_the_receipt_is_evicted(tmp_path):
+    async def lose_request():
+        raise PeerLostError("disconnected")
+
+    async with open_pair(tmp_path) as pair:
+        layers = SimpleNamespace(
+            archive=TaskArchive(tmp_path / "archive"),
+            payments=SimpleNamespace(channels=pair.payer),
+        )
+        commands = JobCommands(layers, None, None, None)
+        channel_id = await pair.payer.open_channel(PAYEE.peer_id, 1000)
+        paid_id, receipt = pair.issue(3)
+        await pair.payer.pay(channel_id, 3, task_id=paid_id, receipt=receipt)
+        pair.network.before = lose_request
+        lost_id, receipt = pair.issue(3)
+        with pytest.raises(PeerLostError):
+            await pair.payer.pay(channel_id, 3, task_id=lost_id, receipt=receipt)
+
+        for task_id, is_paid in ((paid_id, True), (lost_id, False)):
             response = await commands.is_paid({"task_id": task_id}, None)
             assert response == {"is_paid": is_paid}
 
