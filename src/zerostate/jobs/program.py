@@ -19,7 +19,7 @@ from zerostate.jobs.options import (
     default_deadline_s,
 )
 from zerostate.jobs.reports import object_field
-from zerostate.jobs.scripts import resolve_script
+from zerostate.jobs.scripts import module_variants, resolve_script
 from zerostate.node.submission import TaskSubmission, load_files
 
 INPUT_VARIABLE: Final = "ZEROSTATE_INPUT"
@@ -36,11 +36,21 @@ class Program:
 
     manifest: Manifest
 
-    fingerprint: str
-    """Hash of everything but the input that determines a successful task's output."""
-
     files: Mapping[str, bytes | memoryview]
     """Contents of the named files, which `fingerprint` covers."""
+
+    files_sha256: bytes
+
+    is_script: bool
+
+    @property
+    def fingerprint(self) -> str:
+        """Hash of everything but the input that determines a successful task's output."""
+        # Without the seed version, a job that an earlier release began can be resumed.
+        terms = {"limits", "price", "capabilities", "seed_version"}
+        program = self.manifest.model_dump(exclude=terms)
+        document = json.dumps(program, sort_keys=True).encode()
+        return hashlib.sha256(document + self.files_sha256).hexdigest()
 
     @classmethod
     def load(
@@ -51,6 +61,10 @@ class Program:
         Raises:
             ZeroStateError: A file or the manifest is invalid.
         """
+        # The memory limit selects a script's module.
+        if isinstance(limits := (overrides or {}).get("limits"), dict):
+            options = replace(options, limits={**options.limits, **limits})
+        source = options.module
         options = resolve_script(options)
         fields = build_manifest_fields(options)
         for name, value in (overrides or {}).items():
@@ -66,10 +80,6 @@ class Program:
             )
         )
         manifest = task.manifest
-        # Without the seed version, a job that an earlier release began can be resumed.
-        terms = {"limits", "price", "capabilities", "seed_version"}
-        program = manifest.model_dump(exclude=terms)
-        document = json.dumps(program, sort_keys=True).encode()
         params = {
             "module_path": str(options.module.absolute()),
             # A module that is rebuilt during the job must not mix into its outputs.
@@ -81,9 +91,27 @@ class Program:
         return cls(
             params,
             manifest,
-            hashlib.sha256(document + task.input_sha256).hexdigest(),
             unpack(task.input).files if manifest.files else {},
+            task.input_sha256,
+            is_script=options.module != source,
         )
+
+    def resuming(self, fingerprint: str | None) -> Self:
+        """Return this script on the module that gives it `fingerprint`, or else unchanged."""
+        if not self.is_script or fingerprint in {None, self.fingerprint}:
+            return self
+        fields = object_field(self.params, "manifest") or {}
+        for path, sha256 in module_variants(Path(str(self.params["module_path"]))):
+            module = {"module_sha256": sha256}
+            params = {"module_path": str(path), "manifest": {**fields, **module}}
+            variant = replace(
+                self,
+                params={**self.params, **params},
+                manifest=self.manifest.model_copy(update=module),
+            )
+            if variant.fingerprint == fingerprint:
+                return variant
+        return self
 
     def params_for(self, label: str) -> dict[str, object]:
         """Return `params` for the input named `label`."""

@@ -5,6 +5,8 @@ import logging
 import re
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -12,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from zerostate._base.caches import LruCache
 from zerostate._base.data_home import data_home
 from zerostate.errors import ConfigError, InputFileError, OutputError
-from zerostate.jobs.options import TaskOptions, manifest_fields
+from zerostate.jobs.options import TaskOptions, build_manifest_fields, manifest_fields
 
 if TYPE_CHECKING:
     from zerostate.execution.python.image import ImageBuilder
@@ -35,6 +37,8 @@ INTERPRETER_SHA256: Final = (
     "e5dc5a398b07b54ea8fdb503bf68fb583d533f10ec3f930963e02b9505f7a763"
 )
 """The supported build of CPython. Images depend on its layout; other builds run without one."""
+
+_CACHE_NAME: Final = "cache"
 
 _SETUP_HINT: Final = "run 'zerostate task python --download'"
 
@@ -122,27 +126,61 @@ def resolve_script(options: TaskOptions) -> TaskOptions:
         defaults={"name": name, "limits": SCRIPT_LIMITS},
     )
     prepared = _with_dependencies(task, [script.name, *map(str, args)])
-    return _with_adapted_interpreter(task) if prepared is task else prepared
+    if prepared is task and _has_memory_to_adapt(task):
+        return _with_adapted_interpreter(task)
+    return prepared
+
+
+def module_variants(module: Path) -> Iterator[tuple[Path, str]]:
+    """Yield the stored modules whose runtime differs from that of `module`, with hashes.
+
+    A job may have started on one, with an earlier release or another memory limit.
+    Images with the same runtime differ in their dependencies.
+    """
+    from zerostate.execution.python.interpreter import runtime_of
+
+    interpreter = installed_interpreter()
+    if not _is_supported(_read(interpreter)):
+        return
+    runtime = runtime_of(_read(module))
+    for path in (interpreter, *interpreter.with_name(_CACHE_NAME).glob("*")):
+        with suppress(OSError):  # another process may evict it
+            data = path.read_bytes()
+            if data.startswith(b"\0asm") and runtime_of(data) != runtime:
+                yield path, hashlib.sha256(data).hexdigest()
+
+
+def _has_memory_to_adapt(task: TaskOptions) -> bool:
+    """Return False for a reduced memory limit, which may lack the adaptation's 20 MiB."""
+    match build_manifest_fields(task):
+        case {"limits": {"memory_bytes": int(limit_bytes) | float(limit_bytes)}}:
+            return limit_bytes >= SCRIPT_LIMITS["memory_bytes"]
+    return True
+
+
+def _is_supported(interpreter: bytes) -> bool:
+    return hashlib.sha256(interpreter).hexdigest() == INTERPRETER_SHA256
 
 
 def _with_adapted_interpreter(task: TaskOptions) -> TaskOptions:
     """Adapt the interpreter of a script without an image, if it is the supported build."""
     try:
-        builder = _image_builder(task.module)
+        builder = _image_builder(task)
         return replace(task, module=builder.plain()) if builder else task
     except OutputError as exc:
         _log.warning("the script runs on the unmodified interpreter: %s", exc)
         return task
 
 
-def _image_builder(path: Path) -> "ImageBuilder | None":
-    """Return a builder for the interpreter at `path`, or None for a custom one."""
-    interpreter = _read(path)
-    if hashlib.sha256(interpreter).hexdigest() != INTERPRETER_SHA256:
+def _image_builder(task: TaskOptions) -> "ImageBuilder | None":
+    """Return a builder for the task's interpreter, or None for a custom one."""
+    interpreter = _read(task.module)
+    if not _is_supported(interpreter):
         return None
     from zerostate.execution.python.image import ImageBuilder
 
-    return ImageBuilder(interpreter, path.with_name("cache"))
+    cache = task.module.with_name(_CACHE_NAME)
+    return ImageBuilder(interpreter, cache, adapts=_has_memory_to_adapt(task))
 
 
 def _with_dependencies(task: TaskOptions, argv: list[str]) -> TaskOptions:
@@ -186,7 +224,7 @@ def _with_image(task: TaskOptions, argv: list[str], source: bytes) -> TaskOption
         return task
     if task.requirements is not None and not task.requirements.is_file():
         raise InputFileError(f"--requirements: {task.requirements}: no such file")
-    builder = _image_builder(task.module)
+    builder = _image_builder(task)
     if builder is None:
         _log.warning(
             "dependencies are ignored with a custom interpreter; %s", _SETUP_HINT

@@ -1,9 +1,11 @@
 """``task map`` against a fake node: naming, resumption and files that change."""
 
 import asyncio
+import hashlib
 import json
 import tempfile
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,8 @@ from kit.node.task_world import TASKS
 from zerostate.cli.task import map_run
 from zerostate.errors import ConfigError, InputFileError
 from zerostate.execution.bundle import pack
+from zerostate.execution.python import guest
+from zerostate.jobs import scripts
 from zerostate.jobs.control import ControlError
 from zerostate.jobs.options import TaskOptions
 
@@ -31,6 +35,7 @@ class FakeNode:
         self.avoided = {}
         self.spot_check = None
         self.evidence = {}
+        self.modules = []
         self.is_paid = False
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
@@ -41,6 +46,7 @@ class FakeNode:
         elif method == "job_end":
             self._ended.set()
         elif method == "job_submit":
+            self.modules.append(params["module_path"])
             return self._submit(params, on_progress)
         return {
             "has_receipt": False,
@@ -94,9 +100,9 @@ def write(name, text):
     Path(name).write_text(text)
 
 
-def run(*names, as_json=True, **keywords):
+def run(*names, as_json=True, module=TASKS / "word_count.wasm", **keywords):
     options = TaskOptions(
-        module=TASKS / "word_count.wasm",
+        module=module,
         input=None,
         manifest=None,
         files={"shared": Path("shared")},
@@ -363,3 +369,41 @@ def test_printed_cost_excludes_a_payment_until_it_is_confirmed(node, capsys):
     run("a", as_json=False)
 
     assert "total cost 7\n" in capsys.readouterr().out
+
+    node.is_paid = False  # The journal has the confirmation.
+    run("a", as_json=False)
+    assert "total cost 7\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("first", ["python.wasm", "cache/image"])
+def test_script_job_resumes_on_the_module_of_an_earlier_release(
+    node, monkeypatch, tmp_path, first
+):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    home, wasm = scripts.interpreter_path().parent, "\0asm\x01\0\0\0"
+    write(home / "python.wasm", wasm)
+    write(home / "cache/image", f"{wasm}image")
+    write(home / "cache/rebuilt", f"{wasm}rebuilt")
+    write(home / "cache/adapted", f"{wasm}sitecustomize.pyc _unavailable.pyc")
+    write(home / "cache/unadapted", wasm + Path(guest.__file__).read_text())
+    digest = hashlib.sha256(wasm.encode()).hexdigest()
+    monkeypatch.setattr(scripts, "INTERPRETER_SHA256", digest)
+
+    def run_on(name, source="pass"):
+        write("main.py", source)
+        monkeypatch.setattr(
+            scripts, "_with_image", lambda task, *_: replace(task, module=home / name)
+        )
+        run("in", module=Path("main.py"))
+
+    write("in/a", "1")
+    run_on(first)
+    write("in/b", "2")
+    run_on("cache/adapted")
+    run_on("cache/unadapted")
+
+    assert outputs() == {"a": "1", "b": "2"}
+    assert node.modules == [str(home / first)] * 2
+    for changed in (("cache/adapted", "edited"), ("cache/rebuilt",)):
+        with pytest.raises(ConfigError, match="different module"):
+            run_on(*changed)

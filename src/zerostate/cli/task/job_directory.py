@@ -323,9 +323,25 @@ class JobDirectory:
         self._journal.flush()
 
 
-def _check_no_outputs(directory: Path) -> None:
+def fingerprint_of_outputs(directory: Path) -> str | None:
+    """Return the fingerprint of the program whose outputs `directory` has, if any."""
+    fingerprint = None
+    with suppress(OSError), (directory / JOURNAL_NAME).open("rb") as journal:
+        for line in journal if _has_outputs(directory) else ():
+            with suppress(ValueError):  # a crash may truncate a line
+                match json.loads(line):
+                    case {"version": 1, "program": str(program)}:
+                        fingerprint = program
+    return fingerprint
+
+
+def _has_outputs(directory: Path) -> bool:
     own = {directory / JOURNAL_NAME, directory / _DRAFT_NAME}
-    if any(path not in own and not path.is_dir() for path in directory.rglob("*")):
+    return any(path not in own and not path.is_dir() for path in directory.rglob("*"))
+
+
+def _check_no_outputs(directory: Path) -> None:
+    if _has_outputs(directory):
         raise ConfigError(
             f"--output-dir: {directory} has the outputs of a different module, arguments,"
             " environment or files; specify a new directory, or delete the outputs"

@@ -31,6 +31,7 @@ from zerostate.cli.responses import parse_optional
 from zerostate.cli.task.job_cost import confirm_payments, cost_text
 from zerostate.cli.task.job_directory import (
     JobDirectory,
+    fingerprint_of_outputs,
     label_inputs,
     open_job_directory,
 )
@@ -80,6 +81,7 @@ def run_map(
     """
     with json_errors(as_json=as_json):
         inputs, program = label_inputs(paths, output_dir), Program.load(options)
+        program = program.resuming(fingerprint_of_outputs(output_dir))
         client = connect(node)
         info = asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
         warnings = parse_optional(list[str], info.get("warnings")) or ()

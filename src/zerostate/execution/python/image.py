@@ -60,11 +60,15 @@ _log: Final = logging.getLogger(__name__)
 class ImageBuilder:
     """A builder of images for the supported interpreter, with a private cache directory."""
 
-    def __init__(self, interpreter: bytes, directory: Path) -> None:
+    def __init__(
+        self, interpreter: bytes, directory: Path, *, adapts: bool = True
+    ) -> None:
+        self._adapts = adapts
         self._interpreter = interpreter
         self._directory = directory
         self._guest_source = Path(guest.__file__).read_text()
-        self._version = __version__ + hashlib.sha256(fingerprint()).hexdigest()
+        adaptation = hashlib.sha256(fingerprint()).hexdigest() if adapts else ""
+        self._version = __version__ + adaptation
 
     def plain(self) -> Path:
         """Return the module for scripts without dependencies, or raise `OutputError`."""
@@ -103,7 +107,9 @@ class ImageBuilder:
 
     def _adapted(self) -> Path:
         return self._cached(
-            partial(adapt, self._interpreter), b"adapted", self._version.encode()
+            lambda: adapt(self._interpreter) if self._adapts else self._interpreter,
+            b"adapted",
+            self._version.encode(),
         )
 
     def _build(
@@ -123,7 +129,8 @@ class ImageBuilder:
             for name, contents in data.items()
         }
         least_bytes = self._adapted().stat().st_size + bytecode.stat().st_size
-        if least_bytes <= MAX_MODULE_BYTES:
+        # The unmodified interpreter has debug sections, which an image omits.
+        if least_bytes <= MAX_MODULE_BYTES or not self._adapts:
             profile = self._step(self._profile, {**files, **scripts}, argv, env)
             image = self._step(
                 self._snapshot, {**files, guest.PROFILE: profile.read_bytes()}

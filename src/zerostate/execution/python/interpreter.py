@@ -49,6 +49,13 @@ def adapt(wasm: bytes) -> bytes:
     return with_stack(wasm, bytes(memory), C_STACK_BYTES)
 
 
+def runtime_of(wasm: bytes) -> tuple[bool, bool]:
+    """Return whether a module is adapted, and whether it is an image of this release."""
+    is_adapted = all(f"{name}.pyc".encode() in wasm for name in _ADDED_MODULES)
+    # The source is an argument of the interpreter, so a snapshot contains it.
+    return is_adapted, Path(__file__).with_name("guest.py").read_bytes() in wasm
+
+
 def _store_limit(limit: int) -> bytes:
     """Encode the assignment to a new thread's ``c_recursion_remaining``, from 128 to 8,191."""
     return b"\x28\x02\x0c\x41" + encode_uleb128(limit) + b"\x36\x02\x18"

@@ -11,6 +11,7 @@ from zerostate.execution.python import image
 from zerostate.execution.python.packages import Requirements
 from zerostate.jobs import scripts
 from zerostate.jobs.options import TaskOptions, build_manifest_fields
+from zerostate.jobs.program import Program
 from zerostate.jobs.scripts import SCRIPT_LIMITS, installed_interpreter, resolve_script
 
 MODULE = b"\0asm\x01\0\0\0"
@@ -195,3 +196,13 @@ def test_failed_install_is_retried_after_an_interval(failed_installs, monkeypatc
     resolve_script(script)
 
     assert len(failed_installs) == 2
+
+
+@pytest.mark.usefixtures("failed_installs")
+@pytest.mark.parametrize(("mib", "module"), [(24, MODULE), (256, MODULE + b"adapted")])
+def test_reduced_memory_limit_selects_the_unmodified_interpreter(mib, module):
+    limits = {"memory_bytes": mib << 20}
+
+    assert resolve_script(options(limits=limits)).module.read_bytes() == module
+    program = Program.load(options(), {"limits": limits})
+    assert Path(program.params["module_path"]).read_bytes() == module
