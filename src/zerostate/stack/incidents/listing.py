@@ -88,7 +88,7 @@ class IncidentListing:
         # The checks of a network prove nothing about one service or environment.
         if not (service or environment) and await self._is_idle(body, times):
             body["state"] = "idle"
-            body["notice"] = "The peers are idle, and their health checks succeed."
+            body["notice"] = "No recent task is recorded, and health checks succeed."
         return body
 
     async def _is_idle(self, body: schemas.Incidents, times: tuple[int, int]) -> bool:

@@ -1,5 +1,7 @@
 """The state of the incident list while peers have no tasks."""
 
+from dataclasses import replace
+
 import pytest
 
 from kit.stack.peers import check, close
@@ -16,6 +18,9 @@ def peer(name, *spans):
 
 
 RECENT = peer("alice", check(2, "bob", start_ms=550_000))
+FAILED = replace(
+    check(5, "carl", start_ms=550_000), status=span(5, 1, error=True).status
+)
 
 
 @pytest.mark.parametrize(
@@ -25,8 +30,15 @@ RECENT = peer("alice", check(2, "bob", start_ms=550_000))
         ([peer("alice", check(2, "bob", start_ms=300_000))], "no_data"),
         ([RECENT, peer("alice", close(3, "bob", start_ms=560_000))], "no_data"),
         ([RECENT, of_service("shop", span(4, 1, kind=SpanKind.SERVER))], "no_data"),
+        ([RECENT, peer("alice", FAILED)], "no_data"),
     ],
-    ids=["healthy", "stopped", "disconnected", "beside a stopped application"],
+    ids=[
+        "healthy",
+        "stopped",
+        "disconnected",
+        "beside a stopped application",
+        "failing",
+    ],
 )
 def test_state_is_idle_only_for_peers_with_recent_health_checks(groups, state):
     clock = FakeClock()
