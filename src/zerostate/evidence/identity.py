@@ -27,7 +27,7 @@ PUBLIC_KEY_BYTES: Final = 32
 MAX_KNOWN_KEYS: Final = 1024
 """Size of the decoded key caches; base58 alone costs a third of a verification."""
 
-LARGE_DATA_BYTES: Final = 64 << 10
+_LARGE_DATA_BYTES: Final = 64 << 10
 """Size from which hashing dominates the time of a signature."""
 
 _ED25519: Final = b"\x08\x01\x12\x20"
@@ -70,7 +70,7 @@ def parse_peer_id(text: str) -> PeerId:
 
 def verify_signature(public_key: bytes, signature: bytes, data: bytes) -> None:
     """Verify an Ed25519 signature; raise `EnvelopeError` if it or the key is invalid."""
-    if len(data) >= LARGE_DATA_BYTES and _openssl_accepts(public_key, signature, data):
+    if len(data) >= _LARGE_DATA_BYTES and _openssl_accepts(public_key, signature, data):
         return
     try:
         _key_of(public_key).verify(data, signature)
@@ -117,7 +117,7 @@ class Identity:
 
     def sign(self, data: bytes) -> bytes:
         """Return the 64-byte signature of `data`."""
-        if len(data) >= LARGE_DATA_BYTES:
+        if len(data) >= _LARGE_DATA_BYTES:
             with suppress(ImportError):
                 from zerostate.evidence import _openssl  # noqa: PLC0415  # optional
 

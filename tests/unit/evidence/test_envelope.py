@@ -9,7 +9,7 @@ from zerostate.errors import EnvelopeError
 from zerostate.evidence import envelope_pb2 as pb
 from zerostate.evidence.envelope import MAX_ENVELOPE_BYTES, seal, unseal
 from zerostate.evidence.identity import (
-    LARGE_DATA_BYTES,
+    _LARGE_DATA_BYTES,
     Identity,
     parse_peer_id,
     verify_signature,
@@ -91,14 +91,14 @@ def test_valid_peer_id_is_accepted():
     assert parse_peer_id(IDENTITY.peer_id) == IDENTITY.peer_id
 
 
-@pytest.mark.parametrize("size_bytes", [0, 127, 128, LARGE_DATA_BYTES])
+@pytest.mark.parametrize("size_bytes", [0, 127, 128, _LARGE_DATA_BYTES])
 def test_envelope_has_the_encoding_of_protobuf(size_bytes):
     data = sealed(bytes(size_bytes))
     assert pb.Envelope.FromString(data).SerializeToString(deterministic=True) == data
 
 
 def test_large_data_has_the_signature_of_libsodium():
-    data = bytes(LARGE_DATA_BYTES)
+    data = bytes(_LARGE_DATA_BYTES)
     signature = IDENTITY.sign(data)
     assert signature == SigningKey(IDENTITY.seed).sign(data).signature
     verify_signature(IDENTITY.public_key, signature, data)
@@ -110,4 +110,4 @@ def test_large_data_has_the_signature_of_libsodium():
 def test_large_data_signed_with_a_key_of_small_order_is_rejected():
     neutral = (1).to_bytes(32, "little")
     with pytest.raises(EnvelopeError):
-        verify_signature(neutral, neutral + bytes(32), bytes(LARGE_DATA_BYTES))
+        verify_signature(neutral, neutral + bytes(32), bytes(_LARGE_DATA_BYTES))

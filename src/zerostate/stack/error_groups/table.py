@@ -105,7 +105,7 @@ class ErrorTable:
             )
             self._database.rows(
                 f"update errors set last_ns = first_ns where {same}", *key
-            )  # noqa: S608  # a constant
+            )  # a constant
 
     def start_revision(self, revision: int) -> None:
         """List the groups that predate a revision of the rules as their own successors, once."""

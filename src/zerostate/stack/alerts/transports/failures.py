@@ -3,6 +3,7 @@
 import base64
 import re
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Final
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
@@ -50,14 +51,21 @@ def quotable(reply: str, destination: Destination) -> str:
         for spelling in (each, unquote(each), quote(each, safe="", errors="replace"))
     }
     for secret in sorted(filter(None, secrets), key=len, reverse=True):
-        pattern = re.escape(secret)
-        if len(secret) < _MIN_TOKEN_CHARS:
-            # Masking a part of an ordinary word would reveal the secret.
-            pattern = rf"(?<![^\W_]){pattern}(?![^\W_])"
-        reply = re.sub(pattern, "REDACTED", reply)
+        reply = _without(secret, reply)
     text = escape(" ".join(without_secrets(reply).split()))
     text = text.encode(errors="replace").decode()
     return text if len(text) <= _MAX_REASON_CHARS else f"{text[:_MAX_REASON_CHARS]}…"
+
+
+def _without(secret: str, text: str) -> str:
+    parts = text.split(secret)
+    result = parts[:1]
+    for before, after in pairwise(parts):
+        # Masking a part of an ordinary word would reveal a short secret.
+        is_in_word = before[-1:].isalnum() or after[:1].isalnum()
+        is_coincidence = is_in_word and len(secret) < _MIN_TOKEN_CHARS
+        result += secret if is_coincidence else "REDACTED", after
+    return "".join(result)
 
 
 def _secrets(destination: Destination) -> Iterator[str]:
