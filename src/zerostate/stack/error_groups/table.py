@@ -104,8 +104,9 @@ class ErrorTable:
                 *(*key, each.first_ns),
             )
             self._database.rows(
-                f"update errors set last_ns = first_ns where {same}", *key
-            )  # a constant
+                f"update errors set last_ns = first_ns where {same}",  # noqa: S608  # a constant
+                *key,
+            )
 
     def start_revision(self, revision: int) -> None:
         """List the groups that predate a revision of the rules as their own successors, once."""
