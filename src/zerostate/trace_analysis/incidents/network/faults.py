@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import groupby
+from itertools import groupby, pairwise
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -82,9 +82,14 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
         return [symptom]
     if symptom.effect is Effect.FAILING:
         # A change outlasts a short recovery, so it may span several faults.
-        cuts_s = _recoveries_s(timeline, symptom.series.server)
+        cuts_s, failures = _recoveries(timeline, symptom.series.server)
         runs = np.split(symptom.rows, np.searchsorted(symptom.rows["start_s"], cuts_s))
-        faults = (replace(symptom, rows=each) for each in runs if len(each))
+        faults = (
+            replace(symptom, rows=rows)
+            for rows, count in zip(runs, failures, strict=True)
+            # A stray failure between two recoveries must not date or name a fault.
+            if len(rows) and (not cuts_s or max(count, len(rows)) >= MIN_FAILED_CHECKS)
+        )
         return [each for each in faults if not _is_ordinary(timeline, each)]
     if not _is_ordinary(timeline, symptom):
         return [symptom]
@@ -103,30 +108,39 @@ def continues_fault(
     """Return whether a peer's symptom is no new fault, which a lasting slowdown would hide."""
     start_s = earlier[0].start_s
     if symptom.effect is Effect.FAILING and any(
-        start_s < each <= symptom.start_s for each in _recoveries_s(timeline, peer)
+        start_s < each <= symptom.start_s for each in _recoveries(timeline, peer)[0]
     ):
         return False
     effects = {each.effect for each in earlier}
     return symptom.start_s <= start_s + ONSET_S or effects == {symptom.effect}
 
 
-def _recoveries_s(timeline: Timeline, peer: str) -> list[float]:
-    """Return a time between each two faults of a peer at which its checks kept passing."""
+def _recoveries(timeline: Timeline, peer: str) -> tuple[list[float], list[int]]:
+    """Return the times at which a faulty peer was healthy, and the failed checks around them."""
     kinds = [
         _calls(timeline, (0, np.inf), server=peer, operation=e) for e in tasks.CHECKS
     ]
     checks = by_start(np.concatenate(kinds))
     outcomes = zip(checks["failed"].tolist(), checks["start_s"].tolist(), strict=True)
-    before_faults_s, healthy_s, failures = set(), 0.0, 0
-    for has_failed, run in groupby(outcomes, key=lambda each: each[0]):
-        times_s = [at_s for _, at_s in run]
+    runs = [
+        (has_failed, [at_s for _, at_s in run])
+        for has_failed, run in groupby(outcomes, key=lambda each: each[0])
+    ]
+    cuts_s, failures = list[float](), [0]
+    for (has_failed, times_s), (_, next_s) in pairwise([*runs, (False, [])]):
         if has_failed:
-            failures += len(times_s)
-            if failures >= MIN_FAILED_CHECKS:
-                before_faults_s.add(healthy_s)
-        elif len(times_s) >= MIN_FAILED_CHECKS:
-            healthy_s, failures = times_s[len(times_s) // 2], 0
-    return sorted(before_faults_s)[1:]
+            failures[-1] += len(times_s)
+        elif failures[-1] and next_s and _prove_health(times_s, next_s[0]):
+            cuts_s.append(times_s[len(times_s) // 2])
+            failures.append(0)
+    has_fault = max(failures) >= MIN_FAILED_CHECKS
+    return (cuts_s, failures) if has_fault else ([], [sum(failures)])
+
+
+def _prove_health(passed_s: Sequence[float], failed_s: float) -> bool:
+    """Return whether passed checks are many, or cover a long time as those of a busy peer do."""
+    is_long = len(passed_s) > 1 and failed_s - passed_s[0] >= ONSET_S
+    return is_long or len(passed_s) >= MIN_FAILED_CHECKS
 
 
 @rule

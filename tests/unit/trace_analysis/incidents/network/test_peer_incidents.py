@@ -292,3 +292,14 @@ def test_relay_is_not_blamed_for_the_slowness_of_its_only_executor():
     [summary] = _summaries(network)
 
     assert "The connection to bob was slow" in summary
+
+
+def test_stray_failed_checks_neither_date_nor_name_a_fault():
+    network = _without_bob()
+    network.check("bob", [170, 172, 290, 292], ("peer_unreachable", "no stream"))
+    network.check("bob", [175, 190, *range(260, 290, 2), *range(294, 380, 2)])
+    network.check("bob", range(200, 260, 2), _CRASH)
+
+    [summary] = _summaries(network)
+
+    assert "disconnected for 58 s: it crashed" in summary
