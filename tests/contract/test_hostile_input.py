@@ -358,6 +358,8 @@ async def test_invalid_gossip_is_counted(open_scene, name):
         for data in messages:
             await scene.publish(data)
         await eventually(lambda: scene.count(counted) == 1)
+        # A duplicate can be counted before the handler of its original has run.
+        await eventually(lambda: len(scene.handled) >= len(messages) - 1)
 
         assert len(scene.handled) == len(messages) - 1
         await scene.assert_still_works()

@@ -25,6 +25,7 @@ class CrashingArchive:
 
     def __init__(self, archive):
         self.archive = archive
+        self.link_from = archive.link_from
         self.crash = trio.CancelScope()
 
     async def reclaim_space(self):
