@@ -20,8 +20,11 @@ from zerostate.p2p._libp2p.yamux import reduce_window_updates, yamux_stream
 if TYPE_CHECKING:
     from libp2p.network.swarm import Swarm
 
-_ALL_AVAILABLE: Final = -1
-"""Read size that makes Yamux return all buffered bytes, waiting for at least one."""
+_ALL_AVAILABLE: Final = 2**31
+"""Read size that makes Yamux return all buffered bytes, waiting for at least one.
+
+With -1, it would keep appending for as long as the sender keeps up, in quadratic time.
+"""
 
 
 @final
@@ -30,7 +33,7 @@ class Libp2pStream:
 
     Reads and writes bypass libp2p's wrapper, which takes a lock per call to track state
     that Yamux already has. That costs one event loop iteration per call, or four per
-    request. Reading all available bytes from Yamux needs no lock either.
+    request.
     """
 
     def __init__(self, stream: INetStream) -> None:
