@@ -2,6 +2,7 @@
 
 import pytest
 
+from kit.processes.namespaces import wait_until
 from kit.released import Released
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.cli.main import main
@@ -58,9 +59,11 @@ def test_spooled_spans_are_exported(released, stack):
         otlp_endpoint=stack.ready["otlp_http"],
         spool_dir=released.directory / "spool",
     )
-    with init_tracer(config) as telemetry:
-        assert telemetry.force_flush()
-    traces = stack.get("/api/traces", service="shop-offline")["data"]
+    # A flush does not wait for the spool of an earlier process.
+    with init_tracer(config):
+        traces = wait_until(
+            lambda: stack.get("/api/traces", service="shop-offline")["data"]
+        )
 
     names = {span["operationName"] for trace in traces for span in trace["spans"]}
     assert names == {"search", "checkout", "deliver"}
