@@ -100,12 +100,21 @@ class SummaryArchive:
         minutes = map(self.minutes.__getitem__, self.numbers(first_s, end_s))
         return sum(each.spans + each.logs for each in minutes if not each.is_pruned)
 
+    def minute_at(self, at_s: float) -> Minute | None:
+        """Return the minute that tells what remains of the summaries of a time, if any do.
+
+        A loss of traffic often starts in a minute without telemetry, which has no entry.
+        The preceding minute stands for it, because that one expires first.
+        """
+        number = int(at_s // 60)
+        return self.minutes.get(number) or self.minutes.get(number - 1)
+
     def can_replay(self, change: Change) -> bool:
         return not change.is_expired and self.has_spans(change.start_s)
 
     def has_spans(self, at_s: float) -> bool:
         """Return whether the finest summary of a time exists, or can be restored."""
-        minute = self.minutes.get(int(at_s // 60))
+        minute = self.minute_at(at_s)
         return minute is not None and not minute.is_pruned
 
     def batch_end_s(self, step_s: int, first_s: float) -> float:

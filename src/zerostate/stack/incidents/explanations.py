@@ -312,7 +312,7 @@ class StoredExplanations:
             self._deferred.update(range(first_s // 60, end_s // 60))
             # Without its inputs, it stays due when no more logs or metrics arrive.
             return old and old._replace(inputs=[])
-        if int(cluster[0].start_s // 60) not in self._archive.minutes and (
+        if self._archive.minute_at(cluster[0].start_s) is None and (
             query.healthy_s or not any(each.is_open for each in cluster)
         ):
             return None

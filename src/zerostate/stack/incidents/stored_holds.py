@@ -191,7 +191,7 @@ class _Past:
         self._observer = cache(lambda *key: Observer(summary(*key[:3]), key[3]))
 
     def has_summaries(self, change: Change) -> bool:
-        minute = self._minutes.get(int(change.start_s // 60))
+        minute = self._summariser.archive.minute_at(change.start_s)
         if minute is None or (minute.is_coarse and change.step_s < COARSE_S):
             return False
         return not (minute.is_pruned and change.step_s == STEP_S)

@@ -123,7 +123,7 @@ class Witnesses:
     ) -> bool:
         """Return whether telemetry up to a time may have arrived since the last call."""
         archive, arrivals = self._summariser.archive, self._sources.arrivals()
-        minute = archive.minutes.get(int(change.start_s // 60))
+        minute = archive.minute_at(change.start_s)
         is_imported = minute is not None and minute.stored_s > now_s - RECENT_S
         if change.key in checked and not (is_imported or now_s < until_s + RECENT_S):
             return False

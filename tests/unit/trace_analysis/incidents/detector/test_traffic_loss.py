@@ -2,11 +2,13 @@
 
 import asyncio
 import random
+from itertools import count
 
 import pytest
 
 from kit.stack.incidents import body_of, brief, causes, watched
 from kit.stack.recording import Recording, http
+from zerostate.stack.incidents import summariser
 from zerostate.stack.otlp import SpanKind
 
 _HOUR_S = 3_600
@@ -110,7 +112,11 @@ def test_callee_follows_its_entry_point():
     assert [causes(each) for each in spans.incidents(9_000)] == [["web"]]
 
 
-def test_daily_drop_is_held_from_the_second_day():
+@pytest.mark.parametrize("read_s", [0, summariser.SLICE_S])
+def test_daily_drop_is_held_from_the_second_day(monkeypatch, read_s):
+    # Slow reads take several rounds, and the first of them lacks the first day.
+    monkeypatch.setattr(summariser, "monotonic", count(step=read_s).__next__)
+
     def rate_at(at_s):
         return 0.5 if at_s % 86_400 < 2 * _HOUR_S else 0.05
 
