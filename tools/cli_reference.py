@@ -34,12 +34,9 @@ def commands(command: Command = None, path: str = "zerostate") -> dict[str, Comm
 
 def cli_page(notes: Mapping[str, str]) -> Iterator[str]:
     by_path = commands()
-    summaries = [
-        (link(f"`{path}`", path), paragraphs(command)[0])
-        for path, command in by_path.items()
-        if path.count(" ") == 1
-    ]
-    yield table(("command", "purpose"), summaries)
+    top_level = [path for path in by_path if path.count(" ") == 1]
+    index = ", ".join(link(f"`{path.split()[1]}`", path) for path in top_level)
+    yield f"Commands: {index}."
     rows_of = {
         path: [parameter_row(each) for each in command.params if not each.hidden]
         for path, command in by_path.items()
@@ -58,8 +55,7 @@ def cli_page(notes: Mapping[str, str]) -> Iterator[str]:
         if path not in rows_of:
             yield summary
         elif is_group(command) and " " in path:
-            # The first table has the purpose of a group.
-            yield from details
+            yield from (summary, *details)
             if shared := [row for row in homes if homes[row] == path]:
                 yield from ("Several of its commands take these:", table(HEAD, shared))
         else:
@@ -103,9 +99,13 @@ def exceptions(option: str, rows_of: Mapping[str, list[Row]]) -> str:
 
 
 def options(rows: list[Row], homes: Mapping[Row, str]) -> Iterator[str]:
-    """Yield a table of a command's own parameters, and links to the shared ones."""
-    if own := [row for row in rows if row not in homes]:
-        yield table(HEAD, own)
+    """Yield a command's own arguments and options, and links to the shared ones."""
+    own = [row for row in rows if row not in homes]
+    # The usage line already shows which arguments are required.
+    arguments = [row for row in own if row[0][1] != "-" and row[2] in ("", "required")]
+    yield "\n".join(f"- {syntax}: {text}" for syntax, _, _, text in arguments)
+    if others := [row for row in own if row not in arguments]:
+        yield table(HEAD, others)
     shared = [
         link(f"`{row[0].strip('`').split()[0].rstrip(',')}`", homes[row])
         for row in rows

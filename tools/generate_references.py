@@ -113,8 +113,12 @@ def config_page() -> Iterator[str]:
             if not field.startswith("_") and f"{name}.{field}" not in SOURCE["internal"]
         }
         yield from (f"## {name}", f"In `{module}`.", overview.replace("``", "`"))
-        for field, option in SOURCE["setting_options"].get(name, {}).items():
-            rows[field] = *rows[field][:-1], f"See [`{option}`](cli.md#zerostate-up)."
+        if options := SOURCE["setting_options"].get(name):
+            pairs = ", ".join(
+                f"`{field}: {rows.pop(field)[1].strip('`')}` (`{option}`)"
+                for field, option in options.items()
+            )
+            yield f"As the options of [`zerostate up`](cli.md#zerostate-up): {pairs}."
         for other, fields in SOURCE["same_settings"].get(name, {}).items():
             for field in fields:
                 if rows.pop(field)[:-1] != described[other][field][:-1]:
@@ -225,7 +229,7 @@ def env_page() -> Iterator[str]:
         yield f"## {title}"
         yield table(("variable", "default", "description"), rows)
         for cls, names in by_class.items():
-            yield f"{settings_link(cls)} describes {code_list(names)}."
+            yield f"{settings_link(cls)} describes {', '.join(map(spellings, names))}."
 
 
 def spellings(name: str) -> str:
@@ -238,12 +242,9 @@ def spellings(name: str) -> str:
 def api_page() -> Iterator[str]:
     described: dict[Definition, str] = {}
     for title, modules in SOURCE["modules"].items():
-        rows = [
-            (f"[`{m}`](#{m.replace('.', '')})", text) for m, text in modules.items()
-        ]
-        yield from (f"## {title}", table(("module", "purpose"), rows))
-        for module in modules:
-            yield from (f"### `{module}`", api_example(module))
+        yield f"## {title}"
+        for module, purpose in modules.items():
+            yield from (f"### `{module}`", purpose, api_example(module))
             yield from api_entries(module, described)
 
 
@@ -284,13 +285,13 @@ def api_entries(module: str, described: dict[Definition, str]) -> Iterator[str]:
         yield from ("Functions:", "\n".join(functions))
     yield plumbing_note(plumbing)
     for name, node in new.items():
-        if isinstance(node, ast.ClassDef) and name not in settings:
+        if isinstance(node, ast.ClassDef) and name not in {*settings, *plumbing}:
             yield from class_entry(name, node)
 
 
 def class_entry(name: str, node: ast.ClassDef) -> Iterator[str]:
     yield f"#### `{name}`"
-    if signature(node) != f"class {name}":
+    if signature(node) != f"class {name}" and name not in SOURCE["from_factories"]:
         yield f"`{signature(node)}`"
     yield markdown(summary(node))
     plumbing = SOURCE["plumbing"].get(name, [])

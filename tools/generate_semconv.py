@@ -5,6 +5,7 @@ python tools/generate_semconv.py --check    exit 1 if one of them is stale
 """
 
 import json
+import re
 import subprocess
 import sys
 import textwrap
@@ -255,12 +256,11 @@ def attributes_table(registry: Registry) -> str:
             f"`{item.key}`",
             value_kind(item),
             item.sensitivity,
-            item.brief,
-            examples(item),
+            f"{item.brief} {examples(item)}".strip(),
         )
         for _, item in sorted(registry.attributes.items())
     ]
-    return table(("attribute", "type", "class", "meaning", "examples"), rows)
+    return table(("attribute", "type", "class", "meaning"), rows)
 
 
 def value_kind(attribute: Attribute) -> str:
@@ -270,11 +270,18 @@ def value_kind(attribute: Attribute) -> str:
 
 
 def examples(attribute: Attribute) -> str:
-    """Return an attribute's examples as code."""
-    return ", ".join(
+    """Return a sentence with an attribute's values, or "" if examples add nothing.
+
+    That is the case for numbers, ids and hashes, which the type and the brief describe.
+    """
+    values = ", ".join(
         f"`{example if isinstance(example, str) else json.dumps(example)}`"
         for example in attribute.examples
     )
+    if attribute.is_closed:
+        return f"Values: {values}."
+    is_text = attribute.type.startswith("string") and not re.search(r"\w{32}", values)
+    return f"Example: {values}." if is_text and values not in attribute.brief else ""
 
 
 def table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:

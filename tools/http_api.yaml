@@ -413,7 +413,7 @@ sections:
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
       query: service! start end since environment step operation kind wait
     /api/zs/compare:
-      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the subsystems in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
+      summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the services, dependencies and queues in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd
       returns: Comparison
     /api/zs/self-time:

@@ -35,7 +35,7 @@ from zerostate.stack.ui import ui_routes
 SOURCE = yaml.safe_load(Path(__file__).with_name("http_api.yaml").read_text())
 SERVERS = {"UI": "http://127.0.0.1:16686", "OTLP/HTTP": "http://127.0.0.1:4318"}
 MIN_COMMON_USES = 2
-"""A parameter that this many routes have is described only once."""
+"""A parameter or field that this many routes or types have is described only once."""
 
 ERROR = {
     "type": "object",
@@ -190,6 +190,10 @@ def http_page() -> Iterator[str]:
             yield "### Common parameters"
             rows = [(f"`{name}`", text) for name, text in common_parameters().items()]
             yield table(("parameter", "description"), rows)
+            yield "### Common fields"
+            yield "These descriptions apply wherever a field has none of its own."
+            rows = [(f"`{name}`", SOURCE["fields"][name]) for name in common_fields()]
+            yield table(("field", "description"), rows)
             for path, entry in entries.items():
                 yield from route_section(path, entry)
             continue
@@ -232,6 +236,18 @@ def common_parameters() -> dict[str, str]:
         if count >= MIN_COMMON_USES or name in in_paths:
             common.setdefault(name, description)
     return common
+
+
+@cache
+def common_fields() -> list[str]:
+    """Return the fields that several response types describe in the same words."""
+    counts = Counter(
+        field
+        for name in schemas()
+        for field in own_fields(name)
+        if field in SOURCE["fields"] and f"{name}.{field}" not in SOURCE["fields"]
+    )
+    return sorted(field for field in counts if counts[field] >= MIN_COMMON_USES)
 
 
 def route_section(path: str, entry: Json) -> Iterator[str]:
@@ -286,7 +302,9 @@ def field_lines(name: str) -> Iterator[str]:
     schema = schemas()[name]
     groups: dict[tuple[str, ...], list[str]] = {}
     for field in own_fields(name):
-        value = schema["properties"][field]
+        value = dict(schema["properties"][field])
+        if field in common_fields() and f"{name}.{field}" not in SOURCE["fields"]:
+            del value["description"]
         details = field_details(value, is_required=field in schema["required"])
         nested = [each for each in referenced_types(value) if each in inlined_types()]
         groups.setdefault((details, *nested), []).append(f"`{field}`")

@@ -58,9 +58,11 @@ internal: [StackConfig.chosen, StackConfig.retention]
 # Class -> the class that describes them -> fields. Their types and defaults must be equal.
 same_settings:
   P2PConfig:
-    NodeConfig: [mdns, group, bootstrap, relays, relay_service, max_connections, health_interval_s, dht]
+    NodeConfig: [mdns, group, bootstrap, relays, relay_service, max_connections, health_interval_s, dht, announce]
+  GuildConfig:
+    NodeConfig: [price_per_gigafuel]
   ExecutionConfig:
-    NodeConfig: [max_input_bytes]
+    NodeConfig: [max_module_bytes, max_input_bytes, max_task_wall_s, compile_timeout_s]
   WatchtowerConfig:
     PaymentConfig: [passphrase_file]
     NodeConfig: [otlp_endpoint, tracing]
@@ -98,11 +100,26 @@ inherited_methods:
   Rules: *sampler
   SystemClock: [wall_ns, monotonic_ns]
 
-# Functions and methods that exist for ZeroState's own code. The page only names them.
+# Classes whose instances come from a function, so the page omits their constructors.
+from_factories: [TelemetryHandle, LogOutput, Sanitiser, TaskFuture, PeerNode, GuildService, ChannelManager,
+  PaymentStream, TaskRunner]
+
+# Classes, functions and methods that exist for ZeroState's own code. The page only names them.
 plumbing:
-  SpanLedger: [truncated, watch, account, dropped, take, encoded, not_encoded, close, after_fork]
+  zerostate.telemetry: [LayerTracer]
+  zerostate.telemetry.helper: [merged]
+  zerostate.telemetry.export: [Encoded, ExportPipeline, SpanLedger, parse_headers]
+  zerostate.telemetry.sampling: [restart_trace_state, usable_sampler]
+  ParentBased: [only_follows]
+  Sanitiser: [free_chars]
+  zerostate.stack.config: [StackUrls]
+  zerostate.p2p.logs: [keep_libp2p_quiet]
+  GuildService: [join_last_if, dissolve_soon, at_work_for, is_member_of_a_guild, end_expired, sweep]
+  ChannelManager: [require_means, reach_chain, handed_in, failures, begun_on]
+  TaskRunner: [current_span, cache_counts, unfiltered]
+  zerostate.execution.signed_manifest: [seal_document, is_sealed]
   P2PTracer: [record_dht, record_health, record_repeat, record_peers]
-  PeerNode: [serve_group, open_group_stream]
+  PeerNode: [serve_group, open_group_stream, relay_limit, relations, trusted, disconnect_all, tell_arrivals, responsive]
   PaymentTracer: [traceparent_of, told_within, aside, record_nonce, record_close, record_settlement, record_sent,
     record_confirmed, record_state, record_verdict]
   ExecutionTracer: [start_program_phase, fail_program_phase]
@@ -122,8 +139,8 @@ variables:
     ZEROSTATE_PARENT_PID: ["", "Obsolete; accepted and ignored."]
     OTEL_RESOURCE: ["", "Fallback for `OTEL_RESOURCE_ATTRIBUTES` in the `env` detector of `resourcedetection`, as in the Collector."]
   "Tracing library: general":
-    OTEL_SDK_DISABLED: ["`false`", "`true` disables recording; trace context is still propagated."]
-    OTEL_SERVICE_NAME: ["`unknown_service:python`", "Value of `service.name`."]
+    OTEL_SDK_DISABLED: TelemetryConfig
+    OTEL_SERVICE_NAME: TelemetryConfig
     OTEL_RESOURCE_ATTRIBUTES: ["", "Additional resource attributes, as comma-separated `key=value` pairs."]
     OTEL_EXPERIMENTAL_RESOURCE_DETECTORS: ["", "Comma-separated names of installed OpenTelemetry resource detectors to run."]
     OTEL_PROPAGATORS: ["`tracecontext,baggage`", "Comma-separated propagators, or `none`. Others, such as `b3` and `jaeger`, require their OpenTelemetry packages."]
@@ -133,14 +150,14 @@ variables:
   "Tracing library: export":
     OTEL_TRACES_EXPORTER: ["`otlp`", "Comma-separated exporters: `otlp`, `console` and `otlp/stdout`; or `none`."]
     OTEL_EXPORTER_OTLP_ENDPOINT: ["`http://localhost:4318`; port 4317 for gRPC", "Base URL of the receiver; for HTTP, `/v1/traces` is appended. The `TRACES` form is used as is."]
-    OTEL_EXPORTER_OTLP_PROTOCOL: ["`http/protobuf`, or `grpc` for port 4317", "`http/protobuf`, `http/json` or `grpc`."]
+    OTEL_EXPORTER_OTLP_PROTOCOL: TelemetryConfig
     OTEL_EXPORTER_OTLP_HEADERS: ["", "Request headers, as comma-separated `name=value` pairs with percent-encoded values."]
     OTEL_EXPORTER_OTLP_COMPRESSION: ["`none`", "`none`, `gzip` or `zstd` (HTTP only)."]
-    OTEL_EXPORTER_OTLP_TIMEOUT: ["`10000`", "Timeout of one export attempt, in milliseconds."]
-    OTEL_EXPORTER_OTLP_INSECURE: ["`false`", "`true` disables TLS for a gRPC endpoint that has no scheme."]
+    OTEL_EXPORTER_OTLP_TIMEOUT: TelemetryConfig
+    OTEL_EXPORTER_OTLP_INSECURE: TelemetryConfig
     OTEL_EXPORTER_OTLP_CERTIFICATE: ["system trust store", "PEM file with the CA certificates for verifying the receiver. Query commands also use it to verify the stack."]
-    OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE: ["", "PEM file with the client certificate for mutual TLS."]
-    OTEL_EXPORTER_OTLP_CLIENT_KEY: ["", "PEM file with the private key of the client certificate."]
+    OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE: TelemetryConfig
+    OTEL_EXPORTER_OTLP_CLIENT_KEY: TelemetryConfig
     OTEL_BSP_MAX_QUEUE_SIZE: BatchConfig
     OTEL_BSP_MAX_EXPORT_BATCH_SIZE: BatchConfig
     OTEL_BSP_SCHEDULE_DELAY: BatchConfig
@@ -188,28 +205,9 @@ examples:
     [Sample traces](../instrument/sampling.md#choose-by-name-or-attribute) has an example. Every built-in sampler has the methods of
     [`ComposableSampler`](#composablesampler).
   zerostate.telemetry.sanitising: |
-    ```python
-    from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
-
-    # To apply these rules to spans, pass them as TelemetryConfig(sanitising=...).
-    config = SanitiseConfig(patterns={"customer": r"\bC-\d{8}\b"})
-
-    assert build_sanitiser(config).clean_text("for C-12345678") == "for [redacted]"
-    ```
+    [Keep secrets out of traces](../instrument/redaction.md) has an example.
   zerostate.telemetry.trust: |
     [Propagate context](../instrument/context.md#accept-context-from-third-parties) has an example.
-  zerostate.stack.config: |
-    ```python
-    from pathlib import Path
-
-    from zerostate.stack.bounds import StoreBounds
-    from zerostate.stack.config import StackConfig
-
-    # Invalid settings raise ConfigError, which lists all of them.
-    config = StackConfig(data_dir=Path("traces"), bounds=StoreBounds(keep_s=86_400))
-
-    assert config.ui_port == 16686
-    ```
   zerostate.client: |
     ```python
     from zerostate.client import Client
@@ -218,15 +216,6 @@ examples:
     with Client(budget=10**9) as client:
         future = client.submit("examples/tasks/word_count.wasm", b"one two three\n")
         print(future.result().output.decode(), end="")
-    ```
-  zerostate.evidence.identity: |
-    ```python
-    from zerostate.evidence.identity import Identity, parse_peer_id
-
-    identity = Identity.generate()
-
-    assert len(identity.sign(b"a message")) == 64
-    assert parse_peer_id(identity.peer_id) == identity.peer_id
     ```
   zerostate.execution.manifest: |
     ```python
@@ -273,9 +262,9 @@ programs:
 
 modules:
   Tracing library:
-    zerostate: "`init_tracer`, `TelemetryConfig` and `TelemetryHandle`: start and stop tracing."
+    zerostate: Start and stop tracing.
     zerostate.telemetry: Instrumentation helpers, error recording and context propagation in messages.
-    zerostate.telemetry.helper: "`TraceHelper`: spans with task, peer, guild and channel attributes."
+    zerostate.telemetry.helper: Spans with task, peer, guild and channel attributes.
     zerostate.telemetry.environment: Context propagation to child processes.
     zerostate.telemetry.logs: Structured logs that carry trace ids.
     zerostate.telemetry.export: "Export destinations: HTTP, gRPC, files and vendor presets, with retries and a disk spool."
@@ -283,18 +272,18 @@ modules:
     zerostate.telemetry.sanitising: Redaction of secrets and sensitive attributes.
     zerostate.telemetry.trust: Policy for trace context received from other peers.
   Tracing stack:
-    zerostate.stack.config: "`StackConfig`: ports, storage and access control."
-    zerostate.stack.bounds: "`StoreBounds`: retention limits."
+    zerostate.stack.config: Ports, storage and access control.
+    zerostate.stack.bounds: Retention limits.
   Task network:
-    zerostate.client: "`Client`: submit tasks and jobs to a node, in the style of `concurrent.futures`."
+    zerostate.client: Submit tasks and jobs to a node, in the style of `concurrent.futures`.
     zerostate.p2p: Signed, traced messages between peers, directly and over gossip.
     zerostate.p2p.logs: Suppression of libp2p's routine log output.
     zerostate.evidence.identity: A peer's signing key and peer id.
     zerostate.guild: Groups of peers with signed membership and encrypted messages.
     zerostate.payment: Payment channels between two peers.
-    zerostate.execution.runner: "`open_runner` and `TaskRunner`: sandboxed execution of WebAssembly modules."
-    zerostate.execution.config: "`ExecutionConfig`: workers, limits and the module cache."
-    zerostate.execution.tracing: "`ExecutionTracer`: the spans of the execution layer."
+    zerostate.execution.runner: Sandboxed execution of WebAssembly modules.
+    zerostate.execution.config: Workers, limits and the module cache.
+    zerostate.execution.tracing: The spans of the execution layer.
     zerostate.execution.examples: Bundled example modules.
     zerostate.execution.manifest: Task manifests, with their resource limits and prices.
     zerostate.execution.signed_manifest: Signing and verification of manifests.
