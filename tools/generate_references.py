@@ -114,11 +114,11 @@ def config_page() -> Iterator[str]:
         }
         yield from (f"## {name}", f"In `{module}`.", overview.replace("``", "`"))
         if options := SOURCE["setting_options"].get(name):
-            pairs = ", ".join(
-                f"`{field}: {rows.pop(field)[1].strip('`')}` (`{option}`)"
+            yield "These match the options of [`zerostate up`](cli.md#zerostate-up):"
+            yield "\n".join(
+                f"- `{field}: {rows.pop(field)[1].strip('`')}` (`{option}`)"
                 for field, option in options.items()
             )
-            yield f"As the options of [`zerostate up`](cli.md#zerostate-up): {pairs}."
         for other, fields in SOURCE["same_settings"].get(name, {}).items():
             for field in fields:
                 if rows.pop(field)[:-1] != described[other][field][:-1]:
