@@ -286,3 +286,12 @@ def test_number_of_scans_does_not_grow_with_rare_keys(monkeypatch, spans):
     monkeypatch.setattr(Engine, "_relation", counting_scan)
 
     assert scans(keys=40) == scans(keys=400)
+
+
+@pytest.mark.parametrize("compare", [compared, compared_as_rows])
+def test_key_with_a_nul_character_is_compared(compare):
+    stored = [span(1, n, attributes=(("a\0b", "v"), ("a", n))) for n in range(1, 6)]
+
+    actual, expected = compare([batch(of_service("a", *stored))])
+
+    assert actual == expected

@@ -46,6 +46,9 @@ def attribute_columns(
     key_of, keys = pairs.keys()
     candidate_of = _candidates(pairs, key_of)
     uses = np.bincount(candidate_of, np.bincount(pair_ids, minlength=len(pairs)))
+    for key, name in enumerate(keys):
+        if "\0" in name:  # SQL cannot name such a column
+            uses[key * len(_SUFFIXES) : (key + 1) * len(_SUFFIXES)] = 0
     ranked = np.argsort(-uses, kind="stable")[:MAX_ATTRIBUTE_COLUMNS]
     chosen = ranked[uses[ranked] > 0]
     column_by_candidate = np.full(len(uses), len(chosen), np.int8)
