@@ -102,6 +102,10 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
                 return False
         return True
 
+    def _needs_newest(self, _state: FeedState, /) -> bool:
+        """Return whether a view that waits counts the open minutes again after each arrival."""
+        return True
+
     async def _recent(
         self, minutes: range, starts_ns: range | None, *, waits: bool
     ) -> Recent[_Counters]:
@@ -115,10 +119,11 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         state = self._feed.state
         outdated = await self._outdated(state)
         first_open = self._first_open_minute()
+        needs_newest = waits and self._needs_newest(state)
         counters = {}
         for minute, (sequence, offer) in self._offers.copy().items():
             entry = state.entries.get(minute, Entry())
-            arrived = entry.arrived if waits or minute < first_open else 0
+            arrived = entry.arrived if needs_newest or minute < first_open else 0
             is_current = sequence >= max(arrived, entry.expired, entry.deleted)
             if minute in minutes and entry.spans and is_current:
                 counters[minute] = offer
@@ -148,6 +153,6 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         for batch in batches(minutes, state.counts):
             if monotonic() > deadline_s:
                 break
-            reading = await self._reader.read(batch, state.counts)
+            reading = await self._reader.count(batch, state.counts)
             found |= await asyncio.to_thread(self._extract, batch, reading, state)
         return found

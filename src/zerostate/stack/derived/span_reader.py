@@ -121,6 +121,16 @@ class SpanReader:
         halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
         return Reading.join([await self.read(e, counts) for e in halves])
 
+    async def count(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
+        """Like `read`, but the result may lack the charges, which cost more than the counters."""
+        period_s = range(batch[0] * 60, batch[-1] * 60 + 60)
+        with self._problems.isolate(MEASUREMENT):
+            spans = await self._whole_requests(period_s.start, period_s.stop, counts)
+            counted = await count_period(self._samples, spans, period_s, MARGIN_S)
+            return Reading(Charges.join([]), counted)
+        # This finds the minutes at fault, and keeps the others.
+        return await self.read(batch, counts)
+
     async def count_part(
         self, minute: int, starts_ns: range, state: FeedState
     ) -> Reading:

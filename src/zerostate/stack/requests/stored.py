@@ -17,6 +17,7 @@ from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.requests.figures import RequestFigures, open_part
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
+from zerostate.stack.store.capabilities.period_sample import STEP_S, STEP_SPANS
 from zerostate.trace_analysis.incidents.measure.request_counts import (
     Packed,
     RequestCounts,
@@ -24,6 +25,9 @@ from zerostate.trace_analysis.incidents.measure.request_counts import (
 
 _REVISION: Final = 2
 """Raise it if the model of a request or the fields of a key change."""
+
+_MAX_UNSAMPLED_SPANS: Final = STEP_SPANS * 60 // STEP_S
+"""The counters of a minute with more spans come from a sample."""
 
 
 @final
@@ -69,6 +73,17 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         return counts.during(
             range(minutes.start * 60, minutes.stop * 60)
         ).without_minutes(replaced)
+
+    @override
+    def _needs_newest(self, state: FeedState, /) -> bool:
+        # Under heavy traffic, every view would read a new sample, only to refine an estimate.
+        # The span metrics already have the newest spans, with their status.
+        first = self._first_open_minute()
+        is_busy = any(
+            state.counts.get(minute, 0) > _MAX_UNSAMPLED_SPANS
+            for minute in range(first - 1, first + 2)
+        )
+        return not (is_busy and self.data.is_scheduled)
 
     @override
     def _open_table(self, database: Database) -> DigestTable[Packed]:

@@ -244,3 +244,40 @@ def test_sample_of_operations_without_a_failure_is_an_estimate(monkeypatch):
     estimates = {row.operation: row.durations.is_estimate for row in asyncio.run(run())}
 
     assert estimates == {"GET /": False, "POST /graphql": True, "query Cart": True}
+
+
+@pytest.mark.parametrize(
+    ("limit", "is_scheduled", "now_s", "rejected"),
+    [(5, True, 35, 1), (50, True, 35, 2), (5, False, 35, 2), (5, True, 110, 2)],
+    ids=["busy", "quiet", "without rounds", "settled"],
+)
+def test_view_leaves_a_busy_open_minute_to_the_rounds(
+    monkeypatch, limit, is_scheduled, now_s, rejected
+):
+    monkeypatch.setattr("zerostate.stack.requests.stored._MAX_UNSAMPLED_SPANS", limit)
+    spans = Recording().serve("api GET /", range(5))
+    spans.serve("api GET /", (10, 30), facts=http(404))
+
+    async def run():
+        async with watched(spans.batch(end_s=20)) as stack:
+            stack.analyses.data.is_scheduled = is_scheduled
+            stack.clock.now_s = now_s
+            assert await _totals(stack) == (6, 1)
+            await stack.store.write(spans.batch(first_s=20))
+            assert await _totals(stack) == (7, rejected)
+            await stack.analyses.scheduler.advance()
+            assert await _totals(stack) == (7, 2)
+
+    asyncio.run(run())
+
+
+def test_view_measures_no_charges():
+    spans = Recording().serve("api GET /", [0], facts=http(404))
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            with patch.object(span_reader, "_charges") as measure:
+                assert await _totals(stack) == (1, 1)
+            measure.assert_not_called()
+
+    asyncio.run(run())
