@@ -14,6 +14,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from benchmarks.stack import soak
+from benchmarks.support import steady_traffic
 from benchmarks.support.incident_api import POLL_S, await_evaluation, export, listing
 from benchmarks.support.servers import cpu_s, cpu_when_idle_s, running_stack
 from benchmarks.support.workloads import Span, protobuf_request, protobuf_span
@@ -49,10 +50,10 @@ def cpu(checkouts: list[Path | None]) -> None:
         for server in servers:
             cpu_when_idle_s(server.pid)
         measure("idle", IDLE_S)
-        run = soak.Run(servers)
-        with soak.traffic(run, BACKLOG_S):
+        run = steady_traffic.Run(servers)
+        with steady_traffic.traffic(run, BACKLOG_S):
             time.sleep(30)
-            measure(f"{soak.SPANS_PER_S:,} spans per second", BUSY_S)
+            measure(f"{steady_traffic.SPANS_PER_S:,} spans per second", BUSY_S)
             measure(f"the same, read every {POLL_S} s", BUSY_S, POLL_S)
 
 

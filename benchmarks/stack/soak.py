@@ -4,10 +4,10 @@
 The disk limits are so low that retention deletes segments after a few minutes. An alert
 rule runs, and each viewer requests the data of every view of the UI every 5 seconds.
 
-Prints one line per minute. Exits with 1 if a request failed, if the resident memory
-exceeded `MAX_MEMORY_MB`, or if it grew in the second half of the run. From 25 minutes on,
-it also compares the last ten with minutes 5 to 15, and exits with 1 if the CPU time or the
-time of a refresh has grown by more than `MAX_COST_RATIO`.
+Prints one line per minute. Exits with 1 if a request failed, if the rate was not
+sustained, if the resident memory exceeded `MAX_MEMORY_MB`, or if it grew in the second half of
+the run. From 25 minutes on, it also compares the last ten with minutes 5 to 15, and exits
+with 1 if the CPU time or the time of a refresh has grown by more than `MAX_COST_RATIO`.
 
 `--viewer-cost` instead takes under four minutes to measure the idle memory, the CPU time
 without a viewer, and what polling findings, errors and the service graph adds to it. It
@@ -17,8 +17,6 @@ The viewers poll one stack at a time, while the other is measured without any.
 
 import argparse
 import http.client
-import json
-import random
 import statistics
 import sys
 import tempfile
@@ -27,15 +25,20 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import quote
 
-from benchmarks.support import workloads
 from benchmarks.support.servers import Server, cpu_s, running_stack
-from benchmarks.support.workloads import SERVICES, protobuf_request, protobuf_span
+from benchmarks.support.steady_traffic import (
+    SPANS_PER_S,
+    TIMEOUT_S,
+    Run,
+    request,
+    traffic,
+)
+from benchmarks.support.workloads import SERVICES
 
 MAX_MEMORY_MB = 600
 MAX_GROWTH_RATIO = 1.05
@@ -44,20 +47,15 @@ MAX_GROWTH_RATIO = 1.05
 MAX_COST_RATIO = 1.3
 EARLY_MINUTES, LATE_MINUTES = slice(5, 15), slice(-10, None)
 
-WORKLOAD = workloads.Workload(is_wide=True, request_spans=50, pods=200)
-SPANS_PER_S = 3_000
-TICK_S = 0.1
-METRICS_INTERVAL_S = 15
-REFRESH_S = 5
+MIN_RATE_RATIO = 0.98
+"""If the sender falls behind, the views of the last minutes become empty, and seem fast."""
 
-TIMEOUT_S = 60
+CONNECTIONS = 12
+REFRESH_S = 5
 
 IDLE_S = 10
 BACKLOG_S = 150
 """After the idle time, `--viewer-cost` sends this much past traffic at full speed."""
-
-MIN_BACKLOG_SPEED = 5
-"""A backlog that is not sent this much faster than real time is cut short."""
 
 PHASE_S = 44
 """The time in which two memtables are sealed."""
@@ -122,92 +120,6 @@ PHASES = (
 """Another checkout runs only the first."""
 
 
-@dataclass
-class Run:
-    servers: list[Server]
-    sends_metrics: bool = True
-    stopped: threading.Event = field(default_factory=threading.Event)
-    caught_up: threading.Event = field(default_factory=threading.Event)
-    spans: int = 0
-    trace_id: str = ""
-    """A trace whose spans have been sent."""
-    view_times_s: list[tuple[str, float]] = field(default_factory=list)
-    """The path and the response time of each request."""
-    failures: list[str] = field(default_factory=list)
-
-
-def exports(run: Run, backlog_s: int) -> Iterator[tuple[str, bytes]]:
-    """Yield the signal and the body of each export request when it is due."""
-    rng, batches = random.Random(0), defaultdict(list)
-    resources = [WORKLOAD.resource(pod) for pod in range(WORKLOAD.pods)]
-    start_ns, tick = time.time_ns() - backlog_s * 10**9, 0
-    due_s = time.monotonic() - backlog_s
-    deadline_s = time.monotonic() + backlog_s / MIN_BACKLOG_SPEED
-    while not run.stopped.wait(due_s - time.monotonic()):
-        now_ns, records, bodies = start_ns + round(tick * TICK_S * 10**9), [], []
-        for _ in range(round(SPANS_PER_S * TICK_S / workloads.TRACE_SPANS)):
-            for pod, span in WORKLOAD.trace(rng, now_ns - 10**9):
-                batches[pod].append(protobuf_span(span))
-                if len(batches[pod]) == WORKLOAD.request_spans:
-                    bodies.append(protobuf_request(resources[pod], batches.pop(pod)))
-                    sent_id = span.trace_id.hex()
-            trace_id = span.trace_id.hex()
-            body = {"stringValue": f"order {trace_id[:8]} placed"}
-            records.append({"timeUnixNano": now_ns, "traceId": trace_id, "body": body})
-        lag_s = time.monotonic() - due_s
-        if not run.caught_up.is_set() and (lag_s < 1 or time.monotonic() > deadline_s):
-            # From here on, a machine that cannot keep up shows a lower rate.
-            skipped = int(lag_s / TICK_S)
-            due_s, tick = due_s + skipped * TICK_S, tick + skipped
-            run.caught_up.set()
-        if bodies:
-            # Concatenated requests are a valid request.
-            for request in bodies if run.caught_up.is_set() else [b"".join(bodies)]:
-                yield "traces", request
-            run.spans += len(bodies) * WORKLOAD.request_spans
-            run.trace_id = sent_id
-        yield "logs", json_request("Logs", resources[0], {"logRecords": records})
-        ticks = round(METRICS_INTERVAL_S / TICK_S)
-        for resource in resources[tick % ticks :: ticks] * run.sends_metrics:
-            metrics = _metrics(start_ns, now_ns, tick)
-            yield "metrics", json_request("Metrics", resource, {"metrics": metrics})
-        due_s, tick = due_s + TICK_S, tick + 1
-
-
-def _metrics(start_ns: int, now_ns: int, count: int) -> list[dict[str, Any]]:
-    times = {"startTimeUnixNano": start_ns, "timeUnixNano": now_ns}
-    points = [
-        times | {"asInt": count, "attributes": _attributes({"shelf": str(shelf)})}
-        for shelf in range(10)
-    ]
-    counter = {"aggregationTemporality": 2, "isMonotonic": True, "dataPoints": points}
-    return [
-        {"name": "orders", "sum": counter},
-        {"name": "stock", "gauge": {"dataPoints": points}},
-    ]
-
-
-def _attributes(values: dict[str, Any]) -> list[dict[str, Any]]:
-    return [{"key": k, "value": {"stringValue": v}} for k, v in values.items()]
-
-
-def json_request(noun: str, resource: dict[str, Any], scope: dict[str, Any]) -> bytes:
-    group = {"resource": {"attributes": _attributes(resource)}, f"scope{noun}": [scope]}
-    return json.dumps({f"resource{noun}": [group]}).encode()
-
-
-def send(run: Run, backlog_s: int) -> None:
-    connections = [
-        http.client.HTTPConnection("127.0.0.1", server.otlp_http_port, TIMEOUT_S)
-        for server in run.servers
-    ]
-    for signal, body in exports(run, backlog_s):
-        kind = "x-protobuf" if signal == "traces" else "json"
-        headers = {"Content-Type": f"application/{kind}"}
-        for connection in connections:
-            _request(run, connection, f"/v1/{signal}", body, headers)
-
-
 def refresh(run: Run, server: Server, paths: list[str]) -> None:
     now = datetime.now(UTC)
     search = "&".join(
@@ -219,7 +131,7 @@ def refresh(run: Run, server: Server, paths: list[str]) -> None:
     for path in paths:
         start_s = time.perf_counter()
         target = "/api/" + path.format(search=search, trace=run.trace_id)
-        _request(run, connection, target, None, {})
+        request(run, connection, target, None, {})
         run.view_times_s.append((path, time.perf_counter() - start_s))
     connection.close()
 
@@ -260,40 +172,6 @@ def stacks(checkouts: list[Path | None]) -> Iterator[list[Server]]:
             "ZEROSTATE_MAX_METRIC_DISK": "10MB",
         }
         yield [cleanup.enter_context(running_stack(c, **variables)) for c in checkouts]
-
-
-@contextmanager
-def traffic(run: Run, backlog_s: int = 0) -> Iterator[None]:
-    """Send the same requests to all stacks. The block starts after the backlog and a trace."""
-    sender = threading.Thread(target=send, args=(run, backlog_s))
-    sender.start()
-    try:
-        while not (run.caught_up.is_set() and run.trace_id):
-            time.sleep(TICK_S)
-            if run.failures or not sender.is_alive():
-                raise SystemExit(f"the backlog was not accepted: {run.failures[:1]}")
-        yield
-    finally:
-        run.stopped.set()
-        sender.join()
-
-
-def _request(
-    run: Run,
-    connection: http.client.HTTPConnection,
-    path: str,
-    body: bytes | None,
-    headers: dict[str, str],
-) -> None:
-    try:
-        connection.request("POST" if body else "GET", path, body, headers)
-        with connection.getresponse() as response:
-            text = response.read()
-        if response.status != http.HTTPStatus.OK:
-            run.failures.append(f"{path}: {response.status} {text[:200]!r}")
-    except (OSError, http.client.HTTPException) as error:
-        connection.close()
-        run.failures.append(f"{path}: {error!r}")
 
 
 def memory_mb(pid: int, name: str = "VmRSS") -> float:
@@ -429,7 +307,7 @@ def main() -> int:
         return viewer_cost(arguments.against, arguments.phase_s, arguments.backlog_s)
     paths = [path for name in arguments.views for path in VIEWS[name]]
     with stacks([None]) as servers:
-        run = Run(servers)
+        run = Run(servers, connections=CONNECTIONS)
         with traffic(run), viewers(run, servers[0], paths, arguments.viewers):
             minutes = observe(run, arguments.minutes)
         peak_mb = memory_mb(servers[0].pid, "VmHWM")
@@ -441,9 +319,10 @@ def main() -> int:
     print(f"peak {peak_mb:.0f} MB; last two quarters {third_mb:.0f}, {last_mb:.0f} MB")
     print(f"{len(run.failures)} failed requests", *run.failures[:10], sep="\n")
     has_grown = last_mb > third_mb * MAX_GROWTH_RATIO
-    return int(
-        bool(run.failures) or peak_mb > MAX_MEMORY_MB or has_grown or not is_flat
-    )
+    rate = run.spans / (60 * arguments.minutes)
+    print(f"{rate:,.0f} spans per second")
+    is_served = not run.failures and rate >= SPANS_PER_S * MIN_RATE_RATIO
+    return int(not is_served or peak_mb > MAX_MEMORY_MB or has_grown or not is_flat)
 
 
 if __name__ == "__main__":

@@ -34,6 +34,7 @@ from playwright.sync_api import sync_playwright
 
 from benchmarks.stack import soak
 from benchmarks.stack.web_ui import FLAGS
+from benchmarks.support import steady_traffic
 from benchmarks.support.incident_api import TIMEOUT_S, export
 from benchmarks.support.servers import Server, cpu_s, running_stack
 from benchmarks.support.workloads import (
@@ -94,7 +95,9 @@ def send(server: Server, times_ns: range) -> None:
         records.append({"timeUnixNano": time_ns, "traceId": trace_id, "body": body})
     requests = (protobuf_request(WORKLOAD.resource(n), own) for n, own in spans.items())
     export(server, "traces", b"".join(requests))
-    logs = soak.json_request("Logs", WORKLOAD.resource(0), {"logRecords": records})
+    logs = steady_traffic.json_request(
+        "Logs", WORKLOAD.resource(0), {"logRecords": records}
+    )
     export(server, "logs", logs, "json")
 
 
@@ -257,7 +260,7 @@ def live(checkout: Path | None, arguments: argparse.Namespace) -> dict[str, floa
     notified_s = {}
     with (
         notifying_stack(checkout, notified_s) as server,
-        soak.traffic(soak.Run([server]), arguments.backlog_s),
+        steady_traffic.traffic(steady_traffic.Run([server]), arguments.backlog_s),
         sync_playwright() as playwright,
         ThreadPoolExecutor() as pool,
     ):
