@@ -14,7 +14,7 @@ OTHER_SECTIONS = {"reference", "internals", "benchmarks.md"}
 MAX_GUIDE_WORDS = 25_000
 """Limit for all guides together, including their code, as `wc -w` counts."""
 
-MAX_MANUAL_WORDS = 140_000
+MAX_MANUAL_WORDS = 122_000
 """Limit for all pages, including the index and the generated references."""
 
 MAX_README_WORDS = 700
