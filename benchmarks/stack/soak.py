@@ -309,7 +309,9 @@ def main() -> int:
     with stacks([None]) as servers:
         run = Run(servers, connections=CONNECTIONS)
         with traffic(run), viewers(run, servers[0], paths, arguments.viewers):
+            start_s = time.monotonic()
             minutes = observe(run, arguments.minutes)
+            rate = run.spans / (time.monotonic() - start_s)
         peak_mb = memory_mb(servers[0].pid, "VmHWM")
     is_flat = has_flat_cost(minutes)
     samples_mb = [each for minute in minutes for each in minute.memory_mb]
@@ -319,7 +321,6 @@ def main() -> int:
     print(f"peak {peak_mb:.0f} MB; last two quarters {third_mb:.0f}, {last_mb:.0f} MB")
     print(f"{len(run.failures)} failed requests", *run.failures[:10], sep="\n")
     has_grown = last_mb > third_mb * MAX_GROWTH_RATIO
-    rate = run.spans / (60 * arguments.minutes)
     print(f"{rate:,.0f} spans per second")
     is_served = not run.failures and rate >= SPANS_PER_S * MIN_RATE_RATIO
     return int(not is_served or peak_mb > MAX_MEMORY_MB or has_grown or not is_flat)
