@@ -9,7 +9,6 @@ import numpy as np
 
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.blame import PLACES
 from zerostate.trace_analysis.incidents.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
     Confinement,
@@ -243,9 +242,6 @@ def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool
     is_stated = bool(value) and (
         server in (key.service, value) or candidate.texts == case.blame.values
     )
-    if _is_version(key) and case.blame.mechanism in PLACES and not proof.other_hits:
-        # The names of the instances do not tell that only they have this version.
-        is_stated = False
     is_tested = _is_version(key) and any(
         each.change and each.series.service == key.service for each in case.alike
     )

@@ -323,19 +323,3 @@ def test_surge_states_high_rates_without_an_exponent():
 
 def test_load_that_rises_for_all_values_is_no_surge():
     assert examine(_loaded(4, lambda at, n: f"browser {(at + n) % 4}")).reasons == {}
-
-
-@pytest.mark.parametrize(("old_pods", "is_named"), [(3, True), (4, False), (6, False)])
-def test_version_of_failing_instances_is_named_unless_healthy_ones_have_it(
-    old_pods, is_named
-):
-    def fields(at):
-        pod = at % 9
-        version = "1" if pod < old_pods else "2"
-        resource = {"k8s.pod.name": f"web-{pod}", "service.version": version}
-        return {"resource": resource} | failing(pod < 3 and 200 <= at < 400)
-
-    reasons = examine(requests(fields, range(500))).reasons
-
-    assert "web-0, web-1 and web-2" in reasons["instance"]
-    assert ("version 1 of web" in reasons.get("version", "")) is is_named
