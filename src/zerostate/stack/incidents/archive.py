@@ -104,7 +104,8 @@ class SummaryArchive:
         """Return the minute that tells what remains of the summaries of a time, if any do.
 
         A loss of traffic often starts in a minute without telemetry, which has no entry.
-        The preceding minute stands for it, because that one expires first.
+        The preceding minute stands for it. That one may outlive it, so use `has_spans`
+        before anything is discarded.
         """
         number = int(at_s // 60)
         return self.minutes.get(number) or self.minutes.get(number - 1)
@@ -114,7 +115,7 @@ class SummaryArchive:
 
     def has_spans(self, at_s: float) -> bool:
         """Return whether the finest summary of a time exists, or can be restored."""
-        minute = self.minute_at(at_s)
+        minute = self.minutes.get(int(at_s // 60))
         return minute is not None and not minute.is_pruned
 
     def batch_end_s(self, step_s: int, first_s: float) -> float:

@@ -20,6 +20,7 @@ from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.incidents.acceptances import accepted_times_s
+from zerostate.stack.incidents.archive import SummaryArchive
 from zerostate.stack.incidents.coarsening import coarsen, oldest_affordable_s
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.namesakes import Namesakes
@@ -251,7 +252,12 @@ class Evaluator(Consumer):
 
     def _erase_unsearchable(self, state: _State) -> None:
         summariser = state.summariser
+        archive = summariser.archive
+        # The other changes may merely await their summaries, as after a recovery.
+        summarised = [e for e in state.changes.values() if archive.can_replay(e)]
         summariser.drop_expired()
+        marked = {each.key: _with_expiry(each, archive) for each in summarised}
+        self._save(state, list((state.changes | marked).values()))
         mixed = summariser.partly_expired()
         # After a recovery, explanations exist for minutes that have no summary yet.
         unknown = summariser.counts.keys() - summariser.archive.minutes.keys()
@@ -327,19 +333,16 @@ class Evaluator(Consumer):
         # The changes of a cluster share their explanation, so they expire together.
         groups = clusters(state.changes.values())
         kept = [e for cluster in groups if any(map(is_kept, cluster)) for e in cluster]
-        # Otherwise a late span in their time would have them detected again, from nothing.
-        kept = [
-            replace(each, is_expired=True)
-            if not (
-                each.is_open
-                or each.is_expired
-                or archive.has_spans(each.progress.last_s)
-            )
-            and not archive.can_replay(each)
-            else each
-            for each in kept
-        ]
+        kept = [_with_expiry(each, archive) for each in kept]
         expired = state.changes.keys() - {each.key for each in kept}
         has_changed |= self._save(state, kept)
         has_changed |= state.tracker.expire(oldest_s, expired)
         return has_changed
+
+
+def _with_expiry(change: Change, archive: SummaryArchive) -> Change:
+    """Mark a closed change whose spans are gone, so that no replay detects it from nothing."""
+    has_spans = archive.has_spans(change.progress.last_s) or archive.can_replay(change)
+    if change.is_open or change.is_expired or has_spans:
+        return change
+    return replace(change, is_expired=True)
