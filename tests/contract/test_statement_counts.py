@@ -163,6 +163,7 @@ def test_counters_follow_late_spans_and_deletions(with_store, tmp_path, monkeypa
         with monkeypatch.context() as patch:
             # The summariser's pass suffices, also after a restart.
             patch.delattr(SpanReader, "read")
+            patch.delattr(SpanReader, "count")
             await check(analyses)
             await analyses.statements.advance()
             await check(analyses)
@@ -217,6 +218,7 @@ def test_summed_period_stays_exact(with_store, tmp_path, monkeypatch):
         await check(analyses)
         with monkeypatch.context() as patch:
             patch.delattr(SpanReader, "read")
+            patch.delattr(SpanReader, "count")
             day = range(T0_NS // (60 * 10**9), (T0_NS // 10**9 + DAY_S) // 60)
             counts, _ = await analyses.statements.counts(day, 10, waits=True)
         assert len(counts.rows) == len({text for _, text in written})

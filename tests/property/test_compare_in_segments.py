@@ -289,8 +289,9 @@ def test_number_of_scans_does_not_grow_with_rare_keys(monkeypatch, spans):
 
 
 @pytest.mark.parametrize("compare", [compared, compared_as_rows])
-def test_key_with_a_nul_character_is_compared(compare):
-    stored = [span(1, n, attributes=(("a\0b", "v"), ("a", n))) for n in range(1, 6)]
+@pytest.mark.parametrize("value", ["v", 1, 2.5, True, ("v",)])
+def test_key_with_a_nul_character_is_compared(compare, value):
+    stored = [span(1, n, attributes=(("a\0b", value), ("a", n))) for n in range(1, 6)]
 
     actual, expected = compare([batch(of_service("a", *stored))])
 

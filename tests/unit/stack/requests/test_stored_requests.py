@@ -248,8 +248,14 @@ def test_sample_of_operations_without_a_failure_is_an_estimate(monkeypatch):
 
 @pytest.mark.parametrize(
     ("limit", "is_scheduled", "now_s", "rejected"),
-    [(5, True, 35, 1), (50, True, 35, 2), (5, False, 35, 2), (5, True, 110, 2)],
-    ids=["busy", "quiet", "without rounds", "settled"],
+    [
+        (5, True, 35, 1),
+        (5, True, 70, 1),
+        (50, True, 35, 2),
+        (5, False, 35, 2),
+        (5, True, 110, 2),
+    ],
+    ids=["busy", "busy and just ended", "quiet", "without rounds", "settled"],
 )
 def test_view_leaves_a_busy_open_minute_to_the_rounds(
     monkeypatch, limit, is_scheduled, now_s, rejected
@@ -279,5 +285,17 @@ def test_view_measures_no_charges():
             with patch.object(span_reader, "_charges") as measure:
                 assert await _totals(stack) == (1, 1)
             measure.assert_not_called()
+
+    asyncio.run(run())
+
+
+def test_view_is_incomplete_if_a_minute_cannot_be_counted():
+    spans = Recording().serve("api GET /", [0], facts=http(404))
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            with patch.object(span_reader, "count_period", side_effect=ValueError):
+                figures = await stack.analyses.requests.figures(_QUERY, waits=True)
+            assert not figures.is_complete
 
     asyncio.run(run())
