@@ -61,9 +61,6 @@ class Program:
         Raises:
             ZeroStateError: A file or the manifest is invalid.
         """
-        # The memory limit selects a script's module.
-        if isinstance(limits := (overrides or {}).get("limits"), dict):
-            options = replace(options, limits={**options.limits, **limits})
         source = options.module
         options = resolve_script(options)
         fields = build_manifest_fields(options)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from zerostate._base.caches import LruCache
 from zerostate._base.data_home import data_home
 from zerostate.errors import ConfigError, InputFileError, OutputError
-from zerostate.jobs.options import TaskOptions, build_manifest_fields, manifest_fields
+from zerostate.jobs.options import TaskOptions, manifest_fields
 
 if TYPE_CHECKING:
     from zerostate.execution.python.image import ImageBuilder
@@ -126,7 +126,7 @@ def resolve_script(options: TaskOptions) -> TaskOptions:
         defaults={"name": name, "limits": SCRIPT_LIMITS},
     )
     prepared = _with_dependencies(task, [script.name, *map(str, args)])
-    if prepared is task and _has_memory_to_adapt(task):
+    if prepared is task:
         return _with_adapted_interpreter(task)
     return prepared
 
@@ -134,7 +134,7 @@ def resolve_script(options: TaskOptions) -> TaskOptions:
 def module_variants(module: Path) -> Iterator[tuple[Path, str]]:
     """Yield the stored modules whose runtime differs from that of `module`, with hashes.
 
-    A job may have started on one, with an earlier release or another memory limit.
+    A job may have started on one with an earlier release.
     Images with the same runtime differ in their dependencies.
     """
     from zerostate.execution.python.interpreter import runtime_of
@@ -148,14 +148,6 @@ def module_variants(module: Path) -> Iterator[tuple[Path, str]]:
             data = path.read_bytes()
             if data.startswith(b"\0asm") and runtime_of(data) != runtime:
                 yield path, hashlib.sha256(data).hexdigest()
-
-
-def _has_memory_to_adapt(task: TaskOptions) -> bool:
-    """Return False for a reduced memory limit, which may lack the adaptation's 20 MiB."""
-    match build_manifest_fields(task):
-        case {"limits": {"memory_bytes": int(limit_bytes) | float(limit_bytes)}}:
-            return limit_bytes >= SCRIPT_LIMITS["memory_bytes"]
-    return True
 
 
 def _is_supported(interpreter: bytes) -> bool:
@@ -180,7 +172,7 @@ def _image_builder(task: TaskOptions) -> "ImageBuilder | None":
     from zerostate.execution.python.image import ImageBuilder
 
     cache = task.module.with_name(_CACHE_NAME)
-    return ImageBuilder(interpreter, cache, adapts=_has_memory_to_adapt(task))
+    return ImageBuilder(interpreter, cache)
 
 
 def _with_dependencies(task: TaskOptions, argv: list[str]) -> TaskOptions:

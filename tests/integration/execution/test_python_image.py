@@ -3,6 +3,7 @@
 import gzip
 import shutil
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -17,7 +18,7 @@ from zerostate.execution.bundle import pack, unpack
 from zerostate.execution.python import image
 from zerostate.execution.python.image import STACK_BYTES, STEP_LIMITS
 from zerostate.jobs.options import TaskOptions
-from zerostate.jobs.scripts import import_hint, resolve_script
+from zerostate.jobs.scripts import import_hint, installed_interpreter, resolve_script
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -71,11 +72,14 @@ def run(package):
     return runner_of(package("import shop.native; shop.native.backend()"))
 
 
-@pytest.fixture(scope="module", params=["image", "plain"])
-def run_either(request, package):
-    if request.param == "image":
-        return request.getfixturevalue("run")
+@pytest.fixture(scope="module")
+def run_plain(package):
     return runner_of(package("", metadata=""))
+
+
+@pytest.fixture(scope="module", params=["run", "run_plain"])
+def run_either(request):
+    return request.getfixturevalue(request.param)
 
 
 def runner_of(task):
@@ -83,7 +87,7 @@ def runner_of(task):
     compiled = CompiledModule(code, stack_bytes=STACK_BYTES)
     data = {name: path.read_bytes() for name, path in task.files.items()}
 
-    def run(source, *, args=(), env=None, files=None, seed=b"1"):
+    def run(source, *, args=(), env=None, files=None, seed=b"1", limits=STEP_LIMITS):
         inputs = RunInputs(
             arguments=["main", *task.args, *args],
             environment=env or {},
@@ -91,7 +95,7 @@ def runner_of(task):
             has_files=True,
             seed=seed * 32,
         )
-        with closing(Run(compiled, STEP_LIMITS, inputs)) as running:
+        with closing(Run(compiled, limits, inputs)) as running:
             running.instantiate("_start")
             result = running.execute()
             assert not result.trap
@@ -228,6 +232,53 @@ except RecursionError: print("too deep")
 """)
 
     assert done.text == "too deep"
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "repr(lists)",
+        "lists == [lists]",
+        "json.dumps(lists)",
+        "json.loads('[' * 2000)",
+        "pickle.dumps(lists)",
+        "isinstance(1, tuples)",
+        "hash(tuples)",
+        "eval('+'.join('1' * 2000))",
+    ],
+)
+def test_recursion_within_c_survives_the_end_of_the_first_stack(run_either, call):
+    done = run_either(f"""
+import json, pickle
+lists, tuples = [], ()
+for _ in range(2000): lists, tuples = [lists], (tuples,)
+def descend(n):
+    try: {call}
+    except RecursionError: pass
+    return n and 1 + sum(map(descend, [n - 1]))
+print(descend(70))
+""")
+
+    assert done.text == "70"
+
+
+def test_script_has_as_much_memory_as_on_the_unmodified_interpreter(package, run_plain):
+    task = replace(package("", metadata=""), module=installed_interpreter())
+    limits = replace(STEP_LIMITS, memory_bytes=32 << 20)
+    source = """
+blocks = []
+try:
+    while True: blocks.append(bytes(64 << 10))
+except MemoryError:
+    blocks.pop()
+print(len(blocks))
+"""
+
+    before = runner_of(task)(source, limits=limits)
+    after = run_plain(source, limits=limits)
+
+    # The patches of the library take less than a block.
+    assert int(after.text) >= int(before.text) - 1 > 300
 
 
 def test_unavailable_module_is_importable_unless_import_is_optional(run_either):

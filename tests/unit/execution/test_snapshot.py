@@ -29,17 +29,13 @@ def test_module_starts_with_snapshot_and_calls_below_its_frames():
     assert len(wasm) < 1000
 
 
-def test_moved_stack_lies_above_initial_memory():
-    save = "(drop (call $save_stack (i32.const 0)))"
-    original = bytes(wat2wasm(MODULE.replace("unreachable", save)))
-    wasm = snapshot.with_stack(original, snapshot.initial_memory(original), 100)
+def test_initial_memory_can_be_edited():
+    original = bytes(wat2wasm(MODULE))
+    memory = snapshot.initial_memory(original)
+    memory[3000:3002] = b"un"
+    wasm = snapshot.with_memory(original, bytes(memory))
     store = Store()
     exports = Instance(store, Module(store.engine, wasm), []).exports(store)
 
-    exports["_start"](store)
-
-    memory = exports["memory"].read(store)
-    assert (
-        int.from_bytes(memory[:4], "little") == len(memory) == 2 * snapshot.PAGE_BYTES
-    )
-    assert memory[3000:3008] == b"replaced"
+    assert exports["memory"].read(store).strip(b"\0") == b"unplaced"
+    assert exports["memory"].size(store) == 1

@@ -23,7 +23,7 @@ PAGE_BYTES: Final = 64 << 10
 LIVE_STACK_BYTES: Final = 16 << 10
 """Top part of the C stack that is skipped, because the snapshot's frames are in it."""
 
-_CUSTOM, _MEMORIES, _GLOBALS, _CODE, _DATA = 0, 5, 6, 10, 11
+_CUSTOM, _MEMORIES, _CODE, _DATA = 0, 5, 10, 11
 _CALL, _CALL_INDIRECT, _DROP, _END = b"\x10", b"\x11", b"\x1a", b"\x0b"
 _GET_STACK, _SET_STACK, _CONST, _SUBTRACT = b"\x23\0", b"\x24\0", b"\x41", b"\x6b"
 
@@ -64,16 +64,9 @@ def initial_memory(wasm: bytes) -> bytearray:
     return memory
 
 
-def with_stack(wasm: bytes, memory: bytes, stack_bytes: int) -> bytes:
-    """Return a module that starts with `memory` and a C stack above it, without debug sections.
-
-    The only global of `wasm` must be the stack pointer.
-    """
-    padding_bytes = -(len(memory) + stack_bytes) % PAGE_BYTES
-    memory += bytes(stack_bytes + padding_bytes)
-    one_mutable_i32 = b"\x01\x7f\x01"
-    pointer = one_mutable_i32 + _push([len(memory)]) + _END
-    return _rewrite(wasm, memory, {_GLOBALS: pointer})
+def with_memory(wasm: bytes, memory: bytes) -> bytes:
+    """Return a module that starts with `memory`, without debug sections."""
+    return _rewrite(wasm, memory, {})
 
 
 def _rewrite(wasm: bytes, memory: bytes, bodies: dict[int, bytes]) -> bytes:

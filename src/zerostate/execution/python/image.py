@@ -24,7 +24,6 @@ from zerostate.errors import InputFileError, OutputError
 from zerostate.execution._wasmtime.engine import CompiledModule, compile_module
 from zerostate.execution._wasmtime.entry import COMMAND
 from zerostate.execution._wasmtime.guest import RunInputs
-from zerostate.execution._wasmtime.optimiser import optimise
 from zerostate.execution._wasmtime.run import Run, RunLimits
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution._wasmtime.snapshot import call, call_pointer, with_snapshot
@@ -60,15 +59,11 @@ _log: Final = logging.getLogger(__name__)
 class ImageBuilder:
     """A builder of images for the supported interpreter, with a private cache directory."""
 
-    def __init__(
-        self, interpreter: bytes, directory: Path, *, adapts: bool = True
-    ) -> None:
-        self._adapts = adapts
+    def __init__(self, interpreter: bytes, directory: Path) -> None:
         self._interpreter = interpreter
         self._directory = directory
         self._guest_source = Path(guest.__file__).read_text()
-        adaptation = hashlib.sha256(fingerprint()).hexdigest() if adapts else ""
-        self._version = __version__ + adaptation
+        self._version = __version__ + hashlib.sha256(fingerprint()).hexdigest()
 
     def plain(self) -> Path:
         """Return the module for scripts without dependencies, or raise `OutputError`."""
@@ -107,9 +102,7 @@ class ImageBuilder:
 
     def _adapted(self) -> Path:
         return self._cached(
-            lambda: adapt(self._interpreter) if self._adapts else self._interpreter,
-            b"adapted",
-            self._version.encode(),
+            lambda: adapt(self._interpreter), b"adapted", self._version.encode()
         )
 
     def _build(
@@ -129,8 +122,7 @@ class ImageBuilder:
             for name, contents in data.items()
         }
         least_bytes = self._adapted().stat().st_size + bytecode.stat().st_size
-        # The unmodified interpreter has debug sections, which an image omits.
-        if least_bytes <= MAX_MODULE_BYTES or not self._adapts:
+        if least_bytes <= MAX_MODULE_BYTES:
             profile = self._step(self._profile, {**files, **scripts}, argv, env)
             image = self._step(
                 self._snapshot, {**files, guest.PROFILE: profile.read_bytes()}
@@ -166,7 +158,7 @@ class ImageBuilder:
         (tp_call,) = struct.unpack_from("<I", memory, function_type + _TP_CALL_OFFSET)
         calls.append(call_pointer(tp_call, _TP_CALL_TYPE, [function, arguments, 0]))
         optimised = self._cached(
-            lambda: optimise(self._adapted().read_bytes()), self._version.encode()
+            lambda: adapt(self._interpreter, optimises=True), self._version.encode()
         )
         image = with_snapshot(optimised.read_bytes(), memory, calls)
         is_too_large = len(image) > MAX_MODULE_BYTES

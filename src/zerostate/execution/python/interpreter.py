@@ -1,6 +1,7 @@
 """Adaptation of the supported CPython build: deep recursion, and additions to its library.
 
-The result is an ordinary module, so every release of the executor runs it alike.
+The result is an ordinary module, so every release of the executor runs it alike. It starts
+with the same amount of memory as the build, so that a script's memory limit keeps its meaning.
 """
 
 import io
@@ -10,8 +11,14 @@ import zipfile
 from pathlib import Path
 from typing import Final
 
+from zerostate.execution._wasmtime.optimiser import optimise
+from zerostate.execution._wasmtime.overflow_stack import (
+    MIN_CHECKED_BYTES,
+    RESERVE_BYTES,
+    with_overflow_stack,
+)
 from zerostate.execution._wasmtime.sections import encode_uleb128
-from zerostate.execution._wasmtime.snapshot import initial_memory, with_stack
+from zerostate.execution._wasmtime.snapshot import initial_memory, with_memory
 
 C_RECURSION_LIMIT: Final = 1500
 """CPython's budget for nested C calls, as in 3.12.1 on Linux. A Python call takes two or three.
@@ -20,7 +27,7 @@ A higher one would exhaust the engine's stack, which a manifest limits to 1 MiB.
 """
 
 C_STACK_BYTES: Final = 16 << 20
-"""Size of the stack in linear memory, which the build limits to 512 KiB.
+"""Size of the stack that a script allocates in linear memory when the build's 512 KiB are full.
 
 It has no guard page, so `C_RECURSION_LIMIT` must be reached first. The evaluation loop has
 a frame of 8 kB, and takes two units of that budget.
@@ -33,20 +40,31 @@ _LIBRARY_ENTRY: Final = 4_764_180
 
 _ADDED_MODULES: Final = ("sitecustomize", "_unavailable")
 
+_REMOVED_FILE: Final = "importlib/_bootstrap_external.pyc"
+"""It makes room for the added modules. The interpreter always uses its frozen copy."""
+
+_STACK_TOP_ADDRESS: Final = 8_407_996
+"""The last word of the archive's space, which the new archive leaves free."""
+
 
 def fingerprint() -> bytes:
     """Return a value that changes with the adaptation."""
-    return repr((C_RECURSION_LIMIT, C_STACK_BYTES, _added_sources())).encode()
+    stack = C_STACK_BYTES, MIN_CHECKED_BYTES, RESERVE_BYTES
+    return repr((C_RECURSION_LIMIT, stack, _added_sources())).encode()
 
 
-def adapt(wasm: bytes) -> bytes:
+def adapt(wasm: bytes, *, optimises: bool = False) -> bytes:
     """Return the module that runs scripts, given the supported build."""
     memory = initial_memory(wasm)
     _extend_library(memory)
     wasm = wasm.replace(
         _store_limit(_BUILT_RECURSION_LIMIT), _store_limit(C_RECURSION_LIMIT)
     )
-    return with_stack(wasm, bytes(memory), C_STACK_BYTES)
+    wasm = with_memory(wasm, bytes(memory))
+    if optimises:
+        # This comes first, because a check would hide the prologue of its function.
+        wasm = optimise(wasm)
+    return with_overflow_stack(wasm, C_STACK_BYTES, _STACK_TOP_ADDRESS)
 
 
 def runtime_of(wasm: bytes) -> tuple[bool, bool]:
@@ -67,18 +85,33 @@ def _added_sources() -> dict[str, bytes]:
 
 
 def _extend_library(memory: bytearray) -> None:
-    """Move the library's archive to the end of `memory`, and add our modules to it."""
+    """Add our modules to the library's archive, within its space in `memory`."""
     size_bytes, start = struct.unpack_from("<II", memory, _LIBRARY_ENTRY)
     end = start + size_bytes
-    library = io.BytesIO(memory[start:end])
-    with zipfile.ZipFile(library, "a") as archive:
+    library = _extended_archive(bytes(memory[start:end]))
+    if start + len(library) > _STACK_TOP_ADDRESS:
+        raise ValueError(f"the added modules are larger than {_REMOVED_FILE}")
+    memory[start:end] = library.ljust(size_bytes, b"\0")
+    struct.pack_into("<I", memory, _LIBRARY_ENTRY, len(library))
+
+
+def _extended_archive(original: bytes) -> bytes:
+    # Files are copied as they are, because compression would depend on the host's zlib.
+    with zipfile.ZipFile(io.BytesIO(original)) as archive:
+        files = archive.infolist()
+        ends = [*(file.header_offset for file in files[1:]), archive.start_dir]
+    result, kept = io.BytesIO(), []
+    for file, end in zip(files, ends, strict=True):
+        if file.filename != _REMOVED_FILE:
+            record = original[file.header_offset : end]
+            file.header_offset = result.tell()
+            result.write(record)
+            kept.append(file)
+    with zipfile.ZipFile(result, "w") as archive:
+        archive.filelist.extend(kept)
         for name, source in _added_sources().items():
             archive.writestr(zipfile.ZipInfo(f"{name}.pyc"), _as_bytecode(name, source))
-    memory[start:end] = bytes(size_bytes)
-    struct.pack_into(
-        "<II", memory, _LIBRARY_ENTRY, len(library.getvalue()), len(memory)
-    )
-    memory += library.getvalue()
+    return result.getvalue()
 
 
 def _as_bytecode(name: str, source: bytes) -> bytes:

@@ -199,9 +199,9 @@ def test_failed_install_is_retried_after_an_interval(failed_installs, monkeypatc
 
 
 @pytest.mark.usefixtures("failed_installs")
-@pytest.mark.parametrize(("mib", "module"), [(24, MODULE), (256, MODULE + b"adapted")])
-def test_reduced_memory_limit_selects_the_unmodified_interpreter(mib, module):
-    limits = {"memory_bytes": mib << 20}
+@pytest.mark.parametrize("mib", [24, 256])
+def test_interpreter_is_adapted_whatever_the_memory_limit(mib):
+    limits, module = {"memory_bytes": mib << 20}, MODULE + b"adapted"
 
     assert resolve_script(options(limits=limits)).module.read_bytes() == module
     program = Program.load(options(), {"limits": limits})
