@@ -176,7 +176,12 @@ class Compactor:
                 ).write(self._files.directory)
                 self._is_manifest_stale = False
 
-    def maintain(self) -> None:
+    def maintain(self, *, yields: bool = False) -> bool:
+        """Expire and compact segments, and return whether the round has ended.
+
+        With `yields`, it stops after a compaction if a memtable awaits its seal. Writes would
+        stall if the seals had to wait for all compactions.
+        """
         self._time.warn_on_clock_jump()
         try:
             self._files.require_directory()
@@ -184,6 +189,8 @@ class Compactor:
             for group in self._mergeable():
                 if not self._closing.is_set():
                     self._merge(group)
+                if yields and len(self._segment_set.current.memtables) > 1:
+                    return False
             self._finaliser.finalise(self._time.now().store_ns)
             if self._signal.sums:
                 merge_blocks(self._catalog, self._segment_set.current.segments)
@@ -193,6 +200,7 @@ class Compactor:
             self.failures.failed(error)
         else:
             self.failures.recovered()
+        return True
 
     def _mergeable(self) -> list[Sequence[Segment]]:
         segments = set(self._segment_set.current.segments)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from threading import Event
 from typing import Any, Final, TypeVar, final
@@ -61,6 +62,9 @@ _LARGE_MEMTABLE_BYTES: Final = 32 * 1024 * 1024
 
 _STALL_TIMEOUT_S: Final = 2.0
 """How long a stalled write waits for a seal before it is rejected."""
+
+_MAX_MAINTENANCE_TURNS: Final = 32
+"""The parts into which seals may divide a round of maintenance."""
 
 _SEAL_AFTER_NS: Final = 3600 * NS_PER_S
 """Age at which a memtable is sealed even if it is not full. Capped at a tenth of the
@@ -219,10 +223,14 @@ class SegmentStore:
             return
         if not self.closing.is_set():
             await self._writes.run(self._rotate_if_old)
-        if not self.closing.is_set():
-            await asyncio.get_running_loop().run_in_executor(
-                self._sealing, self.compactor.maintain
-            )
+        loop = asyncio.get_running_loop()
+        # The last turn does not yield, so that the round also ends under overload.
+        for turns_left in reversed(range(_MAX_MAINTENANCE_TURNS)):
+            if self.closing.is_set():
+                return
+            turn = partial(self.compactor.maintain, yields=turns_left > 0)
+            if await loop.run_in_executor(self._sealing, turn):
+                return
 
     async def flush(self) -> None:
         """Seal all acknowledged records into segments.
