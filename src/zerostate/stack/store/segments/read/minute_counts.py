@@ -44,9 +44,11 @@ class MinuteCounts:
         async with self._lock:
             version = self._segment_set.current
             if ref(version) != self._state[0]:
-                while not all(each in self._files for each in version.segments):
+                while not self._are_counted(version.segments):
                     await self._run(self._count_files)
-                    version = self._segment_set.current
+                    # Chasing the newest version would not end while seals outpace the query.
+                    if not self._are_counted(version.segments):
+                        version = self._segment_set.current
                 files = [self._files[each] for each in version.segments]
                 self._on_disk, self._state = _totals(files), (ref(version), [])
             sizes = [each.span_count for each in version.memtables]
@@ -61,6 +63,9 @@ class MinuteCounts:
                     self._counts = changed
                 self._state = ref(version), sizes
             return self._counts
+
+    def _are_counted(self, segments: Iterable["Segment"]) -> bool:
+        return all(each in self._files for each in segments)
 
     def _count_files(self, snapshot: Snapshot) -> None:
         for segment in snapshot.segments:

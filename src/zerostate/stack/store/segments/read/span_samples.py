@@ -98,6 +98,9 @@ _MIN_MEMTABLE_RATIO: Final = 1 / 2
 """A new segment of which a period keeps this share is converted entirely, and cached, because
 the next periods overlap. A busy memtable is sealed too soon for that, and needs no decoding."""
 
+_BATCH_BYTES: Final = 8 * 10**6
+"""Smaller samples of segments are converted together, because much of that cost is fixed."""
+
 _LABEL_BYTES: Final = 1_000
 """Size of a shape or an origin."""
 
@@ -132,13 +135,15 @@ class SegmentSamples(SqlSamples):
         all_steps = np.concatenate(steps)
         factors = sample_factors(all_keys, all_steps)
         split = np.split(factors, np.cumsum([len(each) for each in steps])[:-1])
-        parts = []
-        for (segment, at), own in zip(wanted.items(), split, strict=True):
-            if len(kept := np.flatnonzero(own > 0)):
-                parts.append(
-                    _rows(stored, segment, at[kept], is_cached=segments[segment])
-                )
-                parts[-1].rows["weight"] *= own[kept]
+        selections = (
+            (segment, at[own > 0])
+            for (segment, at), own in zip(wanted.items(), split, strict=True)
+        )
+        parts = list(_rows(stored, selections, segments))
+        factors = factors[factors > 0]
+        for part in parts:
+            own_factors, factors = np.split(factors, [len(part.rows)])
+            part.rows["weight"] *= own_factors
         sample = joined(parts) if parts else Spans.of(())
         return sample._replace(cut_steps_s=cut_steps_s(all_keys, all_steps, first_ns))
 
@@ -223,9 +228,38 @@ def _keys(stored: Snapshot, segment: Segment, *, is_cached: bool) -> pa.Table:
 
 
 def _rows(
+    stored: Snapshot,
+    selections: Iterable[tuple[Segment, Array]],
+    is_cached: Mapping[Segment, bool],
+) -> Iterator[Converted]:
+    """Yield converted copies of the spans at some indices of each segment, in their order."""
+    tables: dict[Segment, pa.Table] = {}
+    size_bytes = 0
+    for segment, indices in selections:
+        if not len(indices):
+            continue
+        part = _selected(stored, segment, indices, is_cached=is_cached[segment])
+        if not isinstance(part, Converted):
+            tables[segment] = part
+            size_bytes += part.get_total_buffer_size()
+        if tables and (isinstance(part, Converted) or size_bytes > _BATCH_BYTES):
+            yield _convert_together(tables)
+            tables, size_bytes = {}, 0
+        if isinstance(part, Converted):
+            yield part
+    if tables:
+        yield _convert_together(tables)
+
+
+def _convert_together(tables: Mapping[Segment, pa.Table]) -> Converted:
+    table = pa.concat_tables(tables.values(), promote_options="default")
+    return _convert(table, tables.keys())
+
+
+def _selected(
     stored: Snapshot, segment: Segment, indices: Array, *, is_cached: bool
-) -> Converted:
-    """Return a converted copy of some spans of a segment."""
+) -> Converted | pa.Table:
+    """Return a copy of some spans of a segment, converted only if the result is cached."""
     check_deadline(stored.deadline_s)
     key = "sample rows", ref(segment)
     if entry := stored.rollups.partials.get(key):
@@ -236,7 +270,7 @@ def _rows(
         # Without spare memory, the result would be evicted before its next use.
         has_room = is_cached and MEMORY.spare_bytes() > 0
         if len(indices) < len(table) * ratio or not has_room:
-            return _convert(table.take(indices), [segment])
+            return table.take(indices)
         whole = _convert(table, [segment])
         size_bytes = whole.rows.nbytes + whole.links.nbytes
         size_bytes += (len(whole.shapes) + len(whole.origins)) * _LABEL_BYTES
