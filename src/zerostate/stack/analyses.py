@@ -29,6 +29,8 @@ class Analyses:
         self.requests: Final = StoredRequests(reader, self.evaluator)
         digests = self.requests, self.statements, self.findings
         self.evaluator.offers.extend(each.offer for each in digests)
+        for digest in digests:
+            digest.siblings = [each for each in digests if each is not digest]
         self.scheduler: Final = Scheduler(
             data,
             urgent=[self.evaluator, self.errors.history],

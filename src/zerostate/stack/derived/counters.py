@@ -10,12 +10,14 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from typing_extensions import override
 
 from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.feed import Entry, FeedState
 from zerostate.stack.derived.follower import MinuteDigests, is_large
 from zerostate.stack.derived.limits import SLICE_S
 from zerostate.stack.derived.span_reader import batches
 from zerostate.stack.store.aggregates.partial_minutes import partial_minutes
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
+from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.units import NS_PER_S
 
@@ -50,6 +52,13 @@ class Recent(NamedTuple, Generic[_Counters]):
 
 class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
     """A consumer whose offers need no further analysis."""
+
+    def __init__(self, evaluator: Consumer) -> None:
+        super().__init__(evaluator)
+        self._viewed: dict[int, tuple[int, _Counters]] = {}
+        """Like the offers, for the minutes that views have counted while the feed advanced.
+        They are never stored, because a round may have read more of their requests since."""
+        self._viewed_epoch = -1
 
     @override
     async def release_memory(self) -> None:
@@ -120,8 +129,10 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         outdated = await self._outdated(state)
         first_open = self._first_open_minute()
         needs_newest = waits and self._needs_newest(state)
+        self._drop_viewed(outdated, state)
         counters = {}
-        for minute, (sequence, offer) in self._offers.copy().items():
+        known = [*self._viewed.items(), *self._offers.copy().items()]
+        for minute, (sequence, offer) in sorted(known, key=lambda each: each[1][0]):
             entry = state.entries.get(minute, Entry())
             arrived = entry.arrived if needs_newest or minute < first_open else 0
             is_current = sequence >= max(arrived, entry.expired, entry.deleted)
@@ -139,12 +150,21 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         limit_s = SLICE_S if waits else _BRIEF_READ_S
         deadline_s = monotonic() + limit_s if is_large(state) else math.inf
         read = await self._read(missing, state, deadline_s)
+        stamped = {n: (state.sequence, each) for n, each in read.items()}
         if state is self._feed.state:
             # Neither the next view nor the next round has to read them again.
-            self._offers |= {n: (state.sequence, each) for n, each in read.items()}
+            self._offers |= stamped
+        elif state.epoch == self._viewed_epoch:
+            self._viewed |= stamped
         counters |= read
         is_complete = is_polled and missing <= read.keys()
         return Recent(counters, outdated | counters.keys(), is_complete)
+
+    def _drop_viewed(self, outdated: Collection[int], state: FeedState) -> None:
+        """Forget the counters of views that stored ones have replaced."""
+        kept = outdated if state.epoch == self._viewed_epoch else ()
+        self._viewed = {n: each for n, each in self._viewed.items() if n in kept}
+        self._viewed_epoch = state.epoch
 
     async def _read(
         self, minutes: Collection[int], state: FeedState, deadline_s: float
@@ -153,6 +173,8 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         for batch in batches(minutes, state.counts):
             if monotonic() > deadline_s:
                 break
-            reading = await self._reader.count(batch, state.counts)
+            # The view's own scope may have begun before the poll, and lack spans of `state`.
+            with repeatable_reads():
+                reading = await self._reader.count(batch, state.counts)
             found |= await asyncio.to_thread(self._extract, batch, reading, state)
         return found

@@ -5,7 +5,7 @@ from abc import abstractmethod
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from time import monotonic
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from typing_extensions import override
 
@@ -38,11 +38,15 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
     An offer is extracted from each minute that the summariser reads. When the minute has
     settled, the offer is analysed, and the result is stored in the digest of its period.
     Methods raise like `Database`, and like the queries of the store.
+
+    Attributes:
+        siblings: The other digests. If a minute loses spans, the first of them reads it for all.
     """
 
     def __init__(self, evaluator: Consumer) -> None:
         data = evaluator.data
         super().__init__(data)
+        self.siblings: Sequence[MinuteDigests[Any, Any, Any]] = ()
         self._evaluator = evaluator
         self._table = self._open_table(data.database)
         self._analysis = data.sources.analysis
@@ -105,6 +109,15 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
             offers = self._extract(batch, reading, state)
             self._offers |= {n: (state.sequence, offers[n]) for n in batch}
 
+    def offer_if_needed(
+        self, batch: Sequence[int], reading: Reading, state: FeedState
+    ) -> None:
+        """Like `offer`, but only for the minutes that it would otherwise read itself."""
+        if self._epoch == state.epoch:
+            changed = self._changed(state).intersection(batch)
+            if needed := sorted(n for n in changed if not self._is_offered(n, state)):
+                self.offer(needed, reading, state)
+
     @override
     async def erase_deleted(self) -> None:
         await with_repair(self._drop_removed, self._evaluator)
@@ -133,6 +146,10 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
                 if not all(self._is_offered(each, state) for each in batch):
                     reading = await self._reader.read(batch, state.counts)
                     await asyncio.to_thread(self.offer, batch, reading, state)
+                    for sibling in self.siblings:
+                        await asyncio.to_thread(
+                            sibling.offer_if_needed, batch, reading, state
+                        )
                 offers = {n: self._offers.pop(n)[1] for n in batch}
                 with repeatable_reads():
                     results = await self._analyse(offers)
@@ -147,6 +164,9 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         """Return the minutes whose stored results are missing or no longer valid."""
         if self._epoch != state.epoch:
             await self._drop_removed()
+        return self._changed(state)
+
+    def _changed(self, state: FeedState) -> set[int]:
         cursor = self._cursor
         changes = state.changes_since(cursor).items()
         changed = (

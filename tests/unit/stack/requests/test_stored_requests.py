@@ -299,3 +299,47 @@ def test_view_is_incomplete_if_a_minute_cannot_be_counted():
             assert not figures.is_complete
 
     asyncio.run(run())
+
+
+def test_views_reuse_a_minute_that_was_counted_while_the_feed_advanced():
+    spans = Recording().serve("api GET /", range(5))
+    rejected = spans.add("api GET /", 10, facts=http(404))
+    spans.serve("api GET /", [1_000])
+    count, batches = span_reader.SpanReader.count, []
+
+    async def run():
+        async def count_during_traffic(reader, batch, counts):
+            if not batches:
+                await stack.store.write(spans.batch(first_s=20))
+                await stack.analyses.data.feed.poll()
+            batches.append(batch)
+            return await count(reader, batch, counts)
+
+        async with watched(spans.batch(end_s=20)) as stack:
+            with patch.object(span_reader.SpanReader, "count", count_during_traffic):
+                assert await _totals(stack) == await _totals(stack) == (6, 1)
+                assert batches == [[_MINUTE]]
+                await expire(stack, [rejected.trace_id])
+                assert await _totals(stack) == (5, 0)
+
+    asyncio.run(run())
+
+
+def test_partly_expired_minute_is_read_once_for_all_digests():
+    spans = Recording().serve("api GET /", range(5), facts=http(404))
+    expired = spans.add("api GET /", 10, facts=http(404))
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            await _settle(stack)
+            await expire(stack, [expired.trace_id])
+            await stack.analyses.data.feed.poll()
+            with patch.object(
+                span_reader, "count_period", wraps=span_reader.count_period
+            ) as count:
+                assert await stack.analyses.statements.catch_up(inf)
+                assert await stack.analyses.requests.catch_up(inf)
+                assert await _totals(stack) == (5, 5)
+            assert count.call_count == 1
+
+    asyncio.run(run())
