@@ -50,7 +50,7 @@ EARLY_MINUTES, LATE_MINUTES = slice(5, 15), slice(-10, None)
 MIN_RATE_RATIO = 0.98
 """If the sender falls behind, the views of the last minutes become empty, and seem fast."""
 
-CONNECTIONS = 12
+CONNECTIONS = 32
 REFRESH_S = 5
 
 IDLE_S = 10

@@ -5,13 +5,13 @@ import json
 import random
 import threading
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from queue import SimpleQueue
-from typing import Any
+from typing import Any, NamedTuple
 
 from benchmarks.support import workloads
 from benchmarks.support.servers import Server
@@ -43,13 +43,21 @@ class Run:
     failures: list[str] = field(default_factory=list)
 
 
-def exports(run: Run, backlog_s: int) -> Iterator[list[tuple[str, bytes]]]:
-    """Yield the signal and the body of the export requests of each tick, when it is due."""
+class Tick(NamedTuple):
+    exports: list[tuple[str, bytes]]
+    """The signal and the body of each request."""
+    span_count: int
+    trace_id: str
+
+
+def exports(run: Run, backlog_s: int) -> Iterator[Tick]:
+    """Yield the export requests of each tick, when it is due."""
     rng, batches = random.Random(0), defaultdict(list)
     resources = [WORKLOAD.resource(pod) for pod in range(WORKLOAD.pods)]
     start_ns, tick = time.time_ns() - backlog_s * 10**9, 0
     due_s = time.monotonic() - backlog_s
     deadline_s = time.monotonic() + backlog_s / MIN_BACKLOG_SPEED
+    sent_id = ""
     while not run.stopped.wait(due_s - time.monotonic()):
         now_ns, records, bodies = start_ns + round(tick * TICK_S * 10**9), [], []
         for _ in range(round(SPANS_PER_S * TICK_S / workloads.TRACE_SPANS)):
@@ -80,10 +88,7 @@ def exports(run: Run, backlog_s: int) -> Iterator[list[tuple[str, bytes]]]:
             due.append(
                 ("metrics", json_request("Metrics", resource, {"metrics": metrics}))
             )
-        yield due
-        if bodies:
-            run.spans += span_count
-            run.trace_id = sent_id
+        yield Tick(due, span_count, sent_id)
         due_s, tick = due_s + TICK_S, tick + 1
 
 
@@ -126,9 +131,17 @@ def send(run: Run, backlog_s: int) -> None:
             request(run, connection, f"/v1/{signal}", body, headers)
         idle.put(connections)
 
+    # Pods export independently, so one slow response must not hold up the following ticks.
+    in_flight = deque[tuple[Tick, list[Future[None]]]]()
     with ThreadPoolExecutor(run.connections) as pool:
-        for due in exports(run, backlog_s):
-            list(pool.map(post, due))
+        for tick in exports(run, backlog_s):
+            in_flight.append((tick, [pool.submit(post, e) for e in tick.exports]))
+            if len(in_flight) >= run.connections:
+                oldest, responses = in_flight.popleft()
+                for response in responses:
+                    response.result()
+                run.spans += oldest.span_count
+                run.trace_id = oldest.trace_id
 
 
 @contextmanager
