@@ -61,6 +61,11 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         self._viewed_epoch = -1
 
     @override
+    async def erase_deleted(self) -> None:
+        await super().erase_deleted()
+        self._viewed.clear()
+
+    @override
     async def release_memory(self) -> None:
         # The counters of a long backlog would not fit in memory.
         await self._analyse_due(only_offered=True)
@@ -140,7 +145,9 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
                 counters[minute] = offer
         for minute, part_ns in partial_minutes(starts_ns).items():
             if minute in state.counts:
-                reading = await self._reader.count_part(minute, part_ns, state)
+                # The sample is cached, so it needs its own scope, as in `_read`.
+                with repeatable_reads():
+                    reading = await self._reader.count_part(minute, part_ns, state)
                 counters |= await asyncio.to_thread(
                     self._extract, [minute], reading, state
                 )

@@ -40,7 +40,7 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
     Methods raise like `Database`, and like the queries of the store.
 
     Attributes:
-        siblings: The other digests. If a minute loses spans, the first of them reads it for all.
+        siblings: The other digests, to which it offers the minutes that it reads itself.
     """
 
     def __init__(self, evaluator: Consumer) -> None:
@@ -113,10 +113,14 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         self, batch: Sequence[int], reading: Reading, state: FeedState
     ) -> None:
         """Like `offer`, but only for the minutes that it would otherwise read itself."""
-        if self._epoch == state.epoch:
-            changed = self._changed(state).intersection(batch)
-            if needed := sorted(n for n in changed if not self._is_offered(n, state)):
-                self.offer(needed, reading, state)
+        if self._epoch != state.epoch or not self._is_worthwhile(state):
+            return
+        if needed := sorted(self._changed(state).intersection(batch)):
+            offers = self._extract(needed, reading, state)
+            for minute in needed:
+                # The summariser may have offered a later reading in the meantime.
+                if not self._is_offered(minute, state):
+                    self._offers[minute] = state.sequence, offers[minute]
 
     @override
     async def erase_deleted(self) -> None:
@@ -176,7 +180,8 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
 
     def _is_offered(self, minute: int, state: FeedState) -> bool:
         sequence = state.entries.get(minute, Entry()).sequence
-        return minute in self._offers and self._offers[minute][0] >= sequence
+        offer = self._offers.get(minute)
+        return offer is not None and offer[0] >= sequence
 
     def _first_open_minute(self) -> int:
         return (self._clock.wall_ns() - _SETTLING_NS) // MINUTE_NS

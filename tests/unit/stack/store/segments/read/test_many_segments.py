@@ -1,0 +1,59 @@
+"""Counts and samples of a store with many small segments."""
+
+import numpy as np
+
+from kit.stack.spans import T0_NS
+from kit.stack.stores import one, with_store
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.segments.read import span_samples
+
+
+async def _seal(store, number):
+    await store.write(one(number))
+    await store._spans.flush()
+
+
+def test_minute_counts_do_not_chase_later_seals(tmp_path, monkeypatch):
+    async def work(store):
+        counts, later = store.reader.samples._counts, [2, 3]
+        run = counts._run
+
+        async def run_and_seal(query):
+            await run(query)
+            if later:
+                await _seal(store, later.pop())
+
+        await _seal(store, 1)
+        monkeypatch.setattr(counts, "_run", run_and_seal)
+        await counts.current()
+        assert later == [2]
+        later.clear()
+        assert await counts.current() == {T0_NS // MINUTE_NS: 2}
+
+    with_store(tmp_path, work)
+
+
+def test_weights_stay_with_their_spans_if_some_segments_are_cached(
+    tmp_path, monkeypatch
+):
+    selected = span_samples._selected
+
+    def convert_oldest(stored, segment, indices, **_):
+        table = selected(stored, segment, indices, is_cached=False)
+        if segment is stored.segments[0]:
+            return span_samples._convert(table, [segment])
+        return table
+
+    async def work(store):
+        for number in (1, 2, 3):
+            await _seal(store, number)
+        return await store.reader.samples.of_period(T0_NS, T0_NS + MINUTE_NS - 1)
+
+    monkeypatch.setattr(span_samples, "_selected", convert_oldest)
+    # The newest segment is read first.
+    monkeypatch.setattr(
+        span_samples, "sample_factors", lambda *_: np.float32([3, 2, 1])
+    )
+    rows = with_store(tmp_path, work).rows
+
+    assert rows["weight"][rows["start_s"].argsort()].tolist() == [1, 2, 3]
