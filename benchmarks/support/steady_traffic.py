@@ -133,15 +133,23 @@ def send(run: Run, backlog_s: int) -> None:
 
     # Pods export independently, so one slow response must not hold up the following ticks.
     in_flight = deque[tuple[Tick, list[Future[None]]]]()
+
+    def acknowledge_oldest() -> None:
+        oldest, responses = in_flight.popleft()
+        for response in responses:
+            response.result()
+        run.spans += oldest.span_count
+        run.trace_id = oldest.trace_id
+
     with ThreadPoolExecutor(run.connections) as pool:
         for tick in exports(run, backlog_s):
             in_flight.append((tick, [pool.submit(post, e) for e in tick.exports]))
             if len(in_flight) >= run.connections:
-                oldest, responses = in_flight.popleft()
-                for response in responses:
-                    response.result()
-                run.spans += oldest.span_count
-                run.trace_id = oldest.trace_id
+                acknowledge_oldest()
+            while in_flight and all(each.done() for each in in_flight[0][1]):
+                acknowledge_oldest()
+        while in_flight:
+            acknowledge_oldest()
 
 
 @contextmanager
