@@ -1,7 +1,7 @@
 """Modules that allocate a second C stack on demand."""
 
 import pytest
-from wasmtime import Instance, Module, Store, Trap, wat2wasm
+from wasmtime import Func, FuncType, Instance, Module, Store, Trap, wat2wasm
 
 from zerostate.execution._wasmtime.call_graph import recursion_points
 from zerostate.execution._wasmtime.overflow_stack import with_overflow_stack
@@ -71,3 +71,18 @@ def test_first_stack_is_used_up_if_memory_cannot_grow():
     with pytest.raises(Trap, match="out of bounds"):
         exports["sum"](store, 64)
     assert not any(exports["memory"].read(store, PAGE_BYTES))
+
+
+def test_large_frame_without_recursion_is_checked_in_a_module_with_imports():
+    text = """(module
+      (import "host" "unused" (func))
+      (memory 2)
+      (global (mut i32) (i32.const 0x10000))
+      (func (export "_start"))
+      (func (export "frame") (result i32) (i32.sub (global.get 0) (i32.const 0x9000))))"""
+    wasm = with_overflow_stack(bytes(wat2wasm(text)), 4 * PAGE_BYTES, PAGE_BYTES)
+    store = Store()
+    unused = Func(store, FuncType([], []), lambda: None)
+    exports = Instance(store, Module(store.engine, wasm), [unused]).exports(store)
+
+    assert exports["frame"](store) == 6 * PAGE_BYTES - 0x9000

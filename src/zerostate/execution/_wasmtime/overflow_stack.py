@@ -35,7 +35,7 @@ _MEMORY_SIZE, _MEMORY_GROW, _CONST = b"\x3f\0", b"\x40\0", b"\x41"
 _IS_ZERO, _IS_LESS, _MULTIPLY = b"\x45", b"\x48", b"\x6c"
 
 _PROLOGUE: Final = re.compile(rb"\x23\0\x41([\x80-\xff]*[\x00-\x3f])\x6b")
-"""The subtraction of a frame's size from the stack pointer."""
+"""The subtraction of a frame's size from the stack pointer. The reserve covers other forms."""
 
 
 class _Function(NamedTuple):

@@ -49,8 +49,8 @@ _STACK_TOP_ADDRESS: Final = 8_407_996
 
 def fingerprint() -> bytes:
     """Return a value that changes with the adaptation."""
-    stack = C_STACK_BYTES, MIN_CHECKED_BYTES, RESERVE_BYTES
-    return repr((C_RECURSION_LIMIT, stack, _added_sources())).encode()
+    stack = C_STACK_BYTES, MIN_CHECKED_BYTES, RESERVE_BYTES, _STACK_TOP_ADDRESS
+    return repr((C_RECURSION_LIMIT, stack, _REMOVED_FILE, _added_sources())).encode()
 
 
 def adapt(wasm: bytes, *, optimises: bool = False) -> bytes:
