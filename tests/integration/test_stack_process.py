@@ -312,6 +312,9 @@ def test_foreign_host_header_is_rejected_on_loopback(tmp_path):
 def test_export_to_ui_port_points_to_otlp_port(tmp_path):
     with StackProcess(tmp_path) as stack:
         reply = httpx.post(stack.ready["ui"] + "/v1/traces", content=_request(1))
+        at_root = httpx.post(stack.ready["ui"], content=_request(1))
 
-    assert reply.status_code == 404
+    assert (reply.status_code, at_root.status_code) == (404, 405)
     assert "4318 by default; see --otlp-http" in reply.text
+    assert "4318 by default; see --otlp-http" in at_root.text
+    assert "GET" in at_root.headers["allow"]

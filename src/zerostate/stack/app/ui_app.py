@@ -1,8 +1,10 @@
 """The application on the UI port: the query APIs and the web UI."""
 
 from collections.abc import Callable
+from typing import Final
 
 from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute
@@ -32,6 +34,8 @@ from zerostate.stack.store import Store
 from zerostate.stack.store.factory import damaged_files
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.ui import ui_routes
+
+_EXPORT_HINT: Final = "Send spans to the OTLP port (4318 by default; see --otlp-http)."
 
 
 def ui_app(
@@ -77,14 +81,21 @@ def ui_app(
             *tempo_routes(reader),
             *ui_routes(),
         ],
-        exception_handlers={404: _not_found},
+        exception_handlers={404: _not_found, 405: _not_allowed},
     )
     return QueryLimits(PartialResults(app, warnings))
 
 
 async def _not_found(request: Request, _error: Exception) -> Response:
     return PlainTextResponse(
-        f"Not found: {request.url.path}. Search traces at /search. Send spans to the "
-        "OTLP port (4318 by default; see --otlp-http).\n",
+        f"Not found: {request.url.path}. Search traces at /search. {_EXPORT_HINT}\n",
         404,
     )
+
+
+async def _not_allowed(request: Request, error: Exception) -> Response:
+    # An exporter whose endpoint is the address of a page posts to that page.
+    is_export = request.method == "POST" and not request.url.path.startswith("/api/")
+    hint = f". {_EXPORT_HINT}\n" if is_export else ""
+    headers = error.headers if isinstance(error, HTTPException) else None
+    return PlainTextResponse(f"Method Not Allowed{hint}", 405, headers)
