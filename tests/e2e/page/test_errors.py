@@ -99,6 +99,8 @@ def test_resolved_group_is_hidden_until_it_regresses(page, failing):
     page.goto(f"{failing.ready['ui']}/errors")
     expect(page.get_by_test_id("error-group")).to_have_count(3)
     send(failing, failure(5, "go price"), ago_min=0)
+    # The page shows the results of the last round. This request waits for the next.
+    httpx.get(f"{failing.ready['ui']}/api/zs/errors", timeout=60).raise_for_status()
     page.reload()
     expect(page.get_by_test_id("error-group").first).to_contain_text("regression")
 
