@@ -67,6 +67,9 @@ class Summariser:
         self._pending_logs: set[int] = set()
         self._revised: set[int] = set()
         """The pending minutes whose spans are unchanged. Their incidents stay as reported."""
+        self._not_replayed: set[int] = set()
+        """The revised minutes, once stored. Their summaries may include spans that the feed
+        reports later, which then change nothing and would never be evaluated."""
         self._due_spans = 0
 
     @property
@@ -106,6 +109,9 @@ class Summariser:
                 self._prune_coarse(changes)
                 affected = self._with_dependants(grown)
                 self.invalidate(affected, affected)
+                if late := self._not_replayed.intersection(grown):
+                    self._outdate(late)
+                    self._not_replayed -= late
                 self.forget([n for n, each in changes.items() if each.deleted > cursor])
                 self._database.update_records(
                     "cursors", {}, {"summaries": feed.sequence}
@@ -273,6 +279,7 @@ class Summariser:
             if not self._revised.issuperset(batch):
                 self._outdate(each for each in changed if each not in self._revised)
         self._pending.difference_update(batch)
+        self._not_replayed |= self._revised.intersection(batch)
         self._revised.difference_update(batch)
 
     def _outdate(self, minutes: Iterable[int]) -> None:
