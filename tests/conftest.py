@@ -54,9 +54,6 @@ THOROUGH_TIMEOUT_S = 1800.0
 as many examples as fit in the usual 120 s.
 """
 
-SLOW_TIMEOUT_S = 600.0
-"""Default timeout of a slow test, which shares its core with other slow tests."""
-
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
 _PROPERTIES = Path(__file__).parent / "property"
@@ -98,8 +95,9 @@ def pytest_runtest_setup() -> None:
         mallopt(_M_TRIM_THRESHOLD, 16 * 2**20)
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark property tests, and give long tests their timeouts."""
+    """Mark property tests, and give them time for the thorough profile."""
     is_thorough = settings.default is settings.get_profile("thorough")
     for item in items:
         is_property = _PROPERTIES in item.path.parents
@@ -108,5 +106,3 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         has_examples = is_property or is_hypothesis_test(getattr(item, "obj", None))
         if is_thorough and has_examples and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(THOROUGH_TIMEOUT_S))
-        if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
-            item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S))

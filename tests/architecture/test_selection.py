@@ -11,7 +11,7 @@ import yaml
 
 from architecture.repository import ROOT
 from kit.areas import TESTS
-from kit.selection import cost_of, patterns
+from kit.selection import LONG_TIMEOUT_S, cost_of, patterns
 
 _FILES = [
     f"{folder}/test_{folder}{n}.py" for folder in ("unit", "e2e") for n in range(5)
@@ -82,6 +82,10 @@ def test_parts_have_every_test_once(selected, options):
 @pytest.mark.parametrize("option", ["e2e/test_e2e1.py", "-ktest_e2e1"])
 def test_named_test_runs_whatever_it_costs(selected, option):
     assert selected("--cost=cheap", option) == ["e2e/test_e2e1.py"]
+
+
+def test_expensive_test_has_the_long_timeout(request):
+    assert request.node.get_closest_marker("timeout").args == (LONG_TIMEOUT_S,)
 
 
 def test_ci_runs_both_classes():

@@ -1,6 +1,7 @@
 """pytest plugin that runs a part of the tests: ``--cost CLASS`` and ``--shard I/N``.
 
 Every test has exactly one class and one shard, so the parts add up to the whole suite.
+The class also determines its timeout.
 """
 
 import re
@@ -14,6 +15,13 @@ from typing import Final
 import pytest
 
 EXPENSIVE_TESTS: Final = Path(__file__).parents[1] / "expensive.txt"
+
+LONG_TIMEOUT_S: Final = 600.0
+"""Default timeout of a slow or expensive test.
+
+It shares its core with others of its kind, and in a fresh clone it may have to build or
+install what it tests.
+"""
 
 
 @cache
@@ -75,7 +83,11 @@ def pytest_collection_modifyitems(
     shard, count = option.shard
     selected, deselected = [], []
     for item in items:
-        has_cost = cost in (None, cost_of(item.nodeid))
+        own_cost = cost_of(item.nodeid)
+        is_long = own_cost == "expensive" or item.get_closest_marker("slow")
+        if is_long and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
+        has_cost = cost in (None, own_cost)
         is_selected = has_cost and shard_of(item.nodeid, count) == shard
         (selected if is_selected else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
