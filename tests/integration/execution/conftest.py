@@ -164,6 +164,8 @@ def compiler_pid():
 async def stalled_compiler(runner, *orders):
     """Suspend the compiler during the first of `orders`, until the block exits."""
     compiler = compiler_of(runner)
+    # It is not idle while it starts either, which would end the wait below too early.
+    await compiler.wait_ready(60)
     os.kill(compiler.pid, signal.SIGSTOP)
     async with trio.open_nursery() as nursery:
         for order in orders:
