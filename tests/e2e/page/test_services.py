@@ -178,7 +178,7 @@ def test_untrusted_service_names_render_as_text(page: Page, ui: str) -> None:
     page.goto(f"{ui}/service?name={MARKUP_NAME}")
     page.get_by_role("link", name=LONG_NAME[:50]).click()
     expect(page.get_by_role("heading", level=1)).to_contain_text(LONG_NAME[:50])
-    expect(page.get_by_text("No upstream callers")).to_be_visible()
+    expect(page.get_by_text("No upstream callers were found.")).to_be_visible()
     fits(page)
     expect(page.locator("main img, main script")).to_have_count(0)
 

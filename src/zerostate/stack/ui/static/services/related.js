@@ -145,7 +145,7 @@ export function relatedOperations(page, scope, range) {
   return h(
     "div",
     { class: "cards" },
-    card("Upstream callers", callers, "No upstream callers: this is a root operation.", false),
+    card("Upstream callers", callers, "No upstream callers were found.", false),
     card("Downstream calls", callees, "No downstream calls.", true),
   );
 }
