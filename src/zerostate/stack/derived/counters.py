@@ -24,6 +24,10 @@ from zerostate.units import NS_PER_S
 _BRIEF_READ_S: Final = 0.5
 """How long a view that does not wait reads the minutes that have no counters."""
 
+_MAX_BRIEF_BATCHES: Final = 20
+"""More cannot be read in that time. The view would be incomplete anyway, so it leaves them
+to the rounds, which are already reading the same minutes."""
+
 _MAX_EXACT_NS: Final = 180 * MINUTE_NS
 """Rounding to minutes extends a longer range by about 1 % at most."""
 
@@ -155,8 +159,12 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
             n for n in outdated - counters.keys() if n in minutes and n in state.counts
         }
         limit_s = SLICE_S if waits else _BRIEF_READ_S
-        deadline_s = monotonic() + limit_s if is_large(state) else math.inf
-        read = await self._read(missing, state, deadline_s)
+        if not is_large(state):
+            limit_s = math.inf
+        grouped = list(batches(missing, state.counts, limit_s))
+        if not waits and is_large(state) and len(grouped) > _MAX_BRIEF_BATCHES:
+            grouped = []
+        read = await self._read(grouped, state, monotonic() + limit_s)
         stamped = {n: (state.sequence, each) for n, each in read.items()}
         if state is self._feed.state:
             # Neither the next view nor the next round has to read them again.
@@ -174,10 +182,10 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         self._viewed_epoch = state.epoch
 
     async def _read(
-        self, minutes: Collection[int], state: FeedState, deadline_s: float
+        self, grouped: list[list[int]], state: FeedState, deadline_s: float
     ) -> dict[int, _Counters]:
         found: dict[int, _Counters] = {}
-        for batch in batches(minutes, state.counts):
+        for batch in grouped:
             if monotonic() > deadline_s:
                 break
             # The view's own scope may have begun before the poll, and lack spans of `state`.
