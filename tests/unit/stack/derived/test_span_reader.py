@@ -1,13 +1,16 @@
-"""An explanation reuses the minutes that were read for their summaries."""
+"""The reuse of minutes and shapes that have already been read."""
 
 import asyncio
 from contextlib import aclosing
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
+
+import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store.queries import span_samples
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.units import NS_PER_S
 
@@ -33,3 +36,22 @@ def test_window_does_not_read_a_summarised_minute_again(tmp_path):
                 assert samples.of_period.call_count == count
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(("count", "is_cached"), [(3, True), (4, False)])
+def test_shapes_are_cached_only_if_they_fit(tmp_path, monkeypatch, count, is_cached):
+    cached_shape = Mock(wraps=span_samples._cached_shape)
+    monkeypatch.setattr(span_samples, "_cached_shape", cached_shape)
+    monkeypatch.setattr(span_samples, "_MAX_CACHED_SHAPES", 3)
+    names = ["add", "get", "list", "remove"][:count]
+    spans = [span(trace, 1, name) for trace, name in enumerate(names, 1)]
+
+    async def run():
+        async with aclosing(DurableStore.open(tmp_path, StoreBounds())) as store:
+            await store.write(batch(of_service("shop", *spans)))
+            return await store.reader.samples.of_period(T0_NS, T0_NS + NS_PER_S)
+
+    sample = asyncio.run(run())
+
+    assert sorted(shape.name for shape in sample.shapes) == names
+    assert cached_shape.called == is_cached

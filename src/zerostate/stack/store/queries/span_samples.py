@@ -67,6 +67,9 @@ MAX_SAMPLED_SPANS: Final = 1_000_000
 _SHAPE_CACHE_BYTES: Final = 4 * 10**6
 """Successive segments mostly have the same shapes."""
 
+_MAX_CACHED_SHAPES: Final = 2_000
+"""About as many as fit. More would only evict each other, at twice the cost of reading them."""
+
 _PEER_KEYS: Final = [key for each in keys.PEER_KEYS.values() for key in each]
 SPAN_KEYS: Final = tuple(
     dict.fromkeys(
@@ -286,7 +289,9 @@ def convert(
         rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
         rows["weight"], rows["origin"] = weights, origins[0]
         rows["shape"], distinct = _distinct(facts | {"kind": table["kind"]})
-        shapes = [_shape(tuple(each.items())) for each in distinct]
+        fits_cache = rows["shape"].max() < _MAX_CACHED_SHAPES
+        shape_of = _cached_shape if fits_cache else _shape
+        shapes = [shape_of(tuple(each.items())) for each in distinct]
         links = table["links"].combine_chunks()
         owners = rows["key"][links.value_parent_indices().to_numpy()]
         ids = (each.to_pylist() for each in links.flatten().flatten()[:2])
@@ -309,11 +314,13 @@ def joined(parts: Sequence[Converted]) -> Spans:
         return Spans.of_rows(rows, list(shapes), list(origins), links)
 
 
-@memoise(_SHAPE_CACHE_BYTES)
 def _shape(items: tuple[tuple[str, Any], ...]) -> Shape:
     facts = dict(items)
     name, kind = facts["operation"], facts["kind"]
     return Shape.of(name, kind, facts, facts.get("error"), facts.get("scope", ""))
+
+
+_cached_shape: Final = memoise(_SHAPE_CACHE_BYTES)(_shape)
 
 
 def _distinct(
