@@ -25,8 +25,7 @@ _BRIEF_READ_S: Final = 0.5
 """How long a view that does not wait reads the minutes that have no counters."""
 
 _MAX_BRIEF_BATCHES: Final = 20
-"""More cannot be read in that time. The view would be incomplete anyway, so it leaves them
-to the rounds, which are already reading the same minutes."""
+"""More batches cannot be read in that time."""
 
 _MAX_EXACT_NS: Final = 180 * MINUTE_NS
 """Rounding to minutes extends a longer range by about 1 % at most."""
@@ -158,13 +157,13 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         missing = {
             n for n in outdated - counters.keys() if n in minutes and n in state.counts
         }
-        limit_s = SLICE_S if waits else _BRIEF_READ_S
         if not is_large(state):
-            limit_s = math.inf
-        grouped = list(batches(missing, state.counts, limit_s))
-        if not waits and is_large(state) and len(grouped) > _MAX_BRIEF_BATCHES:
-            grouped = []
-        read = await self._read(grouped, state, monotonic() + limit_s)
+            read = await self._read(missing, state, math.inf)
+        elif waits:
+            read = await self._read(missing, state, SLICE_S)
+        else:
+            own = missing - self._left_to_rounds(missing, state)
+            read = await self._read(own, state, _BRIEF_READ_S)
         stamped = {n: (state.sequence, each) for n, each in read.items()}
         if state is self._feed.state:
             # Neither the next view nor the next round has to read them again.
@@ -175,6 +174,18 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         is_complete = is_polled and missing <= read.keys()
         return Recent(counters, outdated | counters.keys(), is_complete)
 
+    def _left_to_rounds(self, missing: set[int], state: FeedState) -> set[int]:
+        """Return the minutes that the rounds will count, if a brief read could not finish them.
+
+        The view would be incomplete anyway, and would only compete with the rounds.
+        """
+        if self.health.problem:
+            return set()
+        first_open = self._first_open_minute()
+        due = {minute for minute in missing if minute < first_open}
+        grouped = list(batches(due, state.counts, _BRIEF_READ_S))
+        return due if len(grouped) > _MAX_BRIEF_BATCHES else set()
+
     def _drop_viewed(self, outdated: Collection[int], state: FeedState) -> None:
         """Forget the counters of views that stored ones have replaced."""
         kept = outdated if state.epoch == self._viewed_epoch else ()
@@ -182,10 +193,11 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         self._viewed_epoch = state.epoch
 
     async def _read(
-        self, grouped: list[list[int]], state: FeedState, deadline_s: float
+        self, minutes: Collection[int], state: FeedState, limit_s: float
     ) -> dict[int, _Counters]:
         found: dict[int, _Counters] = {}
-        for batch in grouped:
+        deadline_s = monotonic() + limit_s
+        for batch in batches(minutes, state.counts, limit_s):
             if monotonic() > deadline_s:
                 break
             # The view's own scope may have begun before the poll, and lack spans of `state`.

@@ -44,7 +44,7 @@ def test_shapes_are_cached_only_if_they_fit(tmp_path, monkeypatch, count, is_cac
     monkeypatch.setattr(span_samples, "_cached_shape", cached_shape)
     monkeypatch.setattr(span_samples, "_MAX_CACHED_SHAPES", 3)
     names = ["add", "get", "list", "remove"][:count]
-    spans = [span(trace, 1, name) for trace, name in enumerate(names, 1)]
+    spans = [span(trace, 1, name) for trace, name in enumerate(names * 2, 1)]
 
     async def run():
         async with aclosing(DurableStore.open(tmp_path, StoreBounds())) as store:

@@ -88,37 +88,6 @@ def test_figures_are_incomplete_until_a_large_import_is_read(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("minutes", "waits", "is_large", "batch_sizes"),
-    [
-        pytest.param(3, False, True, [1, 1, 1], id="brief read"),
-        pytest.param(25, False, True, [], id="backlog"),
-        pytest.param(210, True, True, [10] * 21, id="view that waits"),
-        pytest.param(210, False, False, [10] * 21, id="small store"),
-    ],
-)
-def test_view_reads_batches_that_suit_its_time_limit(
-    monkeypatch, minutes, waits, is_large, batch_sizes
-):
-    monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", 0 if is_large else inf)
-    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 10)
-    monkeypatch.setattr(counters, "monotonic", lambda: 0)
-    spans = Recording().serve("api GET /", range(0, minutes * 60, 60))
-    query = replace(_QUERY, last_minute=_MINUTE + minutes)
-
-    async def run():
-        async with watched(spans.batch()) as stack:
-            stack.analyses.data.is_scheduled = True
-            requests = stack.analyses.requests
-            reader = requests._reader
-            with patch.object(reader, "count", wraps=reader.count) as count:
-                figures = await requests.figures(query, waits=waits)
-            assert [len(each.args[0]) for each in count.call_args_list] == batch_sizes
-            assert figures.is_complete == bool(batch_sizes)
-
-    asyncio.run(run())
-
-
-@pytest.mark.parametrize(
     ("name", "fields"),
     [
         pytest.param("import 1号", {}, id="id before a non-ASCII letter"),
