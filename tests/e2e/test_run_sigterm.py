@@ -90,19 +90,41 @@ def test_sighup_ends_a_process_whose_main_thread_is_blocked(tmp_path):
 @pytest.mark.parametrize("number", [1, 15])
 def test_signal_during_fork_ends_only_the_child(number, tmp_path):
     source = f"""
-import functools, operator
+import functools, itertools, operator, sys
+from zerostate.telemetry import TelemetryHandle
 python = ctypes.pythonapi
 signal.signal(1, signal.SIG_DFL)  # the tests may run under nohup
 send = functools.partial(python["raise"], {number})
 span("parent").end()
-# The steps of `os.fork`. Between those of one `map`, Python runs no signal handler.
-for steps in ([send, python.PyOS_AfterFork_Child], [send]):
-    python.PyOS_BeforeFork()
-    if not python.fork():
-        list(map(operator.call, steps))
+parent = os.getpid()
+
+def report_child():
+    if os.getpid() != parent:
         libc._exit(0)
-    python.PyOS_AfterFork_Parent()
     print(os.waitstatus_to_exitcode(os.wait()[1]))
+
+# First, the signal arrives before Python resets its state. The steps of `os.fork` run
+# inside iterators, because any bytecode between them could run a signal handler, or wait
+# forever to pass the GIL to a thread that the child does not have.
+in_child, in_parent = [send, python.PyOS_AfterFork_Child], [python.PyOS_AfterFork_Parent]
+is_parent = map(bool, map(operator.call, [python.fork]))
+steps = itertools.chain.from_iterable(map([in_child, in_parent].__getitem__, is_parent))
+python.PyOS_BeforeFork()
+list(map(operator.call, steps))
+report_child()
+
+# Then it arrives in the child's first hook, before those of the tracer have finished.
+def send_in_child(*_):
+    if os.getpid() != parent:
+        sys.setprofile(None)
+        # The child must not flush the spans that it has inherited.
+        TelemetryHandle.shutdown = lambda *_: libc._exit(3)
+        signal.raise_signal({number})
+
+sys.setprofile(send_in_child)
+os.fork()
+sys.setprofile(None)
+report_child()
 """
     done = run_program(tmp_path, source)
 
