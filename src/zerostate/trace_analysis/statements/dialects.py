@@ -85,8 +85,9 @@ _ORACLE: Final = _grammar(
     quoted=(_QUOTED,),
     comment=(_LINE_COMMENT, _BLOCK_COMMENT),
 )
+_TEMPORARY_TABLE: Final = r"(?i:(?<=FROM |JOIN |INTO )|(?<=TABLE )|(?<=UPDATE ))##?\w"
 _POSSIBLY_MYSQL: Final = _mysql_grammar(
-    hash_sign=r"(?i:(?<!FROM |JOIN |INTO )(?<!TABLE )(?<!UPDATE ))(?<!#)#(?!>|- )",
+    hash_sign=rf"(?!{_TEMPORARY_TABLE})(?<!#)#(?!>|- )",
     string=rf"(?i:(?<=\bESCAPE ))'\\'(?!')|{_ESCAPED_STRING}",
 )
 """MySQL, except for the temporary tables, JSON operators and ESCAPE clause of the others."""

@@ -43,6 +43,8 @@ def test_fingerprint_has_no_value_or_comment(system, value):
     ("system", "text", "template"),
     [
         ("", "SELECT a #> '{b}' FROM #t", "SELECT a #> ? FROM #t"),
+        ("", "SELECT a FROM ##t JOIN ## note\n u", "SELECT a FROM ##t JOIN u"),
+        ("", "UPDATE # note\n t SET a = 1", "UPDATE t SET a = ?"),
         ("", r"a LIKE %s ESCAPE '\' OR b", "a LIKE ? ESCAPE ? OR b"),
         ("", 'INTO "t" ("a") VALUES (1, "b")', 'INTO "t" ("a") VALUES (?)'),
         ("", '"a" IN ("x") AND "b" = "t"."c"', '"a" IN (?) AND "b" = "t"."c"'),
