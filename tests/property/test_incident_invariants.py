@@ -343,6 +343,7 @@ def test_faults_of_unconnected_services_do_not_share_an_incident(seed):
 
 @_seeded(11)
 @example(seed=198_415)
+@example(seed=179_426)
 def test_change_that_outlasts_its_supposed_cause_has_an_ongoing_incident(seed):
     rng = random.Random(seed)
     drawn = draw_scenario(rng, PACES[1:], ["shop", "orders"])

@@ -193,7 +193,14 @@ def _explains_silence(
     if cause.is_silence:
         return _stopped_together(cause, group)
     has_ended = not any(each.is_open for each in cause.symptoms)
-    if has_ended and group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group):
+    # Failures also stay open if their only caller has stopped, which is no evidence of them.
+    is_unobserved = (
+        group.server in waiting - {cause.server}
+        and not cause.loss.is_delay
+        and cause.end_s <= group.start_s + ONSET_S
+    )
+    outlasts = group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group)
+    if outlasts and (has_ended or is_unobserved):
         return False
     if group.server in waiting and cause.loss.delay_s >= MIN_GAP_S:
         return True  # All its workers wait.
