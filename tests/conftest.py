@@ -97,7 +97,10 @@ def pytest_runtest_setup() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark property tests, and give them time for the thorough profile."""
+    """Mark property tests, and give them time for the thorough profile.
+
+    This runs first, because `kit.selection` gives a shorter timeout to tests without one.
+    """
     is_thorough = settings.default is settings.get_profile("thorough")
     for item in items:
         is_property = _PROPERTIES in item.path.parents
