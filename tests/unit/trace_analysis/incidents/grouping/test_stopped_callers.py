@@ -1,0 +1,44 @@
+"""Tests of services that fall silent just after a fault has begun."""
+
+import pytest
+
+from kit.stack.incidents import causes
+from kit.stack.recording import Recording
+
+_FAULT_S, _STOP_S, _END_S = 300, 312, 500
+
+
+def _until_web_stops(record=Recording.query, **fault):
+    spans = Recording().serve("shop GET /item", range(0, _END_S, 5))
+    for at in range(0, _STOP_S, 2):
+        record(spans, "web GET /cart", at, **(fault if at >= _FAULT_S else {}))
+    return spans
+
+
+def _blamed(spans, now_s=_END_S):
+    return [causes(each)[0] for each in spans.incidents(now_s)]
+
+
+@pytest.mark.parametrize(
+    ("now_s", "expected"), [(370, ["mysql"]), (_END_S, ["mysql", "web"])]
+)
+def test_silence_of_the_only_caller_is_an_incident_once_it_outlasts_the_failures(
+    now_s, expected
+):
+    assert _blamed(_until_web_stops(error="refused"), now_s) == expected
+
+
+def test_service_that_fails_and_then_stops_has_one_incident():
+    assert _blamed(_until_web_stops(Recording.add, error="KeyError")) == ["web"]
+
+
+def test_slow_database_explains_the_silence_of_its_caller():
+    assert _blamed(_until_web_stops(time_s=8)) == ["mysql"]
+
+
+def test_failures_that_another_caller_sees_later_explain_the_silence():
+    spans = _until_web_stops(error="refused")
+    for at in range(0, 400, 2):
+        spans.query("shop GET /stock", at, error="refused" if at >= _FAULT_S else None)
+
+    assert _blamed(spans) == ["mysql"]
