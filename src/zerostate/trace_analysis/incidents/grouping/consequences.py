@@ -193,7 +193,7 @@ def _explains_silence(
     if cause.is_silence:
         return _stopped_together(cause, group)
     has_ended = not any(each.is_open for each in cause.symptoms)
-    # Failures also stay open if their only caller has stopped, which is no evidence of them.
+    # Failures also stay open for lack of requests, although nothing shows that they continue.
     is_unobserved = (
         group.server in waiting - {cause.server}
         and not cause.loss.is_delay
