@@ -42,10 +42,10 @@ exporters:
     enable_open_metrics: true # with exemplars
 
 connectors:
-  spanmetrics:
+  span_metrics:
     exemplars:
       enabled: true
-  servicegraph:
+  service_graph:
 
 extensions:
   health_check:
@@ -61,9 +61,9 @@ service:
     traces:
       receivers: [otlp]
       processors: [memory_limiter]
-      exporters: [otlp_grpc, spanmetrics, servicegraph]
+      exporters: [otlp_grpc, span_metrics, service_graph]
     metrics:
-      receivers: [spanmetrics, servicegraph]
+      receivers: [span_metrics, service_graph]
       exporters: [prometheus]
     logs:
       receivers: [otlp]
