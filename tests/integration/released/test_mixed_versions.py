@@ -23,6 +23,7 @@ pytestmark = pytest.mark.e2e
 
 @pytest.fixture(
     params=[
+        "0173489f",
         "7c9f78f5",
         "c0f3b40e",
         "b74bf3b1",
