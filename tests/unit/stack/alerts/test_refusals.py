@@ -1,5 +1,7 @@
 """Permanent refusals, which are retried rarely, and the test message."""
 
+import base64
+import hmac
 import smtplib
 from unittest.mock import Mock
 
@@ -138,3 +140,22 @@ def test_refused_login_is_retried_with_one_mechanism_at_a_time():
         clock.advance(60)
 
     assert tried == ["PLAIN LOGIN", "PLAIN", "LOGIN"]
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "responses"),
+    [
+        ("LOGIN", ["user", "grün"]),
+        ("CRAM-MD5", ["user " + hmac.digest("grün".encode(), b"<1>", "md5").hex()]),
+    ],
+)
+def test_non_ascii_password_uses_an_offered_mechanism(mechanism, responses):
+    client = Mock(esmtp_features={"auth": f"GSSAPI {mechanism}"})
+    challenges = [(334, base64.b64encode(b"<1>"))] * len(responses)
+    client.docmd.side_effect = [*challenges, (235, b"ok")]
+
+    Account("user", "grün", FakeClock()).log_in(client)
+
+    command, *lines = (call.args for call in client.docmd.call_args_list)
+    assert command == ("AUTH", mechanism)
+    assert [base64.b64decode(line).decode() for (line,) in lines] == responses

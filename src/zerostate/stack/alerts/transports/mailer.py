@@ -2,6 +2,8 @@
 
 import asyncio
 import base64
+import binascii
+import hmac
 import smtplib
 import socket
 import ssl
@@ -35,6 +37,7 @@ _SESSION_TIMEOUT_S: Final = 6 * TIMEOUT_S
 _SUBMISSION_PORT: Final = 587
 
 _AUTHENTICATED: Final = 235
+_CHALLENGE: Final = 334
 _PERMANENT_CODES: Final = range(500, 600)
 
 _SHARED_REFUSAL_NS: Final = 45 * NS_PER_S
@@ -80,19 +83,32 @@ class Account:
         usable = [each for each in ("PLAIN", "LOGIN", "CRAM-MD5") if each in offered]
         if not usable:
             raise smtplib.SMTPNotSupportedError("it offers no login with a password")
-        if not (self._username + self._password).isascii():
-            self._authenticate_in_utf8(client)
-            return
         if self._refusals:
             # Otherwise smtplib would repeat a wrong password with every mechanism.
             usable = [usable[(self._refusals - 1) % len(usable)]]
-        client.esmtp_features["auth"] = " ".join(usable)
-        client.login(self._username, self._password)
+        if (self._username + self._password).isascii():
+            client.esmtp_features["auth"] = " ".join(usable)
+            client.login(self._username, self._password)
+        else:
+            self._authenticate_in_utf8(client, usable[0])
 
-    def _authenticate_in_utf8(self, client: smtplib.SMTP) -> None:
-        # PLAIN is defined for UTF-8 (RFC 4616), but smtplib encodes only ASCII.
-        text = f"\0{self._username}\0{self._password}".encode(errors="replace")
-        code, reply = client.docmd("AUTH", f"PLAIN {base64.b64encode(text).decode()}")
+    def _authenticate_in_utf8(self, client: smtplib.SMTP, mechanism: str) -> None:
+        """Authenticate without `smtplib.SMTP.login`, which encodes only ASCII."""
+        username = self._username.encode(errors="replace")
+        password = self._password.encode(errors="replace")
+        if mechanism == "PLAIN":
+            credentials = _base64(b"\0" + username + b"\0" + password)
+            code, reply = client.docmd("AUTH", f"PLAIN {credentials}")
+        else:
+            code, reply = client.docmd("AUTH", mechanism)
+        if mechanism == "LOGIN":
+            for response in (username, password):
+                if code == _CHALLENGE:
+                    code, reply = client.docmd(_base64(response))
+        elif mechanism == "CRAM-MD5" and code == _CHALLENGE:
+            with suppress(binascii.Error):  # An invalid challenge fails the login.
+                digest = hmac.digest(password, base64.b64decode(reply), "md5").hex()
+                code, reply = client.docmd(_base64(username + b" " + digest.encode()))
         if code != _AUTHENTICATED:
             raise smtplib.SMTPAuthenticationError(code, reply)
 
@@ -189,6 +205,10 @@ class Mailer:
             # An error after the message was accepted must not cause a retry.
             with closing(client), suppress(OSError):
                 client.quit()
+
+
+def _base64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
 
 
 def _cause(error: Exception) -> str:
