@@ -185,7 +185,11 @@ PARTITION: Final = (
     "messaging.kafka.destination.partition",
     "messaging.kafka.partition",
 )
-OFFSET: Final = ("messaging.kafka.offset", "messaging.kafka.message.offset")
+OFFSET: Final = (
+    "kafka.offset",
+    "messaging.kafka.offset",
+    "messaging.kafka.message.offset",
+)
 MESSAGE_ID: Final = ("messaging.message.id", "messaging.message_id")
 QUEUE_WAIT_S: Final = "zerostate.queue.wait_s"
 

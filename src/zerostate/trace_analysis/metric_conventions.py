@@ -169,7 +169,11 @@ METERS: Final = (
         Unit.SHARE,
         0.99,
         only=(_POOL_STATES, "used|"),
-        totals=("db.client.connection.max", "db.client.connections.max"),
+        totals=(
+            "db.client.connection.limit",
+            "db.client.connection.max",
+            "db.client.connections.max",
+        ),
         is_maximum=True,
     ),
     Meter(
@@ -222,6 +226,7 @@ METERS: Final = (
         Unit.SHARE,
         0.8,
         totals=(
+            "k8s.container.cpu.limit.current",
             "k8s.container.cpu_limit",
             "k8s.container.cpu.limit",
             "container.cpu.limit",
@@ -292,6 +297,7 @@ METERS: Final = (
         0.95,
         1.1,
         totals=(
+            "k8s.container.memory.limit.current",
             *("k8s.container.memory_limit", "k8s.container.memory.limit"),
             "container.memory.usage.limit",
         ),

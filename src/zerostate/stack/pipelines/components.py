@@ -164,7 +164,7 @@ KINDS: Final[Mapping[str, Mapping[str, ComponentType]]] = {
     },
 }
 
-BUILT_IN_PROCESSORS: Final = frozenset({"adaptive_sampling", "batch"})
+BUILT_IN_PROCESSORS: Final = frozenset({"adaptive_sampling", "batch", "queue_batch"})
 """Processors whose functionality is built into the stack."""
 
 METRICS_CONNECTORS: Final = frozenset(

@@ -110,6 +110,10 @@ service:
     ("file", "warning"),
     [
         ({"processors": "batch: {timeout: 1s}"}, "batch: its settings have no effect"),
+        (
+            {"processors": "queue_batch: {queue_size: 5}"},
+            "queue_batch: its settings have no effect",
+        ),
         ({"processors": "filter: {metrics: {metric: [a]}}"}, "metrics has no effect"),
         ({"processors": "redaction:", "logs": True}, "logs reach zerostate unredacted"),
         (

@@ -168,6 +168,10 @@ def _stuck(at):
             "One message, at offset 0, fails on every delivery",
         ),
         (
+            lambda at: {"kafka.offset": _stuck(at)},
+            "One message, at offset 0, fails on every delivery",
+        ),
+        (
             lambda at: {"messaging.message.id": f'm"{_stuck(at)}'},
             'One message, m"0, fails on every delivery',
         ),

@@ -397,3 +397,19 @@ def test_stalled_caller_is_blamed_for_its_slow_queries():
 
     assert (found.cause, mechanism(found.incident)) == ("web", "saturation")
     assert list(found.reasons) == ["event_loop"]
+
+
+@pytest.mark.parametrize(
+    ("usage", "limit"),
+    [
+        ("container.cpu.usage", "k8s.container.cpu.limit.current"),
+        ("container.memory.working_set", "k8s.container.memory.limit.current"),
+        ("db.client.connection.count", "db.client.connection.limit"),
+    ],
+)
+def test_limit_is_read_under_its_current_name(usage, limit):
+    used = metric(usage, 2, 10, resource=_in_pod("app"))
+
+    [text] = _reasons(used, metric(limit, 10, resource=_in_pod("app"))).values()
+
+    assert "100 %, instead of 20 %" in text
