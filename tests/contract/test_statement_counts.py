@@ -13,7 +13,7 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.statements import queries_route
-from zerostate.stack.derived import counters, counting, follower
+from zerostate.stack.derived import counters, counting
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.sources import Sources
@@ -273,7 +273,7 @@ def test_extended_minute_counts_each_call_once(with_store):
         (1, [(statement_counts, "MAX_ROWS", 1)], (1, True, True)),
         (
             1,
-            [(follower, "MAX_DIRECT_SPANS", 0), (counters, "SLICE_S", -1)],
+            [(counters, "_MAX_AWAITED_SPANS", 0)],
             (0, False, False),
         ),
     ],

@@ -3,6 +3,7 @@
 from typing import Final, final
 
 from zerostate.stack.derived.data import DerivedData
+from zerostate.stack.derived.readings import Readings
 from zerostate.stack.derived.scheduler import Scheduler
 from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.findings.stored import StoredFindings
@@ -24,15 +25,13 @@ class Analyses:
             self.evaluator, data.sources.triage, reader
         )
         self.errors: Final = ErrorTriage(reader, self.evaluator)
-        self.statements: Final = StoredStatements(self.evaluator)
-        self.findings: Final = StoredFindings(self.evaluator)
-        self.requests: Final = StoredRequests(reader, self.evaluator)
-        digests = self.requests, self.statements, self.findings
-        self.evaluator.offers.extend(each.offer for each in digests)
-        for digest in digests:
-            digest.siblings = [each for each in digests if each is not digest]
+        readings = Readings(data)
+        self.evaluator.offers.append(readings.share)
+        self.statements: Final = StoredStatements(self.evaluator, readings)
+        self.findings: Final = StoredFindings(self.evaluator, readings)
+        self.requests: Final = StoredRequests(reader, self.evaluator, readings)
         self.scheduler: Final = Scheduler(
             data,
             urgent=[self.evaluator, self.errors.history],
-            deferred=digests,
+            deferred=[self.requests, self.statements, self.findings],
         )

@@ -7,12 +7,12 @@ from typing import Final, NamedTuple, Self
 
 import numpy as np
 
+from zerostate.stack.derived.request_counts import RequestCounts
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.period_sample import STEP_NS, STEP_S
 from zerostate.stack.store.capabilities.span_samples import BUCKETS, SpanSamples
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import Converted, joined
-from zerostate.trace_analysis.incidents.measure.request_counts import RequestCounts
 from zerostate.trace_analysis.incidents.measure.spans import Spans
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
 from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
@@ -39,7 +39,7 @@ class Counts(NamedTuple):
         steps_s = times_s[::STEP_S]
         return cls(
             StatementCounts(inexact_s=frozenset(steps_s)),
-            RequestCounts.missing(steps_s),
+            RequestCounts(missing_s=frozenset(steps_s)),
         )
 
     def during(self, times_s: range) -> "Counts":

@@ -45,13 +45,16 @@ class DigestTable(Generic[_Digest]):
         return dict(self._database.rows(statement, self._name))
 
     def get(self, number: int, length: int = 1) -> _Digest | None:
-        for (content,) in self._database.rows(
+        content = self._content(number, length)
+        return None if content is None else unpack(content, self._kind)
+
+    def _content(self, number: int, length: int) -> bytes | None:
+        rows = self._database.rows(
             "select content from digests"
             " where name = ? and length = ? and number = ? and revision = ?",
             *(self._name, length, number, self._revision),
-        ):
-            return unpack(content, self._kind)
-        return None
+        )
+        return rows[0][0] if rows else None
 
     def store(self, digests: Mapping[int, _Digest | None], sequence: int) -> None:
         """Replace the digests of periods, or remove those that are None."""
@@ -86,8 +89,8 @@ class DigestTable(Generic[_Digest]):
             merged -= {(length, n // length) for n in alone for length in LENGTHS}
             inner = range(periods.start + 1, periods.stop - 1)
             keys = dict.fromkeys(_key(n, inner, merged) for n in self._periods(periods))
-            digests = [self.get(number, length) for length, number in keys]
-        return (each for each in digests if each is not None)
+            contents = [self._content(number, length) for length, number in keys]
+        return (unpack(each, self._kind) for each in contents if each is not None)
 
     def merge_settled(self, unsettled: Collection[int]) -> None:
         """Merge the missing long digests that have none of the `unsettled` periods."""

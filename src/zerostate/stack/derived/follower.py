@@ -1,11 +1,12 @@
 """The upkeep of one kind of digest as the spans of minutes arrive, expire or are deleted."""
 
 import asyncio
+import threading
 from abc import abstractmethod
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from time import monotonic
-from typing import Any, Final, Generic, TypeVar
+from typing import ClassVar, Final, Generic, TypeVar
 
 from typing_extensions import override
 
@@ -14,7 +15,8 @@ from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import Entry, FeedState
 from zerostate.stack.derived.limits import SLICE_S
-from zerostate.stack.derived.span_reader import Reading, SpanReader, batches
+from zerostate.stack.derived.readings import Readings
+from zerostate.stack.derived.span_reader import Reading, batches
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
@@ -35,32 +37,34 @@ _Digest = TypeVar("_Digest")
 class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
     """A consumer that stores a digest of each period.
 
-    An offer is extracted from each minute that the summariser reads. When the minute has
+    An offer is extracted from each minute that `Readings` supplies. When the minute has
     settled, the offer is analysed, and the result is stored in the digest of its period.
     Methods raise like `Database`, and like the queries of the store.
-
-    Attributes:
-        siblings: The other digests, to which it offers the minutes that it reads itself.
     """
 
-    def __init__(self, evaluator: Consumer) -> None:
+    needs_charges: ClassVar[bool] = True
+
+    def __init__(self, evaluator: Consumer, readings: Readings) -> None:
         data = evaluator.data
         super().__init__(data)
-        self.siblings: Sequence[MinuteDigests[Any, Any, Any]] = ()
+        readings.recipients.append(self)
+        self._readings = readings
         self._evaluator = evaluator
         self._table = self._open_table(data.database)
         self._analysis = data.sources.analysis
         self._feed = data.feed
         self._clock = data.clock
         self._problems = data.problems
-        self._reader = SpanReader(data.sources.samples, data.problems)
         # It loads what a request would, so it has the same limits.
         self._memory = ResultMemory(pool=MEMORY.results)
         self._lock = asyncio.Lock()
         self._epoch, self._cursor = -1, 0
         self._pending: dict[int, int] = {}
         """For each changed minute, the sequence number up to which it is analysed."""
-        self._offers: dict[int, tuple[int, _Offer]] = {}
+        self._offers: dict[int, _Offer] = {}
+        self._received: dict[int, tuple[int, int]] = {}
+        """The epoch and the sequence number of each minute's last offer, also once it is stored."""
+        self._offers_lock = threading.Lock()
 
     @abstractmethod
     def _open_table(self, database: Database) -> DigestTable[_Digest]: ...
@@ -104,23 +108,27 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         return sum(state.counts.get(each, 1) for each in self._due(state))
 
     def offer(self, batch: Sequence[int], reading: Reading, state: FeedState) -> None:
-        """Take what is needed from minutes that have been read for their summaries. Blocks."""
-        if self._is_worthwhile(state):
-            offers = self._extract(batch, reading, state)
-            self._offers |= {n: (state.sequence, offers[n]) for n in batch}
-
-    def offer_if_needed(
-        self, batch: Sequence[int], reading: Reading, state: FeedState
-    ) -> None:
-        """Like `offer`, but only for the minutes that it would otherwise read itself."""
-        if self._epoch != state.epoch or not self._is_worthwhile(state):
+        if not self._is_worthwhile(state):
             return
-        if needed := sorted(self._changed(state).intersection(batch)):
-            offers = self._extract(needed, reading, state)
-            for minute in needed:
-                # The summariser may have offered a later reading in the meantime.
-                if not self._is_offered(minute, state):
-                    self._offers[minute] = state.sequence, offers[minute]
+        offers = self._extract(batch, reading, state)
+        position = state.epoch, state.sequence
+        with self._offers_lock:
+            for minute in batch:
+                # A later reading may have finished first.
+                if position >= self._received.get(minute, position):
+                    self._offers[minute] = offers[minute]
+                    self._received[minute] = position
+
+    def unread(self, minutes: Iterable[int], state: FeedState) -> list[int]:
+        if self._epoch != state.epoch:
+            return []
+        return [
+            minute
+            for minute in minutes
+            for sequence in [_last_change(state.entries.get(minute, Entry()))]
+            if sequence > self._cursor or minute in self._pending
+            if not self._has_received(minute, state.epoch, sequence)
+        ]
 
     @override
     async def erase_deleted(self) -> None:
@@ -143,45 +151,63 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
             await asyncio.to_thread(self._follow, state)
             due = self._due(state)
             if only_offered:
-                due = [each for each in due if self._is_offered(each, state)]
+                due = list(set(due).difference(self.unread(due, state)))
             for batch in batches(due, state.counts):
                 if monotonic() > deadline_s:
                     return
-                if not all(self._is_offered(each, state) for each in batch):
-                    reading = await self._reader.read(batch, state.counts)
-                    await asyncio.to_thread(self.offer, batch, reading, state)
-                    for sibling in self.siblings:
-                        await asyncio.to_thread(
-                            sibling.offer_if_needed, batch, reading, state
-                        )
-                offers = {n: self._offers.pop(n)[1] for n in batch}
-                with repeatable_reads():
-                    results = await self._analyse(offers)
-                pending = {n: at for n, at in self._pending.items() if n not in results}
-                await asyncio.to_thread(self._store, results, pending, state.sequence)
+                await self._readings.supply(self, batch, state)
+                await self._analyse_offers(batch, state)
             if due:
                 unsettled = (*self._pending, self._first_open_minute())
                 periods = {each // PERIOD_MINUTES for each in unsettled}
                 await asyncio.to_thread(self._compact, periods)
 
+    async def _analyse_offers(self, batch: Sequence[int], state: FeedState) -> None:
+        # A minute without an offer was stored from a reading that was ahead of its round.
+        offers = {n: self._offers[n] for n in batch if n in self._offers}
+        with repeatable_reads():
+            results = await self._analyse(offers)
+        done = set(batch)
+        pending = {n: at for n, at in self._pending.items() if n not in done}
+        await asyncio.to_thread(self._store, results, pending, state.sequence)
+        with self._offers_lock:
+            for minute, offer in offers.items():
+                if self._offers.get(minute) is offer:
+                    del self._offers[minute]
+
     async def _outdated(self, state: FeedState) -> set[int]:
         """Return the minutes whose stored results are missing or no longer valid."""
         if self._epoch != state.epoch:
             await self._drop_removed()
-        return self._changed(state)
-
-    def _changed(self, state: FeedState) -> set[int]:
         cursor = self._cursor
         changes = state.changes_since(cursor).items()
-        changed = (
-            n for n, e in changes if max(e.arrived, e.expired, e.deleted) > cursor
-        )
-        return {*changed, *self._pending}
+        return {
+            n for n, e in changes if _last_change(e) > cursor
+        } | self._pending.keys()
 
-    def _is_offered(self, minute: int, state: FeedState) -> bool:
-        sequence = state.entries.get(minute, Entry()).sequence
-        offer = self._offers.get(minute)
-        return offer is not None and offer[0] >= sequence
+    def _has_received(self, minute: int, epoch: int, sequence: int) -> bool:
+        return self._received.get(minute, (-1, 0)) >= (epoch, sequence)
+
+    def _drop_obsolete_offers(self, state: FeedState) -> None:
+        """Drop the offers that were read before some of their spans were removed."""
+        with self._offers_lock:
+            self._offers = {
+                n: e for n, e in self._offers.items() if self._is_intact(n, state)
+            }
+
+    def _is_intact(self, minute: int, state: FeedState) -> bool:
+        # The feed forgets a minute that has lost all its spans.
+        entry = state.entries.get(minute, Entry(expired=state.sequence + 1))
+        return self._has_received(
+            minute, state.epoch, max(entry.expired, entry.deleted)
+        )
+
+    def _forget(self, minutes: Iterable[int]) -> None:
+        """Have minutes read again, unless their offer is still to be stored."""
+        with self._offers_lock:
+            for minute in minutes:
+                if minute not in self._offers:
+                    self._received.pop(minute, None)
 
     def _first_open_minute(self) -> int:
         return (self._clock.wall_ns() - _SETTLING_NS) // MINUTE_NS
@@ -194,9 +220,6 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         cursor, sequences, pending = self._cursor, {}, dict(self._pending)
         if self._epoch != state.epoch:
             cursor, sequences, pending = 0, self._table.sequences(), {}
-            if self._epoch >= 0:
-                # Their sequence numbers are those of the former database.
-                self._offers.clear()
         removed = dict[int, None]()
         for minute, entry in state.changes_since(cursor).items():
             known = sequences.get(minute // PERIOD_MINUTES, cursor)
@@ -206,9 +229,11 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
                 pending.pop(minute, None)
             elif minute in removed or entry.arrived > known:
                 pending.setdefault(minute, known)
+        self._drop_obsolete_offers(state)
         # These include the minutes whose requests have gained spans in a later one.
         pending = dict.fromkeys(list(self._offers), cursor) | pending
         self._store(removed, pending, state.sequence)
+        self._forget([*removed, *(self._received.copy().keys() - state.entries.keys())])
         self._epoch, self._cursor = state.epoch, state.sequence
 
     def _store(
@@ -225,11 +250,18 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         for period, new in by_period.items():
             minutes = range(period * PERIOD_MINUTES, (period + 1) * PERIOD_MINUTES)
             digest = self._updated(self._table.get(period), new)
-            pending |= {each: 0 for each in self._lacking(digest) if each in counts}
+            lacking = [each for each in self._lacking(digest) if each in counts]
+            pending |= dict.fromkeys(lacking, 0)
+            self._forget(lacking)
             has_spans = any(each in counts for each in minutes)
             reached = min(pending.get(each, sequence) for each in minutes)
             self._table.store({period: digest if has_spans else None}, reached)
         self._pending = pending
+
+
+def _last_change(entry: Entry) -> int:
+    """Return the sequence number at which the spans of a minute last changed."""
+    return max(entry.arrived, entry.expired, entry.deleted)
 
 
 def is_large(state: FeedState) -> bool:

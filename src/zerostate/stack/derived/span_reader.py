@@ -12,7 +12,6 @@ import numpy as np
 from zerostate._base.caches import LruCache
 from zerostate.stack.derived.counting import Counts, count_period
 from zerostate.stack.derived.feed import FeedState
-from zerostate.stack.derived.limits import SLICE_S
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.incidents.isolation import Problems
@@ -51,20 +50,14 @@ _MAX_ATTEMPTS: Final = 200
 """The parts of a batch that are tried in the search for the traces that cannot be measured."""
 
 
-def batches(
-    minutes: Iterable[int], counts: Mapping[int, int], limit_s: float = SLICE_S
-) -> Iterator[list[int]]:
-    """Group minutes, newest first, such that no batch has other spans between its minutes.
-
-    A read cannot be interrupted, so a caller with less time than a round gets smaller batches.
-    """
-    max_spans = _MAX_BATCH_SPANS * min(1, limit_s / SLICE_S)
+def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
+    """Group minutes, newest first, such that no batch has other spans between its minutes."""
     batch: list[int] = []
     spans = 0
     for minute in sorted(minutes, reverse=True):
         count = counts.get(minute, 0)
         if batch and (
-            spans + count > max_spans
+            spans + count > _MAX_BATCH_SPANS
             or batch[0] - minute >= _MAX_BATCH_MINUTES
             or any(each in counts for each in range(minute + 1, batch[-1]))
         ):
@@ -91,7 +84,7 @@ class Reading(NamedTuple):
     def size_bytes(self) -> int:
         statements, requests = self.counts
         names = sum(map(len, statements.names)) + _NAME_BYTES * len(requests.keys)
-        rows = statements.rows.nbytes + requests.rows.nbytes
+        rows = statements.rows.nbytes + requests.size_bytes
         return _size_bytes(self.charges) + rows + names
 
 

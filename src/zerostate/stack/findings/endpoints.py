@@ -19,10 +19,8 @@ _MIN_REQUEST_RATIO: Final = 0.9
 Operation: TypeAlias = tuple[Service, str, int]
 """The service, the name with folded ids, and the kind of the span that names a request."""
 
-RequestFilter: TypeAlias = Callable[
-    [Sequence[OperationMetrics]], list[OperationMetrics]
-]
-"""A function from the spans of one service to those that name its served requests."""
+RequestFilter: TypeAlias = Callable[[Service], Sequence[OperationMetrics]]
+"""A function from a service to the spans that name its served requests."""
 
 
 def endpoint_durations(
@@ -30,18 +28,17 @@ def endpoint_durations(
 ) -> dict[Operation, Durations]:
     """Return the durations of each endpoint's spans without an error status. Blocks."""
     fold = cache(operation_name)
-    by_service = defaultdict[Service, list[OperationMetrics]](list)
     span_weights = defaultdict[Operation, float](float)
     for row in rows:
         if row.status != StatusCode.ERROR:
-            by_service[row.identity].append(row)
             span_weights[row.identity, fold(row.operation), row.kind] += (
                 row.durations.weight
             )
     parts = defaultdict[Operation, list[Durations]](list)
-    for service, own in by_service.items():
-        for row in served(own):
-            parts[service, fold(row.operation), row.kind].append(row.durations)
+    for service in sorted({service for service, _, _ in span_weights}):
+        for row in served(service):
+            if row.status != StatusCode.ERROR:
+                parts[service, row.operation, row.kind].append(row.durations)
     endpoints = {operation: Durations.union(own) for operation, own in parts.items()}
     return {
         operation: durations

@@ -1,124 +1,267 @@
-"""The stored counters that turn span metrics into those of requests."""
+"""The stored histograms of requests."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from functools import cache, partial
+from itertools import chain
 from typing import Final, final
 
 from typing_extensions import override
 
 from zerostate.errors import ZeroStateError
 from zerostate.stack.derived.consumer import Consumer
-from zerostate.stack.derived.counters import MinuteCounters
+from zerostate.stack.derived.counters import MinuteCounters, Recent
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
+from zerostate.stack.derived.readings import MAX_UNSAMPLED_SPANS, Readings
+from zerostate.stack.derived.request_counts import Key, Packed, RequestCounts, View
 from zerostate.stack.derived.span_reader import Reading
-from zerostate.stack.requests.figures import RequestFigures, open_part
+from zerostate.stack.requests.estimates import estimate
+from zerostate.stack.requests.figures import RequestFigures, key_in_view
 from zerostate.stack.store import Reader
-from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
-from zerostate.stack.store.capabilities.period_sample import STEP_S, STEP_SPANS
-from zerostate.trace_analysis.incidents.measure.request_counts import (
-    Packed,
-    RequestCounts,
+from zerostate.stack.store.aggregates.span_metrics import (
+    MINUTE_NS,
+    MetricsQuery,
+    OperationMetrics,
+)
+from zerostate.stack.store.capabilities.span_samples import (
+    MAX_PLAIN_SPANS,
+    PlainSamples,
 )
 
-_REVISION: Final = 2
+_REVISION: Final = 3
 """Raise it if the model of a request or the fields of a key change."""
 
-_MAX_UNSAMPLED_SPANS: Final = STEP_SPANS * 60 // STEP_S
-"""The counters of a minute with more spans come from a sample."""
+_MAX_RUNS: Final = 4
+"""With more separate runs of minutes to estimate, one query for all of them is faster."""
+
+_MAX_UNMERGED_BYTES: Final = 10**6
+"""Digests are added up once they have this size, so that a long range needs little memory."""
 
 
 @final
 class StoredRequests(MinuteCounters[RequestCounts, Packed]):
     name = "requests"
 
-    def __init__(self, reader: Reader, evaluator: Consumer) -> None:
-        super().__init__(evaluator)
+    def __init__(self, reader: Reader, evaluator: Consumer, readings: Readings) -> None:
+        super().__init__(evaluator, readings)
         self._metrics = reader.operation_metrics
 
-    async def figures(self, query: MetricsQuery, *, waits: bool) -> RequestFigures:
-        """Return the means to measure the requests of a query.
+    async def figures(
+        self, query: MetricsQuery, view: View, *, waits: bool
+    ) -> RequestFigures:
+        """Return the requests of a query.
 
-        If the counters cannot be read, the result is incomplete. The rounds report the cause.
+        If the histograms cannot be read, the result is an estimate. The rounds report the cause.
         """
         minutes = range(query.first_minute, query.last_minute + 1)
-        counts = RequestCounts()
+        select = cache(partial(key_in_view, query, view))
+        counts = None
         is_complete = False
         with suppress(ZeroStateError), self.data.reporting_damage():
             recent = await self._recent(minutes, query.starts_ns, waits=waits)
-            stored = await asyncio.to_thread(self._stored, minutes, recent.replaced)
-            counts = RequestCounts.join([stored, *recent.counters.values()])
-            is_complete = recent.is_complete and counts.is_complete
-        open_minute = self._first_open_minute()
-        part = open_part(query, open_minute)
-        is_irregular = any(key.work is not key.spans.usual_work for key in counts.keys)
-        open_spans = await self._metrics(part) if part and is_irregular else ()
-        return RequestFigures(
-            counts, query, open_minute, is_complete=is_complete, open_spans=open_spans
+            runs = await self._inexact_runs(minutes, recent)
+            counts = await self._counts(query, recent, runs, select)
+            is_complete = recent.is_complete
+        if counts is None:
+            spans = await self._metrics(query)
+            counts = await asyncio.to_thread(
+                lambda: estimate(spans, RequestCounts()).with_keys(select)
+            )
+        return await asyncio.to_thread(RequestFigures, counts, is_complete=is_complete)
+
+    async def _inexact_runs(
+        self, minutes: range, recent: Recent[RequestCounts]
+    ) -> list[range]:
+        """Return the minutes that have spans which their histograms lack."""
+        samples = self.data.sources.samples
+        counted = self._feed.state.counts
+        if (
+            isinstance(samples, PlainSamples)
+            and sum(counted.values()) >= MAX_PLAIN_SPANS
+        ):
+            return [minutes]
+        inexact = recent.outdated | {
+            n for n, e in recent.counters.items() if not e.is_exact
+        }
+        if not recent.is_polled:
+            stored = await samples.minute_counts()
+            inexact |= {n for n, _ in stored.items() ^ counted.items() if n in minutes}
+        return _few_runs(inexact)
+
+    async def _counts(
+        self,
+        query: MetricsQuery,
+        recent: Recent[RequestCounts],
+        runs: Sequence[range],
+        select: Callable[[Key], Key | None],
+    ) -> RequestCounts:
+        """Add up the histograms of a query, with estimates for some runs of minutes."""
+        parts: list[Iterable[RequestCounts]] = []
+        first = query.first_minute
+        for run in runs:
+            parts.append(self._counted(query, recent, range(first, run.start)))
+            spans = [
+                replace(row, minute=query.step_of(row.minute))
+                for part in _restricted(query, run)
+                for row in await self._metrics(part)
+            ]
+            parts.append(
+                [await asyncio.to_thread(self._estimated, query, recent, run, spans)]
+            )
+            first = run.stop
+        parts.append(self._counted(query, recent, range(first, query.last_minute + 1)))
+        selected = (each.with_keys(select) for each in chain.from_iterable(parts))
+        return await asyncio.to_thread(_added, selected, query)
+
+    def _estimated(
+        self,
+        query: MetricsQuery,
+        recent: Recent[RequestCounts],
+        run: range,
+        spans: Sequence[OperationMetrics],
+    ) -> RequestCounts:
+        own = _added(self._counted(query, recent, run), query)
+        # The previous minute shows what the spans of a new one mean. It goes to a step without spans.
+        previous = self._counted(query, recent, range(run.start - 1, run.start))
+        example = RequestCounts.join(list(previous)).in_steps(-1, 2**62)
+        return estimate(
+            spans, RequestCounts.join([own, replace(example, missing_s=frozenset())])
         )
 
-    def _stored(self, minutes: range, replaced: set[int]) -> RequestCounts:
-        # Long digests keep their minutes, so they may reach beyond the range.
-        margin = max(
-            each for each in (0, *LENGTHS) if 2 * each * PERIOD_MINUTES <= len(minutes)
-        )
-        first = minutes.start // PERIOD_MINUTES
-        last = (minutes.stop - 1) // PERIOD_MINUTES
-        if margin:
-            first -= first % margin + 1
-            last += margin - last % margin
-        counts = _joined(list(self._table.covering(range(first, last + 1))))
-        return counts.during(
-            range(minutes.start * 60, minutes.stop * 60)
-        ).without_minutes(replaced)
+    def _counted(
+        self, query: MetricsQuery, recent: Recent[RequestCounts], minutes: range
+    ) -> Iterator[RequestCounts]:
+        """Yield the histograms of some minutes. None crosses a step of the query. Blocks."""
+        if not minutes:
+            return
+        yield from (each for n, each in recent.counters.items() if n in minutes)
+        replaced = {each // PERIOD_MINUTES for each in recent.replaced}
+        starts = range(query.first_minute, minutes.stop, _step_minutes(query))
+        times_s = range(minutes.start * 60, minutes.stop * 60)
+        unused = [each for each in recent.replaced if each in minutes]
+        for digest in self._table.covering(
+            range(minutes[0] // PERIOD_MINUTES, minutes[-1] // PERIOD_MINUTES + 1),
+            alone=replaced | {each // PERIOD_MINUTES for each in starts},
+        ):
+            counts = RequestCounts.unpack(digest).during(times_s)
+            yield counts.without_minutes(unused) if unused else counts
 
     @override
-    def _needs_newest(self, state: FeedState, /) -> bool:
+    def _may_lag(self, state: FeedState, /, *, waits: bool) -> bool:
         # Under heavy traffic, every view would read a new sample, only to refine an estimate.
-        # The span metrics already have the newest spans, with their status.
         first = self._first_open_minute()
-        is_busy = any(
-            state.counts.get(minute, 0) > _MAX_UNSAMPLED_SPANS
+        return any(
+            state.counts.get(minute, 0) > MAX_UNSAMPLED_SPANS
             for minute in range(first - 1, first + 2)
         )
-        return not (is_busy and self.data.is_scheduled)
 
     @override
     def _open_table(self, database: Database) -> DigestTable[Packed]:
-        return DigestTable(
-            database, self.name, _REVISION, Packed, lambda e: _joined(e).pack()
-        )
+        return DigestTable(database, self.name, _REVISION, Packed, _merge)
 
     @override
     def _extract(
         self, batch: Sequence[int], reading: Reading, state: FeedState
     ) -> dict[int, RequestCounts]:
-        counts = reading.counts.requests
-        first_open = self._first_open_minute()
-        unusual = counts.unusual().in_steps(0, 60)
-        found = {}
-        for minute in batch:
-            times_s = range(minute * 60, minute * 60 + 60)
-            if minute < first_open:
-                found[minute] = unusual.during(times_s).unusual()
-            else:
-                # Its usual spans must be told from those that arrive after the count.
-                found[minute] = counts.during(times_s).in_steps(0, 60)
-        return found
+        return _by_minute(reading.counts.requests, batch)
+
+    @override
+    async def _analyse(
+        self, offers: Mapping[int, RequestCounts]
+    ) -> Mapping[int, RequestCounts]:
+        sampled = {n: each for n, each in offers.items() if not each.is_exact}
+        spans: list[OperationMetrics] = []
+        for run in _few_runs(sampled):
+            query = MetricsQuery(
+                first_minute=run[0], last_minute=run[-1], step_minutes=1
+            )
+            spans += await self._metrics(query)
+
+        def complete() -> dict[int, RequestCounts]:
+            known = RequestCounts.join(list(sampled.values()))
+            return {**offers, **_by_minute(estimate(spans, known), sampled)}
+
+        return await asyncio.to_thread(complete) if sampled else offers
 
     @override
     def _updated(
         self, digest: Packed | None, minutes: Mapping[int, RequestCounts | None]
     ) -> Packed:
         old = RequestCounts.unpack(digest) if digest else RequestCounts()
-        new = (each.unusual() for each in minutes.values() if each)
-        parts = [old.without_minutes(minutes), *new]
-        return RequestCounts.join(parts).pack()
+        parts = [old.without_minutes(minutes), *filter(None, minutes.values())]
+        return RequestCounts.join(parts).with_bounded_names().in_steps(0, 60).pack()
 
 
-def _joined(digests: Sequence[Packed]) -> RequestCounts:
-    return RequestCounts.join(
-        [RequestCounts.unpack(each) for each in digests if each.keys]
+def _by_minute(
+    counts: RequestCounts, minutes: Iterable[int]
+) -> dict[int, RequestCounts]:
+    counts = counts.in_steps(0, 60)
+    return {
+        n: counts.during(range(n * 60, n * 60 + 60)).with_bounded_names()
+        for n in minutes
+    }
+
+
+def _few_runs(minutes: Iterable[int]) -> list[range]:
+    """Cover minutes with ranges, oldest first."""
+    own = set(minutes)
+    firsts = sorted(each for each in own if each - 1 not in own)
+    ends = sorted(each + 1 for each in own if each + 1 not in own)
+    runs = list(map(range, firsts, ends))
+    return runs if len(runs) <= _MAX_RUNS else [range(runs[0].start, runs[-1].stop)]
+
+
+def _step_minutes(query: MetricsQuery) -> int:
+    return query.step_minutes or query.last_minute + 1 - query.first_minute
+
+
+def _restricted(query: MetricsQuery, minutes: range) -> Iterator[MetricsQuery]:
+    """Yield the queries for some minutes of a query, each of whose steps lies within one of its own."""
+    aligned = min(query.step_of(minutes.start) + _step_minutes(query), minutes.stop)
+    for first, end in ((minutes.start, aligned), (aligned, minutes.stop)):
+        starts_ns = query.starts_ns
+        if starts_ns is not None:
+            starts_ns = range(
+                max(starts_ns.start, first * MINUTE_NS),
+                min(starts_ns.stop, end * MINUTE_NS),
+            )
+        if first < end:
+            yield replace(
+                query, first_minute=first, last_minute=end - 1, starts_ns=starts_ns
+            )
+
+
+def _added(parts: Iterable[RequestCounts], query: MetricsQuery) -> RequestCounts:
+    """Add up histograms in the steps of a query. Blocks."""
+
+    def total(counts: Sequence[RequestCounts]) -> RequestCounts:
+        return RequestCounts.join(counts).in_steps(
+            query.first_minute * 60, _step_minutes(query) * 60
+        )
+
+    merged = []
+    pending = []
+    size_bytes = 0
+    for part in parts:
+        pending.append(part)
+        size_bytes += part.size_bytes
+        if size_bytes > _MAX_UNMERGED_BYTES:
+            merged.append(total(pending))
+            pending = []
+            size_bytes = 0
+    return total([*merged, *pending])
+
+
+def _merge(digests: Sequence[Packed]) -> Packed:
+    """Add up digests under their first minute."""
+    counts = RequestCounts.join(list(map(RequestCounts.unpack, digests)))
+    first_s = min(counts.cells["at_s"].tolist(), default=0)
+    return (
+        counts.with_bounded_names()
+        .in_steps(first_s, LENGTHS[0] * PERIOD_MINUTES * 60)
+        .pack()
     )

@@ -1,7 +1,6 @@
 """The stored counters of database statements."""
 
 import asyncio
-import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
@@ -14,7 +13,7 @@ from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.limits import FINE_S
-from zerostate.stack.derived.span_reader import Reading
+from zerostate.stack.derived.span_reader import Reading, batches
 from zerostate.trace_analysis.incidents.measure.statement_counts import (
     Packed,
     StatementCounts,
@@ -69,7 +68,10 @@ class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
         stored, inseparable = await asyncio.to_thread(
             self._stored, wanted, recent.replaced, step_minutes
         )
-        counters = recent.counters | await self._read(inseparable, state, math.inf)
+        counters = dict(recent.counters)
+        for batch in batches(inseparable, state.counts):
+            reading = await self._readings.reader.count(batch, state.counts)
+            counters |= await asyncio.to_thread(self._extract, batch, reading, state)
         total = await asyncio.to_thread(
             StatementCounts.join, [*stored, *counters.values()]
         )

@@ -12,6 +12,7 @@ from zerostate.trace_analysis.conventions import (
     MCP_METHOD,
     MESSAGING_OPERATION,
     OVERLOAD_STATUSES,
+    PROBE_NAMES,
     RPC_SYSTEM,
     first_text,
 )
@@ -29,6 +30,11 @@ FIELD_NAME: Final = r"[^./]+"
 
 _ID_IN_NAME: Final = re.compile(ID_IN_NAME, re.ASCII)
 """The word boundaries of RE2 know only ASCII letters."""
+
+_PROBE: Final = re.compile(PROBE_NAMES)
+
+_PARAMETER: Final = re.compile(r"[{<:]\w|\(\?P<")
+"""A route such as ``/ping/{code}`` belongs to the application, despite its name."""
 
 
 class Role(IntEnum):
@@ -99,6 +105,11 @@ def expects_result(attributes: Mapping[str, object]) -> bool:
 def operation_name(span_name: str) -> str:
     """Fold the ids in the name of a span."""
     return _ID_IN_NAME.sub(r"\1?", span_name[:MAX_NAME_CHARS])
+
+
+def is_health_check(operation: str) -> bool:
+    match = _PROBE.search(operation)
+    return bool(match and not _PARAMETER.match(operation, match.end()))
 
 
 def may_forward(caller: str, callee: str) -> bool:

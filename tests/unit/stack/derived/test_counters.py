@@ -1,7 +1,6 @@
-"""How much a view reads of the minutes that have no counters yet."""
+"""How many of the minutes that have no counters yet are read for a view."""
 
 import asyncio
-from math import inf
 from unittest.mock import patch
 
 import pytest
@@ -10,7 +9,8 @@ from kit.stack.incidents import watched
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.derived import counters, follower, span_reader
+from zerostate.stack.derived import counters
+from zerostate.stack.derived.request_counts import View
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
 
 _MINUTE = T0_NS // MINUTE_NS
@@ -18,15 +18,16 @@ _MINUTE = T0_NS // MINUTE_NS
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
-    monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", 0)
-    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 20)
-    monkeypatch.setattr(counters, "_MAX_BRIEF_BATCHES", 3)
+    monkeypatch.setattr(counters, "_MAX_BRIEF_SPANS", 3)
+    monkeypatch.setattr(counters, "_MAX_AWAITED_SPANS", 5)
 
 
-def _batch_sizes(minutes, *, waits=False, batch_s=0, now_min=600, round_fails=False):
-    """Return the minutes in each batch that a view reads, with one span per minute."""
+def _counted(minutes, *, waits=False, now_min=600, round_fails=False):
+    """Return the minutes that a view need not estimate, with one span per minute."""
     spans = Recording().serve("api GET /", range(0, minutes * 60, 60))
-    query = MetricsQuery(first_minute=_MINUTE, last_minute=_MINUTE + minutes)
+    query = MetricsQuery(
+        first_minute=_MINUTE, last_minute=_MINUTE + minutes, step_minutes=1
+    )
 
     async def run():
         async with watched(spans.batch()) as stack:
@@ -37,41 +38,28 @@ def _batch_sizes(minutes, *, waits=False, batch_s=0, now_min=600, round_fails=Fa
                 error = StoreUnavailableError("the disk is full")
                 with patch.object(requests, "_run_round", side_effect=error):
                     await requests.advance()
-            reader = requests._reader
-            with (
-                patch.object(reader, "count", wraps=reader.count) as count,
-                patch.object(counters, "monotonic", lambda: count.call_count * batch_s),
-            ):
-                figures = await requests.figures(query, waits=waits)
-            sizes = [len(each.args[0]) for each in count.call_args_list]
-            assert figures.is_complete == (sum(sizes) == minutes)
-            return sizes
+            return await requests.figures(query, View.SERVICE, waits=waits)
 
-    return asyncio.run(run())
+    figures = asyncio.run(run())
+    rows = figures.measure(figures.services).rows
+    assert [row.durations.weight for row in rows] == [1] * minutes
+    exact = [row.minute - _MINUTE for row in rows if not row.durations.is_estimate]
+    assert figures.is_complete == (len(exact) == minutes)
+    return exact
 
 
-def test_brief_read_has_small_batches():
-    assert _batch_sizes(6) == [2, 2, 2]
+def test_small_backlog_is_counted():
+    assert _counted(3) == [0, 1, 2]
 
 
-def test_brief_read_stops_at_its_time_limit():
-    assert _batch_sizes(6, batch_s=0.3) == [2, 2]
-
-
-def test_brief_read_leaves_a_backlog_to_the_rounds():
-    assert _batch_sizes(8) == []
+def test_large_backlog_is_left_to_the_rounds():
+    assert _counted(4) == []
 
 
 @pytest.mark.parametrize("options", [{"now_min": 0}, {"round_fails": True}])
-def test_brief_read_counts_a_backlog_that_the_rounds_do_not(options):
-    assert _batch_sizes(8, **options) == [2, 2, 2, 2]
+def test_newest_part_of_a_backlog_without_rounds_is_counted(options):
+    assert _counted(8, **options) == [5, 6, 7]
 
 
-def test_view_that_waits_reads_a_backlog_for_longer():
-    assert _batch_sizes(80, waits=True, batch_s=2) == [20, 20, 20]
-
-
-def test_small_store_is_read_completely(monkeypatch):
-    monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", inf)
-
-    assert _batch_sizes(40, batch_s=60) == [20, 20]
+def test_view_that_waits_gets_more_of_a_backlog():
+    assert _counted(8, waits=True) == [3, 4, 5, 6, 7]

@@ -9,37 +9,51 @@ import pytest
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording, http
 from kit.stack.spans import T0_NS
-from unit.stack.requests.test_stored_requests import _MINUTE, _QUERY, _totals
+from unit.stack.requests.test_stored_requests import (
+    _MINUTE,
+    _QUERY,
+    _rows,
+    _settle,
+    _totals,
+)
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.requests.figures import outcomes_of
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 
 
-@pytest.mark.parametrize("event", ["rebuild", "deletion"])
-def test_overtaken_count_is_neither_offered_nor_kept(event):
-    spans = Recording().serve("api GET /", (0, 1_000))
+def test_count_that_a_round_overtook_is_not_stored():
+    spans = Recording().serve("api GET /", (0, 30))
     count = SpanReader.count
 
     async def run():
-        async def count_during_traffic(*arguments):
+        async def count_slowly(*arguments):
+            reading = await count(*arguments)
             await stack.store.write(spans.batch(first_s=20))
-            await feed.poll()
-            return await count(*arguments)
+            await _settle(stack)
+            return reading
 
         async with watched(spans.batch(end_s=20)) as stack:
-            requests, feed = stack.analyses.requests, stack.analyses.data.feed
-            with patch.object(SpanReader, "count", count_during_traffic):
+            with patch.object(SpanReader, "count", count_slowly):
                 await _totals(stack)
-            assert _MINUTE not in requests._offers
-            if event == "rebuild":
-                await feed.rebuild(lambda: None)
-            else:
-                await requests.erase_deleted()
+            await _settle(stack)
+            assert await _totals(stack) == (2, 0)
+
+    asyncio.run(run())
+
+
+def test_concurrent_views_share_a_reading_until_the_database_is_rebuilt():
+    spans = Recording().serve("api GET /", [0])
+
+    async def run():
+        async with watched(spans.batch()) as stack:
             with patch.object(
-                SpanReader, "count", autospec=True, side_effect=count
-            ) as recount:
-                await _totals(stack)
-            assert recount.call_count == 1
+                SpanReader, "count", autospec=True, side_effect=SpanReader.count
+            ) as count:
+                await asyncio.gather(_totals(stack), _totals(stack))
+                assert count.call_count == 1
+                await stack.analyses.data.feed.rebuild(lambda: None)
+                assert await _totals(stack) == (1, 0)
+                assert count.call_count == 2
 
     asyncio.run(run())
 
@@ -50,9 +64,7 @@ def test_count_includes_spans_that_arrived_after_its_view_began(starts_ns):
     query = replace(_QUERY, last_minute=_MINUTE, starts_ns=starts_ns)
 
     async def rejected(stack):
-        figures = await stack.analyses.requests.figures(query, waits=True)
-        metrics = await stack.store.reader.operation_metrics(query)
-        return outcomes_of(figures.endpoints(metrics)).rejected
+        return outcomes_of(await _rows(stack, query=query)).rejected
 
     async def run():
         async with watched(spans.batch(end_s=20)) as stack:

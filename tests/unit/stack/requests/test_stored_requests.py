@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from math import inf
+from random import Random
 from unittest.mock import patch
 
 import pytest
@@ -10,12 +11,16 @@ import pytest
 from kit.stack.incidents import erase, expire, stored, watched
 from kit.stack.recording import Recording, http
 from kit.stack.spans import T0_NS
-from zerostate.stack.derived import counters, follower, span_reader
+from zerostate.stack.derived import counters, request_counts, span_reader
+from zerostate.stack.derived.request_counts import View
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.requests.figures import outcomes_of
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
+from zerostate.stack.store.aggregates.span_metrics import (
+    MINUTE_NS,
+    Durations,
+    MetricsQuery,
+)
 from zerostate.stack.store.capabilities import period_sample
-from zerostate.trace_analysis.incidents.measure.request_counts import View
 
 _MINUTE = T0_NS // MINUTE_NS
 _QUERY = MetricsQuery(first_minute=_MINUTE, last_minute=_MINUTE + 4)
@@ -27,12 +32,18 @@ async def _settle(stack):
     assert await stack.analyses.requests.catch_up(inf)
 
 
+async def _rows(stack, view=View.ENDPOINT, query=_QUERY, *, waits=True):
+    figures = await stack.analyses.requests.figures(query, view, waits=waits)
+    assert figures.is_complete
+    return figures.measure(figures.services).rows
+
+
 async def _totals(stack):
     """Return the numbers of all requests and of the rejected ones."""
-    figures = await stack.analyses.requests.figures(_QUERY, waits=True)
-    rows = figures.endpoints(await stack.store.reader.operation_metrics(_QUERY))
-    assert figures.is_complete
-    return sum(row.durations.weight for row in rows), outcomes_of(rows).rejected
+    rows = await _rows(stack)
+    return round(sum(row.durations.weight for row in rows)), round(
+        outcomes_of(rows).rejected
+    )
 
 
 def test_late_rejection_counts_once_before_and_after_it_is_stored():
@@ -73,13 +84,14 @@ def test_removed_rejections_leave_no_count_or_name(remove, is_stored):
 
 
 def test_figures_are_incomplete_until_a_large_import_is_read(monkeypatch):
-    monkeypatch.setattr(follower, "MAX_DIRECT_SPANS", 0)
-    monkeypatch.setattr(counters, "SLICE_S", -1)
+    monkeypatch.setattr(counters, "_MAX_AWAITED_SPANS", 0)
     spans = Recording().serve("api GET /", [0], facts=http(404))
 
     async def run():
         async with watched(spans.batch()) as stack:
-            figures = await stack.analyses.requests.figures(_QUERY, waits=True)
+            figures = await stack.analyses.requests.figures(
+                _QUERY, View.SERVICE, waits=True
+            )
             assert not figures.is_complete
             await _settle(stack)
             assert await _totals(stack) == (1, 1)
@@ -139,7 +151,9 @@ def test_rejected_calls_are_no_failures_and_count_in_their_environment():
 
     async def run():
         async with watched(spans.batch()) as stack:
-            figures = await stack.analyses.requests.figures(query, waits=True)
+            figures = await stack.analyses.requests.figures(
+                query, View.CALL, waits=True
+            )
             [edge] = await stack.store.reader.call_metrics(query)
             assert figures.of_call(edge) == (0, 1, False)
 
@@ -164,19 +178,13 @@ def test_abandoned_requests_fail_and_last_as_long_as_their_callers_waited():
         async with watched(spans.batch()) as stack:
             await _settle(stack)
             stack.restart()
-            figures = await stack.analyses.requests.figures(_QUERY, waits=True)
-            metrics = await stack.store.reader.operation_metrics(_QUERY)
-            return *figures.measure(metrics, View.SERVICE).rows, *figures.endpoints(
-                metrics
-            )
+            return await _rows(stack, View.SERVICE), await _rows(stack)
 
-    service, endpoint = asyncio.run(run())
-
-    assert service.failed == endpoint.failed == 2
-    assert endpoint.durations.buckets == service.durations.buckets
-    assert endpoint.durations.counts == (1, 2)
-    assert endpoint.durations.total_ns == pytest.approx(61e9, rel=0.02)
-    assert 29.5e9 < endpoint.slowest.duration_ns <= 30e9
+    for rows in asyncio.run(run()):
+        durations = Durations.union(row.durations for row in rows)
+        assert outcomes_of(rows).failed == 2
+        assert durations == Durations.of([10**9, 30 * 10**9, 30 * 10**9])
+        assert max(row.slowest for row in rows).duration_ns == 30e9
 
 
 @pytest.mark.parametrize(
@@ -192,9 +200,11 @@ def test_minute_that_cannot_be_counted_stays_incomplete_after_a_restart(owner, n
                 await _settle(stack)
             stack.restart()
             requests = stack.analyses.requests
-            assert not (await requests.figures(_QUERY, waits=True)).is_complete
+            assert not (
+                await requests.figures(_QUERY, View.SERVICE, waits=True)
+            ).is_complete
             later = replace(_QUERY, first_minute=_MINUTE + 1)
-            assert (await requests.figures(later, waits=True)).is_complete
+            assert (await requests.figures(later, View.SERVICE, waits=True)).is_complete
 
     asyncio.run(run())
 
@@ -220,30 +230,87 @@ def test_live_range_keeps_the_requests_of_a_route_without_operations(plain_s):
             stack.analyses.data.is_scheduled = True
             assert await _totals(stack) == (13, 0)
             await stack.store.write(spans.batch(first_s=250))
-            figures = await stack.analyses.requests.figures(_QUERY, waits=False)
-            return figures.endpoints(await stack.store.reader.operation_metrics(_QUERY))
+            return await _rows(stack, waits=False)
 
     counts = {row.operation: row.durations.span_count for row in asyncio.run(run())}
 
     assert counts == {"POST /graphql": 3, "query Cart": 12}
 
 
-def test_sample_of_operations_without_a_failure_is_an_estimate(monkeypatch):
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_sampled_minute_has_all_requests_but_is_an_estimate(monkeypatch, is_stored):
     monkeypatch.setattr(period_sample, "STEP_SPANS", 50)
-    spans = _operations(Recording(), [1] * 100).serve("api GET /", [1] * 100)
+    spans = _operations(Recording(), [1] * 101).serve("api GET /", [1] * 103)
 
     async def run():
         async with watched(spans.batch()) as stack:
+            if is_stored:
+                await _settle(stack)
+            return await _rows(stack)
+
+    rows = asyncio.run(run())
+
+    assert {e.operation: e.durations.span_count for e in rows} == {
+        "GET /": 103,
+        "query Cart": 101,
+    }
+    assert all(row.durations.is_estimate for row in rows)
+
+
+def test_histograms_equal_the_span_metrics_of_plain_requests_in_any_steps(seed):
+    random = Random(seed)
+    spans = Recording()
+    for _ in range(150):
+        at_s = random.randrange(3_000) * 60 + random.choice((0, 30, 59.999_999_999))
+        spans.add("api GET /", at_s, 10 ** random.uniform(-7, 1))
+
+    def contents(rows):
+        return sorted((row.minute, row.durations, row.slowest) for row in rows)
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            stack.clock.now_s = 10**6
+            await stack.analyses.data.feed.poll()
+            assert await stack.analyses.requests.catch_up(inf)
+            for step in (None, 7, 120, 500, 2_000):
+                first = _MINUTE + random.randrange(-100, 100)
+                query = MetricsQuery(
+                    first_minute=first, last_minute=first + 2_900, step_minutes=step
+                )
+                expected = await stack.store.reader.operation_metrics(query)
+                assert contents(await _rows(stack, query=query)) == contents(expected)
+
+    asyncio.run(run())
+
+
+def test_rare_operations_are_merged_if_there_are_too_many(monkeypatch):
+    monkeypatch.setattr(request_counts, "_MAX_OPERATIONS", 3)
+    spans = Recording().serve("api GET /", range(10))
+    for name in "wxyz":
+        spans.add(f"api GET /{name}", 1)
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            return {row.operation: row.durations.weight for row in await _rows(stack)}
+
+    assert asyncio.run(run()) == {"GET /": 10, "(other operations)": 4}
+
+
+def test_open_minute_that_was_deleted_is_never_stored():
+    spans = Recording()
+    secret = spans.add("api GET /secret", 70)
+    spans.add("api GET /", 1)
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            assert await _totals(stack) == (2, 0)
+            await erase(stack, [secret.trace_id])
+            await stack.analyses.scheduler.advance()
             await _settle(stack)
-            figures = await stack.analyses.requests.figures(_QUERY, waits=True)
-            metrics = await stack.store.reader.operation_metrics(_QUERY)
-            return figures.measure(metrics, View.SERVICE).rows + figures.endpoints(
-                metrics
-            )
+            assert await _totals(stack) == (1, 0)
+            assert b"secret" not in stored(stack)
 
-    estimates = {row.operation: row.durations.is_estimate for row in asyncio.run(run())}
-
-    assert estimates == {"GET /": False, "POST /graphql": True, "query Cart": True}
+    asyncio.run(run())
 
 
 @pytest.mark.parametrize(
@@ -260,7 +327,7 @@ def test_sample_of_operations_without_a_failure_is_an_estimate(monkeypatch):
 def test_view_leaves_a_busy_open_minute_to_the_rounds(
     monkeypatch, limit, is_scheduled, now_s, rejected
 ):
-    monkeypatch.setattr("zerostate.stack.requests.stored._MAX_UNSAMPLED_SPANS", limit)
+    monkeypatch.setattr("zerostate.stack.requests.stored.MAX_UNSAMPLED_SPANS", limit)
     spans = Recording().serve("api GET /", range(5))
     spans.serve("api GET /", (10, 30), facts=http(404))
 
@@ -295,7 +362,9 @@ def test_view_is_incomplete_if_a_minute_cannot_be_counted():
     async def run():
         async with watched(spans.batch()) as stack:
             with patch.object(span_reader, "count_period", side_effect=ValueError):
-                figures = await stack.analyses.requests.figures(_QUERY, waits=True)
+                figures = await stack.analyses.requests.figures(
+                    _QUERY, View.SERVICE, waits=True
+                )
             assert not figures.is_complete
 
     asyncio.run(run())

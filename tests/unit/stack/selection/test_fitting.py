@@ -11,6 +11,7 @@ from kit.stack.incidents import watched
 from kit.stack.logs import log_request, text_record
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.comparison.log_changes import Periods, Scope, log_changes
+from zerostate.stack.derived.request_counts import View
 from zerostate.stack.error_groups.groups import error_groups
 from zerostate.stack.error_groups.search import FailureSearch
 from zerostate.stack.findings.ranking import FindingRanker
@@ -114,7 +115,9 @@ def test_sample_omits_only_the_trace_that_does_not_fit():
 def test_findings_omit_only_the_trace_that_does_not_fit():
     async def scenario(stack):
         window = await Window.load(stack.store.reader, (T0_NS, T0_NS + MINUTE_NS))
-        figures = await stack.analyses.requests.figures(window.query, waits=True)
+        figures = await stack.analyses.requests.figures(
+            window.query, View.ENDPOINT, waits=True
+        )
         return await FindingRanker(stack.store.reader, stack.clock).findings(
             window, figures.served
         )

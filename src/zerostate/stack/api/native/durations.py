@@ -1,7 +1,8 @@
-"""Latency time series and heat map of a service, from a single store query."""
+"""Latency time series and heat map of a service."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final, final
 
 from starlette.datastructures import QueryParams
@@ -24,6 +25,9 @@ from zerostate.stack.api.native.schemas import DurationHistory
 from zerostate.stack.api.params import get_param, parse_kind
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
+from zerostate.stack.derived.request_counts import (
+    View,
+)
 from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
@@ -31,9 +35,6 @@ from zerostate.stack.store.aggregates.span_metrics import (
     BUCKETS_PER_OCTAVE,
     MINUTE_NS,
     bucket_lower_bound_ns,
-)
-from zerostate.trace_analysis.incidents.measure.request_counts import (
-    View,
 )
 from zerostate.trace_analysis.requests.model import Work
 from zerostate.units import NS_PER_US
@@ -63,20 +64,24 @@ class DurationsApi:
         )
         if query.service is None:
             raise InvalidQueryError("parameter 'service' is required")
-        metrics, environments = await in_environment(self._reader, query)
-        figures = await self._requests.figures(query, waits=waits(request))
+        spans, environments = await in_environment(
+            self._reader, replace(query, step_minutes=None)
+        )
+        view = View.ENDPOINT if "operation" in params else View.SERVICE
+        figures = await self._requests.figures(query, view, waits=waits(request))
+        measured = figures.measure(figures.services)
+        is_service = not ("operation" in params or get_param(params, "kind"))
+        rows = _select(measured.rows, params)
+        if not (is_service or (rows and view is View.ENDPOINT)):
+            # A kind alone selects spans, as does an operation that is no endpoint.
+            rows = _select(await self._reader.operation_metrics(query), params)
 
         def respond() -> Response:
-            if "operation" in params or get_param(params, "kind"):
-                # A kind alone selects spans, as does an operation that is no endpoint.
-                endpoints = figures.endpoints(metrics) if "operation" in params else []
-                selected = _select(endpoints, params) or _select(metrics, params)
-                body = _history(query, selected, environments, [])
-            else:
-                measured = figures.measure(metrics, View.SERVICE)
-                body = _history(query, measured.rows, environments, measured.jobs)
-                if metrics and measured.work is Work.BACKGROUND:
-                    body["background"] = aggregate_red_fields(metrics, query.seconds())
+            body = _history(
+                query, rows, environments, measured.jobs if is_service else []
+            )
+            if is_service and spans and measured.work is Work.BACKGROUND:
+                body["background"] = aggregate_red_fields(spans, query.seconds())
             mark_incomplete(body, figures)
             return json_response(body)
 

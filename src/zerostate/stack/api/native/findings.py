@@ -18,6 +18,7 @@ from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.trace_ids import find_trace_id
+from zerostate.stack.derived.request_counts import View
 from zerostate.stack.findings.ranking import FindingRanker, findings_of_trace
 from zerostate.stack.incidents.explained_findings import explaining_incident
 from zerostate.stack.store import Reader
@@ -84,7 +85,7 @@ class FindingsApi:
         query = replace(window.query, starts_ns=starts_ns)
         if starts_ns is not None:
             window = replace(window, rows=await self._reader.operation_metrics(query))
-        figures = await requests.figures(query, waits=waits(request))
+        figures = await requests.figures(query, View.ENDPOINT, waits=waits(request))
         allows_preview = params.get("preview") == "true" and not waits(request)
         body = await self._ranker.findings(
             window,

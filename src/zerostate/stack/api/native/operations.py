@@ -27,6 +27,7 @@ from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
+from zerostate.stack.derived.request_counts import View
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.requests.figures import (
@@ -95,15 +96,17 @@ class OperationsApi:
         query = await parse_metrics_query(
             request, self._reader, self._requests, self._clock.wall_ns()
         )
-        spans = await self._reader.operation_metrics(query)
-        figures = await self._requests.figures(query, waits=waits(request))
+        spans = await self._reader.operation_metrics(replace(query, step_minutes=None))
+        figures = await self._requests.figures(
+            query, View.ENDPOINT, waits=waits(request)
+        )
 
         def respond() -> Response:
             names = display_names((row.identity for row in spans), query.service)
             rows = [
                 row
                 for own in by_service(spans, names).values()
-                for row in figures.endpoints(own)
+                for row in figures.measure(each.identity for each in own).rows
             ]
             body = _operations(query, rows, names)
             mark_incomplete(body, figures)

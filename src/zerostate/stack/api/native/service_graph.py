@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final, cast, final
+from typing import cast, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -31,6 +31,7 @@ from zerostate.stack.api.native.schemas import (
 )
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
+from zerostate.stack.derived.request_counts import View
 from zerostate.stack.requests.figures import Outcomes, RequestFigures
 from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.store import (
@@ -39,14 +40,9 @@ from zerostate.stack.store import (
     OperationMetrics,
     Reader,
 )
-from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.trace_analysis.conventions import STATEMENT
-from zerostate.trace_analysis.incidents.measure.request_counts import View
 from zerostate.trace_analysis.requests.model import Work
-
-_MAX_SERVICE_QUERIES: Final = 8
-"""With more services whose requests must be found by name, one query for all operations is faster."""
 
 
 @final
@@ -69,8 +65,12 @@ class ServiceGraphApi:
             request, self._reader, self._requests, self._clock.wall_ns()
         )
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
-        figures = await self._requests.figures(query, waits=waits(request))
-        spans, environments = await self._measured(query, figures)
+        spans, environments = await in_environment(
+            self._reader, replace(query, step_minutes=None)
+        )
+        figures = await self._requests.figures(
+            query, View.SERVICE | View.CALL, waits=waits(request)
+        )
         services = {row.identity for row in spans}
         services |= {end for edge in calls for end in _service_ends(edge) if end}
         names = display_names(services, query.service)
@@ -88,36 +88,18 @@ class ServiceGraphApi:
         query = await parse_metrics_query(
             request, self._reader, self._requests, self._clock.wall_ns()
         )
-        figures = await self._requests.figures(query, waits=waits(request))
-        spans, environments = await self._measured(query, figures)
+        spans, environments = await in_environment(
+            self._reader, replace(query, step_minutes=None)
+        )
+        figures = await self._requests.figures(
+            query, View.SERVICE, waits=waits(request)
+        )
         names = display_names({row.identity for row in spans}, query.service)
         return await build_in_thread(
             lambda: json_response(
                 _services(query, by_service(spans, names), environments, figures)
             )
         )
-
-    async def _measured(
-        self, query: RedQuery, figures: RequestFigures
-    ) -> tuple[list[OperationMetrics], list[str]]:
-        """Like `in_environment`, but the steps may lack the rows that are no requests."""
-        reader = self._reader
-        if query.step_minutes is None or query.service is not None:
-            return await in_environment(reader, query)
-        totals, environments = await in_environment(
-            reader, replace(query, step_minutes=None)
-        )
-        called = {row.identity for row in totals if row.kind in RECEIVERS}
-        irregular = {row.service for row in totals if row.identity not in called}
-        irregular |= figures.irregular_services()
-        if len(irregular) > _MAX_SERVICE_QUERIES:
-            return await in_environment(reader, query)
-        requests = await reader.operation_metrics(replace(query, only_requests=True))
-        rows = [row for row in requests if row.service not in irregular]
-        for name in irregular:
-            own = await reader.operation_metrics(replace(query, service=name))
-            rows += (row for row in own if row.service == name)
-        return rows, environments
 
 
 def _services(
@@ -176,7 +158,7 @@ def _service(
     query: RedQuery,
 ) -> ServiceRow:
     """Return a service's inbound call metrics, plus those of its other work if it has no calls."""
-    measured = figures.measure(spans, View.SERVICE)
+    measured = figures.measure(row.identity for row in spans)
     received = measured.rows if measured.work is Work.SERVED else []
     fields: ServiceRow = {
         "service": service,

@@ -34,7 +34,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
 BUCKETS: Final = 2**BUCKET_BITS
 """The last two bytes of a trace id are its bucket. Samplers decide by the bytes before."""
 
-_MAX_PLAIN_SPANS: Final = 200_000
+MAX_PLAIN_SPANS: Final = 200_000
 
 
 class SpanSamples(Protocol):
@@ -169,8 +169,8 @@ class PlainSamples:
     async def _find(
         self, spans: SpanRange, end_min_ns: int = 0
     ) -> Sequence[StoredSpan]:
-        query = replace(spans.query(_MAX_PLAIN_SPANS), end_min_ns=end_min_ns)
+        query = replace(spans.query(MAX_PLAIN_SPANS), end_min_ns=end_min_ns)
         page = await self._reader.find_spans(query)
-        if page.is_partial or len(page.spans) == _MAX_PLAIN_SPANS:
+        if page.is_partial or len(page.spans) == MAX_PLAIN_SPANS:
             report_omission("sample", "only the newest spans were analysed")
         return page.spans

@@ -46,6 +46,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Shape,
     Spans,
     keys_of,
+    seconds_of,
     span_keys,
 )
 from zerostate.trace_analysis.requests.conventions import (
@@ -284,7 +285,7 @@ def convert(
         rows["trace_high"], rows["trace_low"] = high, low
         rows["key"] = span_keys(high, low, *id_columns(table["span_id"], 8))
         rows["parent"] = span_keys(high, low, *id_columns(table["parent_id"], 8))
-        rows["start_s"] = table["start_ns"].to_numpy() / NS_PER_S
+        rows["start_s"] = seconds_of(table["start_ns"].to_numpy())
         rows["time_s"] = table["duration_ns"].to_numpy() / NS_PER_S
         rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
         rows["weight"], rows["origin"] = weights, origins[0]

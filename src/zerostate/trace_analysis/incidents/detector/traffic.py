@@ -18,11 +18,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     has_flag,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect, Track
-
-_PROBE: Final = re.compile(conventions.PROBE_NAMES)
-
-_PARAMETER: Final = re.compile(r"[{<:]\w|\(\?P<")
-"""A route such as ``/ping/{code}`` belongs to the application, despite its name."""
+from zerostate.trace_analysis.requests.roles import is_health_check
 
 _PRODUCTION: Final = re.compile(
     r"(?i)(?<!pre.)(?<!non.)(?<![a-z])(?:production|prod|prd|live)(?![a-z])"
@@ -31,8 +27,7 @@ _PRODUCTION: Final = re.compile(
 
 
 def is_probe(series: Series) -> bool:
-    match = _PROBE.search(series.operation)
-    return bool(match and not _PARAMETER.match(series.operation, match.end()))
+    return is_health_check(series.operation)
 
 
 def is_production(environment: str) -> bool:

@@ -69,7 +69,7 @@ _MAX_DEPTH_BITS: Final = 14
 _MAX_WEIGHT: Final = 2**30
 """Beside a larger sampling weight, the requests of all other series would vanish in a sum."""
 
-_MAX_TIME_S: Final = 86_400
+MAX_TIME_S: Final = 86_400
 _SERVER_SALT: Final = np.uint64(0x5851F42D4C957F2D)
 
 
@@ -301,7 +301,7 @@ class Spans(NamedTuple):
         rows["trace_high"], rows["trace_low"] = traces.T
         rows["key"] = keys_of([(span.trace_id, span.span_id) for span in spans])
         rows["parent"] = keys_of([(span.trace_id, span.parent_id) for span in spans])
-        rows["start_s"] = [float(span.start_ns) / NS_PER_S for span in spans]
+        rows["start_s"] = seconds_of(np.array([e.start_ns for e in spans], np.uint64))
         rows["time_s"] = [(span.end_ns - span.start_ns) / NS_PER_S for span in spans]
         rows["weight"] = [span.weight for span in spans]
         rows["failed"] = [span.failed for span in spans]
@@ -334,7 +334,7 @@ class Spans(NamedTuple):
             rows["key"][shared] ^= _SERVER_SALT
         order = order[~is_repeated | is_shared]
         rows = rows.take(order[np.argsort(rows["start_s"][order], kind="stable")])
-        rows["time_s"] = np.clip(rows["time_s"], 0, _MAX_TIME_S)
+        rows["time_s"] = np.clip(rows["time_s"], 0, MAX_TIME_S)
         rows["weight"] = np.minimum(rows["weight"], _MAX_WEIGHT)
         can_fail = np.array([not each.rejection for each in shapes], bool)
         rows["has_error_status"] |= rows["failed"]
@@ -353,10 +353,18 @@ class Spans(NamedTuple):
         )
         return np.asarray(values[self.rows["shape"]])
 
+    def span_ids(self, at: Array) -> Array:
+        """Return the ids that some spans were sent with."""
+        rows = self.rows.take(at)
+        is_shared = rows["key"] ^ rows["parent"] == _SERVER_SALT
+        sent = np.where(is_shared, rows["parent"], rows["key"])
+        return span_keys(rows["trace_high"], rows["trace_low"], sent)
+
     def start_in(self, starts_ns: range) -> Array:
         """Return a mask of the spans that start in a range."""
-        first_s = float(starts_ns.start) / NS_PER_S
-        end_s = float(starts_ns.stop) / NS_PER_S
+        first_s, end_s = seconds_of(
+            np.array([starts_ns.start, starts_ns.stop], np.uint64)
+        )
         starts_s = self.rows["start_s"]
         return np.asarray((starts_s >= first_s) & (starts_s < end_s))
 
@@ -382,6 +390,12 @@ class Spans(NamedTuple):
         tops = roots(np.where(is_top, np.arange(len(is_top)), self.parents))
         rows = self.rows[is_top[tops]]
         return self.of_rows(rows, self.shapes, self.origins, self.links)
+
+
+def seconds_of(times_ns: Array) -> Array:
+    """Convert times to floats. None is rounded up to the next second, which may begin a step."""
+    latest_s = np.nextafter(times_ns // NS_PER_S + 1.0, 0)
+    return np.asarray(np.minimum(times_ns / NS_PER_S, latest_s))
 
 
 def id_numbers(ids: Sequence[bytes], size_bytes: int) -> Array:

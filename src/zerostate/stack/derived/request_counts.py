@@ -1,0 +1,397 @@
+"""Mergeable histograms of requests, for each step, operation and outcome."""
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from enum import IntFlag
+from typing import Final, NamedTuple, Self
+
+import numpy as np
+
+from zerostate.stack.store.aggregates.span_metrics import (
+    BUCKETS_PER_OCTAVE,
+    OTHER_OPERATIONS,
+    Durations,
+    Exemplar,
+)
+from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
+from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
+from zerostate.trace_analysis.incidents.measure.spans import (
+    MAX_TIME_S,
+    Array,
+    Kind,
+    Spans,
+)
+from zerostate.trace_analysis.incidents.measure.summaries import concatenate
+from zerostate.trace_analysis.requests.model import Outcome, Work
+from zerostate.trace_analysis.service_names import qualified_name
+from zerostate.units import NS_PER_S
+
+_MAX_OPERATIONS: Final = 1_000
+"""A service with more operations has values in their names, so the rare ones are merged."""
+
+_MIN_FREQUENT_REQUESTS: Final = 10
+
+_CELL: Final = np.dtype(
+    [
+        *((name, "<i8") for name in ("at_s", "slowest_ns")),
+        ("total_ns", "<f8"),
+        *((name, "<u8") for name in ("trace_high", "trace_low", "span_id")),
+        *((name, "<i4") for name in ("key", "bins")),
+    ]
+)
+"""The spans of one key and step, with the ids of the slowest and the number of their buckets."""
+
+
+class View(IntFlag):
+    """The figures in which a span stands for its request."""
+
+    NONE = 0
+    """It only resembles a request by its name or kind. Estimates need the share of these."""
+    SERVICE = 1
+    """It is the entry span."""
+    ENDPOINT = 2
+    """It names the request."""
+    CALL = 4
+    """It serves another service, whose qualified name takes the place of the span's."""
+
+
+class Key(NamedTuple):
+    """What the spans of a histogram have in common. `views` is a combination of `View`."""
+
+    service: str
+    namespace: str
+    environment: str
+    version: str
+    name: str
+    kind: int
+    has_error_status: bool
+    views: int
+    work: Work
+    outcome: Outcome
+    is_estimate: bool
+
+    @property
+    def identity(self) -> Service:
+        return Service(self.service, self.namespace, self.environment)
+
+
+class Histogram(NamedTuple):
+    at_s: int
+    key: Key
+    durations: Durations
+    slowest: Exemplar
+
+
+class Packed(NamedTuple):
+    """The stored form of `RequestCounts`, with the narrowest type that holds the weights."""
+
+    keys: Sequence[Key]
+    cells: bytes
+    bucket_steps: bytes
+    weights: bytes
+    weight_type: str
+    missing_s: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
+class RequestCounts:
+    """Histograms as arrays.
+
+    Attributes:
+        buckets: The occupied buckets of each cell in turn, as in `Durations`.
+        weights: The sampling weight in each of those.
+        missing_s: The steps whose traces could not be read.
+    """
+
+    keys: Sequence[Key] = ()
+    cells: Array = field(default_factory=lambda: np.empty(0, _CELL))
+    buckets: Array = field(default_factory=lambda: np.empty(0, np.int16))
+    weights: Array = field(default_factory=lambda: np.empty(0))
+    missing_s: frozenset[int] = frozenset()
+
+    @classmethod
+    def of(cls, spans: Spans, step_s: int, is_counted: Array) -> Self:
+        """Count the spans of a mask. The others only complete their traces."""
+        requests = RequestColumns(spans)
+        names: dict[str, int] = {}
+        parts = _of_requests(spans, requests, names), _of_calls(spans, requests, names)
+        table = np.concatenate(parts, axis=1)
+        at, *columns = table.compress(is_counted[table[0]], axis=1)
+        rows = spans.rows.take(at)
+        # Nobody waits for the rest of an abandoned operation.
+        timed = np.where(requests.is_abandoned[at], requests.entries[at], at)
+        times_ns = np.round(spans.rows["time_s"][timed] * NS_PER_S)
+        is_estimate = (rows["weight"] != 1) | (rows["time_s"] >= MAX_TIME_S)
+        columns += rows["origin"], is_estimate
+        examples, groups = combine(*columns)
+        fields = zip(*(each[examples].tolist() for each in columns), strict=True)
+        keys: dict[Key, int] = {}
+        cells = np.empty(len(at), _CELL)
+        cells["key"] = encode(_keys(fields, list(names), spans), keys)[groups]
+        cells["at_s"] = rows["start_s"]
+        cells["slowest_ns"] = times_ns
+        cells["total_ns"] = times_ns * rows["weight"]
+        cells["trace_high"] = rows["trace_high"]
+        cells["trace_low"] = rows["trace_low"]
+        cells["span_id"] = spans.span_ids(at)
+        cells["bins"] = 1
+        single = cls(list(keys), cells, _buckets_of(times_ns), rows["weight"])
+        return single.in_steps(0, step_s)
+
+    @classmethod
+    def of_histograms(cls, histograms: Iterable[Histogram]) -> Self:
+        keys: dict[Key, int] = {}
+        cells = []
+        buckets: list[int] = []
+        weights: list[float] = []
+        for at_s, key, durations, slowest in histograms:
+            ids = slowest.trace_id[:8], slowest.trace_id[8:], slowest.span_id
+            times = at_s, slowest.duration_ns, durations.total_ns
+            code = keys.setdefault(key, len(keys))
+            cells.append(
+                (*times, *map(int.from_bytes, ids), code, len(durations.buckets))
+            )
+            buckets += durations.buckets
+            weights += durations.counts
+        return cls(
+            list(keys),
+            np.array(cells, _CELL),
+            np.array(buckets, np.int16),
+            np.array(weights, float),
+        )
+
+    def histograms(self) -> Iterator[Histogram]:
+        end = 0
+        for (
+            at_s,
+            slowest_ns,
+            total_ns,
+            high,
+            low,
+            span_id,
+            code,
+            bins,
+        ) in self.cells.tolist():
+            own = slice(end, end + bins)
+            end += bins
+            key = self.keys[code]
+            durations = Durations(
+                round(total_ns),
+                tuple(self.buckets[own].tolist()),
+                tuple(self.weights[own].tolist()),
+                key.is_estimate,
+            )
+            trace_id = high.to_bytes(8) + low.to_bytes(8)
+            yield Histogram(
+                at_s,
+                key,
+                durations,
+                Exemplar(slowest_ns, trace_id, span_id.to_bytes(8)),
+            )
+
+    @property
+    def is_exact(self) -> bool:
+        return not (self.missing_s or any(each.is_estimate for each in self.keys))
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of its arrays."""
+        return self.cells.nbytes + self.buckets.nbytes + self.weights.nbytes
+
+    @classmethod
+    def join(cls, parts: Sequence[Self]) -> Self:
+        parts = parts or [cls()]
+        keys: dict[Key, int] = {}
+        cells = concatenate([each.cells for each in parts])
+        cells["key"] = np.concatenate(
+            [encode(each.keys, keys)[each.cells["key"]] for each in parts]
+        )
+        return cls(
+            list(keys),
+            cells,
+            np.concatenate([each.buckets for each in parts]),
+            np.concatenate([each.weights for each in parts]),
+            frozenset(at_s for each in parts for at_s in each.missing_s),
+        )
+
+    def in_steps(self, first_s: int, step_s: int) -> Self:
+        """Add up the cells of each key and step."""
+        old = self.cells
+        if not len(old):
+            return self
+        steps = (old["at_s"] - first_s) // step_s
+        slowest, groups = combine(old["key"], steps - steps.min())
+        longest_ns = np.zeros(len(slowest), np.int64)
+        np.maximum.at(longest_ns, groups, old["slowest_ns"])
+        at = np.flatnonzero(old["slowest_ns"] == longest_ns[groups])
+        slowest[groups[at]] = at
+        cells = old.take(slowest)
+        cells["at_s"] = first_s + steps[slowest] * step_s
+        cells["total_ns"] = np.bincount(groups, old["total_ns"])
+        owners = np.repeat(groups, old["bins"])
+        examples, bins = combine(owners, self.buckets - self.buckets.min())
+        cells["bins"] = np.bincount(owners[examples], minlength=len(cells))
+        weights = np.bincount(bins, self.weights)
+        return replace(
+            self, cells=cells, buckets=self.buckets[examples], weights=weights
+        )
+
+    def during(self, times_s: range) -> Self:
+        at_s = self.cells["at_s"]
+        own = self._where((at_s >= times_s.start) & (at_s < times_s.stop))
+        return replace(
+            own, missing_s=frozenset(e for e in self.missing_s if e in times_s)
+        )
+
+    def without_minutes(self, minutes: Collection[int]) -> Self:
+        own = self._where(~np.isin(self.cells["at_s"] // 60, list(minutes)))
+        missing_s = frozenset(e for e in self.missing_s if e // 60 not in minutes)
+        return replace(own, missing_s=missing_s)
+
+    def with_keys(self, convert: Callable[[Key], Key | None]) -> Self:
+        """Replace each key, or drop its cells. `in_steps` merges those that become equal."""
+        keys: dict[Key, int] = {}
+        codes = [
+            -1 if new is None else keys.setdefault(new, len(keys))
+            for new in map(convert, self.keys)
+        ]
+        cells = concatenate([self.cells])
+        cells["key"] = np.array(codes, np.int32)[cells["key"]]
+        return replace(self, keys=list(keys), cells=cells)._where(cells["key"] >= 0)  # noqa: SLF001  # the same class
+
+    def with_bounded_names(self) -> Self:
+        """Rename the rare operations of the services that have too many."""
+        if len(self.keys) <= _MAX_OPERATIONS:
+            return self
+        codes = np.repeat(self.cells["key"], self.cells["bins"])
+        totals = Counter[tuple[Service, str]]()
+        weights = np.bincount(codes, self.weights, len(self.keys)).tolist()
+        for key, weight in zip(self.keys, weights, strict=True):
+            totals[key.identity, key.name] += weight
+        operations = Counter(service for service, _ in totals)
+
+        def renamed(key: Key) -> Key:
+            is_merged = (
+                key.views != View.CALL
+                and operations[key.identity] > _MAX_OPERATIONS
+                and totals[key.identity, key.name] < _MIN_FREQUENT_REQUESTS
+            )
+            return key._replace(name=OTHER_OPERATIONS) if is_merged else key
+
+        return self.with_keys(renamed)
+
+    def pack(self) -> Packed:
+        weights = self.weights
+        if np.array_equal(weights, weights.round()) and weights.max(initial=0) < 2**32:
+            weights = weights.astype(np.min_scalar_type(int(weights.max(initial=0))))
+        steps = np.diff(self.buckets, prepend=0).astype("<i2")
+        return Packed(
+            self.keys,
+            _transposed(self.cells),
+            steps.tobytes(),
+            weights.tobytes(),
+            weights.dtype.str,
+            self.missing_s,
+        )
+
+    @classmethod
+    def unpack(cls, packed: Packed) -> Self:
+        columns = np.frombuffer(packed.cells, np.uint8).reshape(_CELL.itemsize, -1)
+        return cls(
+            packed.keys,
+            columns.T.ravel().view(_CELL),
+            np.frombuffer(packed.bucket_steps, "<i2").cumsum(dtype=np.int16),
+            np.frombuffer(packed.weights, packed.weight_type),
+            packed.missing_s,
+        )
+
+    def _where(self, is_kept: Array) -> Self:
+        """Select cells, and drop the other keys, which may have deleted text."""
+        if is_kept.all():
+            return self
+        cells = self.cells.compress(is_kept)
+        is_used = np.bincount(cells["key"], minlength=len(self.keys)) > 0
+        cells["key"] = (is_used.cumsum() - 1)[cells["key"]]
+        keys = [self.keys[code] for code in np.flatnonzero(is_used).tolist()]
+        bins = np.repeat(is_kept, self.cells["bins"])
+        return replace(
+            self,
+            keys=keys,
+            cells=cells,
+            buckets=self.buckets[bins],
+            weights=self.weights[bins],
+        )
+
+
+def _transposed(cells: Array) -> bytes:
+    """Return the first byte of each cell, then the second and so on, which compresses better."""
+    return cells.view(np.uint8).reshape(-1, _CELL.itemsize).T.tobytes()
+
+
+def _buckets_of(times_ns: Array) -> Array:
+    """Apply `span_metrics.bucket_of` to an array."""
+    mantissas, exponents = np.frexp(np.maximum(times_ns, 1))
+    offsets = np.floor(mantissas * 2 * BUCKETS_PER_OCTAVE)
+    return np.asarray((exponents - 2) * BUCKETS_PER_OCTAVE + offsets, np.int16)
+
+
+def _keys(
+    fields: Iterable[Sequence[int]], names: Sequence[str], spans: Spans
+) -> Iterator[Key]:
+    for name, kind, has_error_status, views, work, outcome, code, is_estimate in fields:
+        origin = spans.origins[code]
+        yield Key(
+            origin.name,
+            origin.namespace,
+            origin.environment,
+            origin.version,
+            names[name],
+            kind,
+            bool(has_error_status),
+            views,
+            Work(work),
+            Outcome(outcome),
+            bool(is_estimate),
+        )
+
+
+def _of_requests(
+    spans: Spans, requests: RequestColumns, names: dict[str, int]
+) -> Array:
+    """Return the index, name, kind, status, views, work and outcome of possible requests."""
+    entries = np.flatnonzero(requests.is_entry & (requests.work != Work.BACKGROUND))
+    views = np.zeros(len(spans.rows), int)
+    views[entries] = View.SERVICE
+    views[requests.naming[entries]] |= View.ENDPOINT
+    work = np.where(views, requests.work[requests.entries], Work.BACKGROUND)
+    outcome = np.where(views, requests.outcome[requests.entries], Outcome.SUCCEEDED)
+    name = encode((each.name for each in spans.shapes), names)[spans.rows["shape"]]
+    kind = spans.column("recorded_kind")
+    _, classes = combine(name, kind)
+    is_alike = np.bincount(classes, views)[classes] > 0
+    at = np.flatnonzero(is_alike | (kind == Kind.SERVER) | (kind == Kind.CONSUMER))
+    columns = name, kind, spans.rows["has_error_status"], views, work, outcome
+    return np.array([at, *(each[at] for each in columns)], int)
+
+
+def _of_calls(spans: Spans, requests: RequestColumns, names: dict[str, int]) -> Array:
+    """Like `_of_requests`, for the calls whose status may not show their outcome."""
+    kind = spans.column("recorded_kind")
+    is_called = requests.is_entry & requests.has_parent & (kind == Kind.SERVER)
+    is_marked = spans.rows["has_error_status"]
+    has_error_status = is_marked | (is_marked & (kind == Kind.CLIENT))[requests.parents]
+    is_unclear = np.where(
+        has_error_status,
+        requests.outcome == Outcome.REJECTED,
+        (requests.outcome != Outcome.SUCCEEDED) | (spans.rows["weight"] != 1),
+    )
+    at = np.flatnonzero(is_called & is_unclear & (requests.work != Work.BACKGROUND))
+    callers = encode(
+        (qualified_name(e.name, e.namespace) for e in spans.origins), names
+    )
+    name = callers[spans.rows["origin"][requests.parents]]
+    views = np.full(len(kind), View.CALL)
+    columns = name, kind, has_error_status, views, requests.work, requests.outcome
+    return np.array([at, *(each[at] for each in columns)], int)

@@ -1,0 +1,120 @@
+"""The requests of minutes whose traces have not all been read, estimated from span metrics.
+
+Span metrics cover every span, but know only its name, kind and status. The traces that have
+been read show which share of such spans are requests, and how those ended.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import cache
+from typing import NamedTuple
+
+from zerostate.stack.derived.request_counts import Histogram, Key, RequestCounts, View
+from zerostate.stack.otlp import StatusCode
+from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
+from zerostate.stack.store.aggregates.span_metrics import (
+    OTHER_OPERATIONS,
+    Durations,
+    OperationMetrics,
+)
+from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.requests.model import Outcome, Work
+from zerostate.trace_analysis.requests.roles import operation_name
+
+
+class _SpanClass(NamedTuple):
+    """The spans that span metrics cannot tell apart."""
+
+    service: Service
+    name: str
+    kind: int
+    has_error_status: bool
+
+
+def estimate(spans: Iterable[OperationMetrics], known: RequestCounts) -> RequestCounts:
+    """Return the requests among spans, given those that have been counted in the same steps.
+
+    A step without counts is taken to resemble the latest one that has some. Blocks.
+    """
+    fold = cache(operation_name)
+    totals = defaultdict[tuple[int, _SpanClass], list[OperationMetrics]](list)
+    for row in spans:
+        is_error = row.status == StatusCode.ERROR
+        own = _SpanClass(row.identity, fold(row.operation), row.kind, is_error)
+        totals[row.minute * 60, own].append(row)
+    steps_s = {at_s for at_s, _ in totals}
+    histograms = []
+    samples = defaultdict[_SpanClass, dict[int, list[Histogram]]](dict)
+    for each in known.histograms():
+        key = each.key
+        own = _SpanClass(key.identity, key.name, key.kind, key.has_error_status)
+        if each.at_s in steps_s and (each.at_s, own) not in totals:
+            own = own._replace(name=OTHER_OPERATIONS)
+        if key.views != View.CALL:
+            samples[own].setdefault(each.at_s, []).append(each)
+        elif each.at_s in steps_s:
+            histograms.append(each)
+    for (at_s, own), rows in totals.items():
+        steps = samples[own]
+        if not steps and own.kind not in RECEIVERS:
+            continue
+        durations = Durations.union(row.durations for row in rows)
+        total = Histogram(
+            at_s, _literal_key(own), durations, max(row.slowest for row in rows)
+        )
+        if not steps:
+            histograms.append(total)
+        elif at_s in steps and _is_whole(steps[at_s], total):
+            histograms += steps[at_s]
+        else:
+            histograms += _divided(total, steps.get(at_s) or steps[max(steps)])
+    return replace(RequestCounts.of_histograms(histograms), missing_s=known.missing_s)
+
+
+def _literal_key(spans: _SpanClass) -> Key:
+    """Take spans for requests, and their status for the outcome."""
+    return Key(
+        *spans.service,
+        version="",
+        name=spans.name,
+        kind=spans.kind,
+        has_error_status=spans.has_error_status,
+        views=int(View.SERVICE | View.ENDPOINT),
+        work=Work.SERVED,
+        outcome=Outcome.FAILED if spans.has_error_status else Outcome.SUCCEEDED,
+        is_estimate=True,
+    )
+
+
+def _is_whole(sample: Sequence[Histogram], total: Histogram) -> bool:
+    weight = sum(each.durations.weight for each in sample)
+    return weight == total.durations.weight and not any(
+        e.key.is_estimate for e in sample
+    )
+
+
+def _divided(total: Histogram, sample: Sequence[Histogram]) -> Iterator[Histogram]:
+    """Divide spans in the proportions of a sample. What was counted exactly keeps its weight."""
+    weight = total.durations.weight
+    exact = [e for e in sample if e.at_s == total.at_s and not e.key.is_estimate]
+    remainder = weight - sum(each.durations.weight for each in exact)
+    if len(exact) == len(sample) or remainder <= 0:
+        exact = []
+        remainder = weight
+    fixed = {each.key for each in exact}
+    factor = remainder / sum(e.durations.weight for e in sample if e.key not in fixed)
+    # Span metrics would blend the durations of versions, which users compare.
+    has_versions = len({each.key.version for each in sample}) > 1
+    for each in sample:
+        share = each.durations.weight * (1 if each.key in fixed else factor)
+        durations = each.durations if has_versions else total.durations
+        yield total._replace(
+            key=each.key._replace(name=total.key.name, is_estimate=True),
+            durations=_scaled(durations, share / durations.weight),
+        )
+
+
+def _scaled(durations: Durations, ratio: float) -> Durations:
+    counts = tuple(count * ratio for count in durations.counts)
+    return Durations(round(durations.total_ns * ratio), durations.buckets, counts)
