@@ -6,12 +6,12 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from kit.export.secret_samples import SECRETS
-from zerostate.telemetry.sanitising import build_sanitiser
-from zerostate.telemetry.sanitising.secret_patterns import (
+from zerostate._base.redaction.secret_patterns import (
     SECRET_PATTERNS,
     fold,
     may_hold_secret,
 )
+from zerostate.telemetry.sanitising import build_sanitiser
 
 PAIRS = [pair for pairs in SECRETS.values() for pair in pairs]
 ALNUM = string.ascii_letters + string.digits

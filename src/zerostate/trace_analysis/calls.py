@@ -209,7 +209,9 @@ def _request(method: str, url: str, status: str) -> Call:
     template = "/".join("?" if segment in ids else segment for segment in segments)
     if keys:
         template += "?" + "&".join(f"{key}=?" for key in keys)
-    is_complete = "REDACTED" not in path + query and len(url) <= MAX_TEXT_CHARS
+    is_complete = (
+        "REDACTED" not in (path + query).upper() and len(url) <= MAX_TEXT_CHARS
+    )
     return Call(
         CallKind.HTTP,
         template=f"{method} {host}{template}",

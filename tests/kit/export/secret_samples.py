@@ -73,7 +73,22 @@ SECRETS = {
         ),
         (f"https://host/blob?sv=1&sig={BODY}&se=2", BODY),
         (f"https://host/?X-Amz-Signature={BODY}", BODY),
+        (f"/maps?key={BODY}", BODY),
+        (f"session_key={BODY}", BODY),
     ],
+    "truncated_token": [(" AIza" + f"{DIGITS}…", DIGITS)],
+    "labelled_token": [(f"X-Auth-Token: {BODY}", BODY)],
+    "invalid_header": [("value b'Basic YTpi'", "YTpi")],
+    "chat_token": [
+        (f"/bot123456:{BODY}/getMe", BODY),
+        (f"/services/T01/B01/{BODY}", BODY),
+        (f"/api/webhooks/{10**17}/{BODY}", BODY),
+    ],
+    "quoted_argument": [
+        (f"['db', '--password', '{BODY}']", BODY),
+        (f'db --api-key "a {BODY}"', BODY),
+    ],
+    "argument": [(f"db --auth-token {BODY}", BODY)],
     "url_password": [
         (f"postgresql://user:{BODY}@host:5432/db", BODY),
         (f"redis://:{BODY}@host", BODY),

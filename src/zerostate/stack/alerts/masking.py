@@ -1,8 +1,7 @@
 """The masking of credentials in every field of a notification.
 
-Notifications are masked as they leave the queue. Until then, silences, routing and deletion
-need their original labels. This also covers the renewals for Alertmanager, which are never
-queued, and the queue of an earlier release.
+Notifications are masked when they are stored, logged or sent. In memory, they keep their
+original labels, with which the API links to an alert's spans.
 """
 
 import re
@@ -10,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from urllib.parse import unquote_plus
 
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.stack.alerts.notifications import Notification
-from zerostate.trace_analysis.credentials import without_secrets
 
 
 def masked(notification: Notification) -> Notification:

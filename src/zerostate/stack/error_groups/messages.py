@@ -3,12 +3,12 @@
 from collections.abc import Mapping
 from typing import Final
 
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.semconv import attributes as attr
 from zerostate.stack.otlp import AnyValue, Attributes, Event, Span
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import http_status
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.error_groups.fingerprint import (
     RootCause,
     class_name,

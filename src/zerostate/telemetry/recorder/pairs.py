@@ -5,6 +5,7 @@ from typing import Final, final
 
 from opentelemetry.util.types import AnyValue, AttributeValue
 
+from zerostate._base.redaction.secret_patterns import find_mark
 from zerostate.semconv.attributes import TRUNCATED
 from zerostate.telemetry.recorder.attributes import NUMBER_TYPES
 from zerostate.telemetry.recorder.sanitised_strings import CleanText, StringFieldCache
@@ -16,7 +17,6 @@ from zerostate.telemetry.recorder.wire import (
     text_bytes,
     varint,
 )
-from zerostate.telemetry.sanitising.secret_patterns import find_mark
 from zerostate.telemetry.sanitising.truncation import TRUNCATED_TYPES
 
 SPAN_TAG: Final = b"\x4a"

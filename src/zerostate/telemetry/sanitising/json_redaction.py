@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 from typing import Final
 
-from zerostate.telemetry.sanitising.json_text import DECODER, STRING
-from zerostate.telemetry.sanitising.secret_names import (
+from zerostate._base.redaction.secret_names import (
     PAIR_NAME_KEYS,
     PAIR_VALUE_KEYS,
     REDACTED,
@@ -18,6 +17,7 @@ from zerostate.telemetry.sanitising.secret_names import (
     is_secret_number,
     is_secret_text,
 )
+from zerostate.telemetry.sanitising.json_text import DECODER, STRING
 
 _MASK: Final = f'"{REDACTED}"'
 _MAX_NUMBER_CHARS: Final = 64

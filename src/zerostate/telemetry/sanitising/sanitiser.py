@@ -1,5 +1,6 @@
 """The sanitiser, which applies the redaction rules to attributes and strings."""
 
+import operator
 import os
 import re
 import sys
@@ -10,6 +11,24 @@ from typing import Any, Final, Literal, final, get_args
 
 from opentelemetry.util.types import AttributeValue
 
+from zerostate._base.redaction.secret_names import (
+    REDACTED,
+    SecretNames,
+    is_ambiguous_name,
+    is_schema,
+    is_secret_argument,
+    is_secret_number,
+    is_secret_text,
+)
+from zerostate._base.redaction.secret_patterns import (
+    JSON_ARGUMENT,
+    PRIVATE_KEY,
+    SECRET_PATTERNS,
+    SecretPattern,
+    contains_any,
+    fold,
+    may_hold_secret,
+)
 from zerostate.semconv.model import Sensitivity
 from zerostate.semconv.sensitivity import SENSITIVITY
 from zerostate.telemetry.sanitising.config import (
@@ -24,21 +43,6 @@ from zerostate.telemetry.sanitising.json_text import (
     is_json,
     shorten_json,
     starts_like_json,
-)
-from zerostate.telemetry.sanitising.secret_names import (
-    REDACTED,
-    SecretNames,
-    is_ambiguous_name,
-    is_schema,
-    is_secret_number,
-    is_secret_text,
-)
-from zerostate.telemetry.sanitising.secret_patterns import (
-    PRIVATE_KEY,
-    SECRET_PATTERNS,
-    SecretPattern,
-    fold,
-    may_hold_secret,
 )
 from zerostate.telemetry.sanitising.truncation import (
     STACKTRACE_SUFFIXES,
@@ -259,7 +263,11 @@ class Sanitiser:
                 }
             )
         items = [self._apply_plan(plan, "", item, depth) for item in value]
-        if all(new is old for new, old in zip(items, value, strict=True)):
+        if self._config.enabled and plan != "hash":
+            for index in range(1, len(value)):
+                if is_secret_argument(value[index - 1], value[index]):
+                    items[index] = self._masked(value[index])
+        if all(map(operator.is_, items, value)):
             return value
         return _mark_if_truncated(items if isinstance(value, list) else tuple(items))
 
@@ -369,6 +377,7 @@ class Sanitiser:
         matches = [m.span() for _, rule in self._patterns for m in rule.finditer(text)]
         if self._secret_patterns:
             matches += [m.span() for m in PRIVATE_KEY.pattern.finditer(text) if m[1]]
+            matches += [m.span(1) for m in JSON_ARGUMENT.finditer(text)]
         return redact_json(
             text,
             # Keys and short values repeat in every element of an array.
@@ -381,7 +390,7 @@ class Sanitiser:
     def _redact_known_secrets(self, text: str) -> str:
         folded = fold(text)
         for secret_pattern in self._secret_patterns:
-            if any(trigger in folded for trigger in secret_pattern.triggers):
+            if contains_any(folded, secret_pattern.triggers):
                 new = self._replaced(
                     secret_pattern.name, secret_pattern.redact(text, folded), text
                 )

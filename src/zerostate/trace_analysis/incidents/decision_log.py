@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, SupportsFloat
 
 import numpy as np
 
-from zerostate.trace_analysis.credentials import without_secrets
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.incidents.blame import Blame
 from zerostate.trace_analysis.incidents.decisions import Consultation
 from zerostate.trace_analysis.incidents.detector.gaps import Gap

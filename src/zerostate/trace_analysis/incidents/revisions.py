@@ -7,7 +7,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.credentials import without_secrets
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule

@@ -226,3 +226,12 @@ def test_json_stays_valid_at_every_level_of_embedding(document, levels):
         cleaned = json.loads(cleaned["inner"])
 
     assert cleaned["password"] == REDACTED
+
+
+def test_secret_argument_is_redacted_in_sequences_and_json():
+    command = ["db", "--token", "--password", "letmein", "--no-password", "shop"]
+    expected = [each.replace("letmein", REDACTED) for each in command]
+
+    assert CLEAN("process.command_args", command) == expected
+    assert CLEAN("note", json.dumps(command)) == json.dumps(expected)
+    assert CLEAN("note", repr(command)) == repr(expected)

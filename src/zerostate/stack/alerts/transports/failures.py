@@ -8,8 +8,8 @@ from typing import Final
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from zerostate._base.control_characters import escape
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.trace_analysis.credentials import without_secrets
 
 _MAX_REASON_CHARS: Final = 300
 

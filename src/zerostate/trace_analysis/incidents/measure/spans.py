@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple, Self, TypeAlias
 
 import numpy as np
 
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_peers import Peer
 from zerostate.trace_analysis.call_status import (
@@ -16,7 +17,6 @@ from zerostate.trace_analysis.call_status import (
 )
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
-from zerostate.trace_analysis.credentials import without_secrets
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
 from zerostate.trace_analysis.service_names import (

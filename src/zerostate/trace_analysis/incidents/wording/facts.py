@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias
 import numpy as np
 from typing_extensions import override
 
-from zerostate.trace_analysis.credentials import without_secrets
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import NS_PER_S, format_duration

@@ -1,6 +1,7 @@
 import pytest
 
-from zerostate.trace_analysis.credentials import without_secrets
+from kit.export.secret_samples import HARMLESS, SECRETS
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.incidents.measure.spans import _first_line
 from zerostate.trace_analysis.incidents.wording.facts import shorten, shorten_error
 
@@ -35,6 +36,12 @@ from zerostate.trace_analysis.incidents.wording.facts import shorten, shorten_er
         ("url: /bot123456:a-b/getMe", "url: /bot123456:REDACTED/getMe"),
         ("url: /services/T01/B01/abc", "url: /services/T01/B01/REDACTED"),
         (f"/api/webhooks/{10**17}/a-b", f"/api/webhooks/{10**17}/REDACTED"),
+        ("pg://shop:a@db1:5432,db…", "pg://REDACTED@db1:5432,db…"),
+        ("{Password:a.b(1)c}", "{Password:REDACTED}"),
+        ("{Password:a.b(1) Port:1}", "{Password:REDACTED) Port:1}"),
+        ("db/password: 'a'", "db/password: REDACTED"),
+        ("pg://shop:a,b…", "pg://REDACTED…"),
+        ("pg://shop:a@b…", "pg://REDACTED…"),
         ("http://shop:8080/@alice/…", "http://shop:8080/@alice/…"),
     ],
 )
@@ -53,6 +60,8 @@ def test_only_credentials_are_masked(text, expected):
         "Bearer ZZZZZZZZZZZZ1",
         "password: ZZZZ1",
         "/bot123456:ZZZZ",
+        "Cookie: id=ZZZZ",
+        "AIza" + "Z" * 35,
     ],
 )
 def test_truncation_at_any_position_reveals_no_part_of_a_secret(truncate, secret):
@@ -84,7 +93,24 @@ def test_truncation_at_any_position_reveals_no_part_of_a_secret(truncate, secret
         "['psql', '--no-password', 'shop']",
         "['psql', '--password', '--host', 'db']",
         "GET /services/team/billing/status",
+        "cannot load credentials: connection refused",
+        "invalid cookie: signature has expired",
+        "open /etc/passwd: read-only file system",
+        "postgresql://db1:5432,db2:5432,d…",
+        "postgresql://db1.example,db2.example:54…",
+        "postgresql://[::1]:5432,[:…",
+        "postgresql://REDACTED@db1.exa…",
+        *HARMLESS,
     ],
 )
 def test_message_about_a_credential_is_unchanged(text: str) -> None:
     assert without_secrets(text) == text
+
+
+@pytest.mark.parametrize("pattern", SECRETS)
+def test_secrets_that_the_library_redacts_are_masked(pattern: str) -> None:
+    for text, secret in SECRETS[pattern]:
+        masked = without_secrets(text)
+
+        assert secret not in masked
+        assert without_secrets(masked) == masked

@@ -8,9 +8,9 @@ again, so time is linear in the text.
 
 import re
 from functools import cached_property
-from typing import Final
+from typing import Final, TypeAlias
 
-from zerostate.telemetry.sanitising.secret_names import (
+from zerostate._base.redaction.secret_names import (
     PLACEHOLDER,
     REDACTED,
     is_model_token,
@@ -19,6 +19,9 @@ from zerostate.telemetry.sanitising.secret_names import (
 
 CONTEXT_CHARS: Final = 512
 """Number of characters inspected before a name and after an operator."""
+
+Edit: TypeAlias = tuple[int, int, str]
+"""The start and the end of a secret, and its replacement."""
 
 _QUOTE: Final = r"\\{0,7}[\"']"
 _END: Final = r"(?=[\s,;&)\]}\"'`\\]|::|\.(?!\S)|$)"
@@ -79,30 +82,27 @@ _FRAME: Final = _compile(r'\n([ |]*)  File "[^\n]*+(?:\n\1    [^\n]*+)++\Z')
 _WORD_BACKWARDS: Final = _compile(r"[\w.-]*")
 
 
-def redact_assignments(
-    pattern: re.Pattern[str], text: str, folded: str, *, to_line_end: bool
-) -> str:
-    """Return `text` with the secret values after the matches of `pattern` replaced.
+class Scanner:
+    """The redaction of the assignments in `text`, of which `folded` is the lower case.
 
-    `pattern` is a compiled `assignment_pattern`, and `folded` is `text` in lower case. With
-    `to_line_end`, an unquoted value may contain spaces, as that of a header does.
+    With `to_line_end`, an unquoted value may contain spaces, as that of a header does.
     """
-    scanner = _Scanner(text, folded, _LINE if to_line_end else _BARE)
-    parts, end = [], 0
-    match = pattern.search(folded)
-    while match is not None:
-        for start, stop, replacement in scanner.secrets(match):
-            parts += [text[end:start], replacement]
-            end = stop
-        match = pattern.search(folded, max(end, match.end()))
-    return "".join([*parts, text[end:]])
 
-
-class _Scanner:
-    def __init__(self, text: str, folded: str, unquoted: re.Pattern[str]) -> None:
+    def __init__(self, text: str, folded: str, *, to_line_end: bool) -> None:
         self._text = text
         self._folded = folded
-        self._unquoted = unquoted
+        self._unquoted = _LINE if to_line_end else _BARE
+
+    def redact(self, pattern: re.Pattern[str]) -> str:
+        """Replace the secret values after the matches of an `assignment_pattern`."""
+        parts, end = [], 0
+        match = pattern.search(self._folded)
+        while match is not None:
+            for start, stop, replacement in self.secrets(match):
+                parts += [self._text[end:start], replacement]
+                end = stop
+            match = pattern.search(self._folded, max(end, match.end()))
+        return "".join([*parts, self._text[end:]])
 
     @cached_property
     def _has_sql(self) -> bool:
@@ -111,8 +111,8 @@ class _Scanner:
     def _at(self, pattern: re.Pattern[str], start: int) -> re.Match[str] | None:
         return pattern.match(self._text, start, start + CONTEXT_CHARS)
 
-    def secrets(self, match: re.Match[str]) -> list[tuple[int, int, str]]:
-        """Return (start, end, replacement) for each secret in the assignment `match`."""
+    def secrets(self, match: re.Match[str]) -> list[Edit]:
+        """Return an edit for each secret in the assignment `match`."""
         start = match.end()
         before = self._text[max(0, match.start() - CONTEXT_CHARS) : match.end("name")]
         word = _WORD_BACKWARDS.match(before[::-1])
@@ -136,7 +136,7 @@ class _Scanner:
             return []
         return self._unquoted_secret(match, start, name, before)
 
-    def _literals(self, first: re.Match[str]) -> list[tuple[int, int, str]]:
+    def _literals(self, first: re.Match[str]) -> list[Edit]:
         secrets = []
         literal: re.Match[str] | None = first
         while literal is not None:
@@ -166,7 +166,7 @@ class _Scanner:
 
     def _unquoted_secret(
         self, match: re.Match[str], start: int, name: str, before: str
-    ) -> list[tuple[int, int, str]]:
+    ) -> list[Edit]:
         if number := self._at(_NUMBER, start):
             # A one-time code may have leading zeros; a count does not.
             is_padded = number[0].startswith("0") and number[0][1:].isdecimal()

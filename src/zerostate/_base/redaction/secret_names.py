@@ -6,6 +6,9 @@ from typing import Final
 
 REDACTED: Final = "[redacted]"
 
+MASK: Final = "REDACTED"
+"""The replacement in the stack's messages. Receivers identify alerts by labels with it."""
+
 NAMES: Final = (
     r"(?:pass(?:word|wd|phrase)(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?"
     r"|pwd|credentials?|mnemonic|seed[_-]?phrase"
@@ -13,6 +16,17 @@ NAMES: Final = (
     r"|secret(?:[_-]?access[_-]?key)?)[0-9]{0,2}"
 )
 """Pattern of the lower-case names of passwords and keys."""
+
+PARAMETER_NAMES: Final = (
+    r"signature|session[._-]?key|connection[._-]?string"
+    r"|(?:api|access|private|secret|signing)\.key"
+)
+"""Names of secrets in parameters and JSON, but not in prose or as keys of attributes."""
+
+OPTION: Final = (
+    r"--(?i:(?!no-|ask-)(?:[a-z]{1,16}-){0,3}(?:password|token|api-key|client-secret))"
+)
+"""Pattern of a command's option whose argument is a secret."""
 
 PLURAL_NAMES: Final = r"pass(?:word|phrase)s|(?:api|private|secret)[_-]?keys"
 """Names under which strings are secrets, but numbers are counts."""
@@ -47,7 +61,7 @@ _MODEL_TOKEN: Final = re.compile(
     r"(?:^|_)(?:to_(?:first|last)|per(?:_[a-z]+put)?|[be]os|pad|unk|sep|cls|mask)_token$"
 )
 _SUFFIX: Final = re.compile(
-    rf"(?:{NAMES}|token|authorization|cookie|x-(?:amz|goog)-signature)$"
+    rf"(?:{NAMES}|token|authorization|cookie|{PARAMETER_NAMES})$"
 )
 _PLURAL: Final = re.compile(rf"(?:^|_)(?:{PLURAL_NAMES})$")
 _PASS: Final = re.compile(SHORT_NAMES)
@@ -67,6 +81,17 @@ is_placeholder: Final = re.compile(rf"(?:{PLACEHOLDER})?", re.ASCII).fullmatch
 def plain_name(key: str) -> str:
     """Normalise `key`: ``X-Api-Key`` and ``xApiKey`` both become ``x_api_key``."""
     return _NOT_ALNUM.sub("_", _CAMEL_CASE_BOUNDARY.sub("_", key).lower()).strip("_")
+
+
+def is_secret_argument(previous: object, argument: object) -> bool:
+    """Return whether `argument` is a secret, given its predecessor in a command."""
+    return (
+        isinstance(previous, str)
+        and previous.startswith("--")
+        and re.fullmatch(OPTION, previous) is not None
+        and isinstance(argument, str)
+        and not (argument.startswith("-") or is_placeholder(argument))
+    )
 
 
 def is_model_token(key: str) -> bool:

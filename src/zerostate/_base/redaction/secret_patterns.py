@@ -1,4 +1,4 @@
-"""Patterns of known secret formats.
+"""The table of known secret formats.
 
 `may_hold_secret` is a cheap prefilter that clears most strings with a few substring
 searches. Each pattern then checks its trigger words before its regular expression runs.
@@ -10,22 +10,27 @@ import binascii
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache, partial
 from typing import Final
 
-from zerostate.telemetry.sanitising.assignments import (
+from zerostate._base.redaction.assignments import (
+    Scanner,
     assignment_pattern,
-    redact_assignments,
 )
-from zerostate.telemetry.sanitising.secret_names import (
+from zerostate._base.redaction.secret_names import (
     NAMES,
+    OPTION,
+    PARAMETER_NAMES,
     PLACEHOLDER,
     PLURAL_NAMES,
     REDACTED,
     SHORT_NAMES,
     VERDICT,
 )
+from zerostate._base.redaction.secret_values import PASSWORD, TOKEN, TOKEN_CHARACTER
 
-_Replacement = str | Callable[[re.Match[str]], str]
+_Replacement = Callable[[str, re.Match[str]], str]
+"""A function from the marker and a match to the text that replaces the match."""
 
 _ASCII_LOWER: Final = {upper: upper + 32 for upper in range(ord("A"), ord("Z") + 1)}
 
@@ -38,19 +43,35 @@ class SecretPattern:
     triggers: tuple[str, ...]
     """Lower-case substrings, at least one of which occurs in every match."""
 
-    pattern: re.Pattern[str]
+    source: str
 
     replacement: _Replacement | None
-    """None if `pattern` is an `assignment_pattern`, which runs on lower-cased text
+    """None if `source` is an `assignment_pattern`, which runs on lower-cased text
     because case-insensitive matching is about ten times slower.
     """
 
-    def redact(self, text: str, folded: str) -> str:
+    @property
+    def pattern(self) -> re.Pattern[str]:
+        return _compiled(self.source)
+
+    def redact(
+        self,
+        text: str,
+        folded: str,
+        marker: str = REDACTED,
+        scanner: type[Scanner] = Scanner,
+    ) -> str:
         """Return `text` with all matches replaced. `folded` is ``fold(text)``."""
         if self.replacement is not None:
-            return self.pattern.sub(self.replacement, text)
+            return self.pattern.sub(partial(self.replacement, marker), text)
         is_header = self.name == "header"
-        return redact_assignments(self.pattern, text, folded, to_line_end=is_header)
+        return scanner(text, folded, to_line_end=is_header).redact(self.pattern)
+
+
+@cache
+def _compiled(source: str) -> re.Pattern[str]:
+    """Compile a pattern on its first use, because most programs need few of them."""
+    return re.compile(source, re.ASCII)
 
 
 def fold(text: str) -> str:
@@ -72,24 +93,35 @@ def may_hold_secret(text: str) -> bool:  # noqa: PLR0911  # checks are ordered b
         return True
     if "\\" in text and ("\\u00" in text or "\\/" in text):
         return True  # JSON escapes can hide any of the marks below
-    if ("_" in text or "-" in text) and any(mark in text for mark in _MARKS):
+    if ("_" in text or "-" in text) and contains_any(text, _MARKS):
+        return True
+    if "/" in text and (
+        "/bot" in text or "/services/T" in text or "/webhooks/" in text
+    ):
         return True
     folded = text.lower()
     if "bearer" in folded or "basic" in folded:
         return True
-    has_operator = "=" in text or ":" in text or "%3" in text
-    return has_operator and any(word in folded for word in _SECRET_WORDS)
+    has_operator = "=" in text or ":" in text or "%3" in text or "--" in text
+    return has_operator and contains_any(folded, _SECRET_WORDS)
 
 
-find_mark: Final = re.compile(r"[-_ \t%=:IJ]").search
+def contains_any(text: str, parts: tuple[str, ...]) -> bool:
+    for part in parts:  # noqa: SIM110  # faster than a generator
+        if part in text:
+            return True
+    return False
+
+
+find_mark: Final = re.compile(r"[-_ \t%=:IJBk](?<![^/]B)(?<![^o]k)").search
 """Searches for a character that every secret pattern requires: punctuation, a space,
-the I of ``AKIA``, ``ASIA`` and ``AIza``, or the J of ``eyJ``. Most names and paths have
-none.
+the I of ``AKIA``, ``ASIA`` and ``AIza``, the J of ``eyJ``, Slack's ``/B`` or the k of
+``webhooks``. Most names and paths have none. A leading set is faster than alternatives.
 """
 
 _SECRET_WORDS: Final = (
     *("pass", "key", "token", "secret", "authorization", "cookie", "pwd"),
-    *("credential", "mnemonic", "phrase", "sig", "jwt"),
+    *("credential", "mnemonic", "phrase", "sig", "jwt", "string"),
 )
 _MARKS: Final = (
     "gh",
@@ -103,21 +135,31 @@ _MARKS: Final = (
 )
 
 
-def _without_credentials(match: re.Match[str]) -> str:
+def _entire_match(marker: str, _: re.Match[str]) -> str:
+    return marker
+
+
+def _after_context(marker: str, match: re.Match[str]) -> str:
+    return match[1] + marker
+
+
+def _without_credentials(marker: str, match: re.Match[str]) -> str:
     # "Basic" is an ordinary word unless it is followed by an encoded user:password.
     encoded = match[2].rstrip("=")
     try:
         decoded = base64.b64decode(encoded + "=" * (-len(encoded) % 4))
     except binascii.Error:
         return match[0]
-    return match[1] + REDACTED if b":" in decoded else match[0]
+    return match[1] + marker if b":" in decoded else match[0]
 
 
 def _secret_pattern(
-    name: str, triggers: str, pattern: str, replacement: _Replacement | None = REDACTED
+    name: str,
+    triggers: str,
+    pattern: str,
+    replacement: _Replacement | None = _entire_match,
 ) -> SecretPattern:
-    compiled = re.compile(pattern, re.ASCII)
-    return SecretPattern(name, tuple(triggers.split("|")), compiled, replacement)
+    return SecretPattern(name, tuple(triggers.split("|")), pattern, replacement)
 
 
 _QUOTE: Final = r"\\{0,7}+[\"']"
@@ -129,6 +171,9 @@ PRIVATE_KEY: Final = _secret_pattern(
     r"(?s:-----BEGIN [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----.*?"
     r"(?:(-----END [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----)|\Z))",
 )
+
+JSON_ARGUMENT: Final = re.compile(rf'"{OPTION}"(\s*+,\s*+"(?!-)(?:\\.|[^"\\])+")')
+"""An option in a JSON array. The group has the separator and the secret argument."""
 
 SECRET_PATTERNS: Final = (
     PRIVATE_KEY,
@@ -159,18 +204,51 @@ SECRET_PATTERNS: Final = (
         r"|(?<![A-Za-z0-9])sk-(?=[A-Za-z_-]{0,256}+[0-9])[A-Za-z0-9_-]{20,}+",
     ),
     _secret_pattern(
+        "truncated_token",
+        "…",
+        r"\b(?:AKIA|ASIA|AIza|gh[pousr]_|github_pat_|glpat-|xox[abeoprs]-|sk-"
+        r"|[srp]k_(?:live|test)_)[\w-]{1,64}+(?=…)",
+    ),
+    _secret_pattern(
+        "chat_token",
+        "/bot|/services/t|/webhooks/",
+        # The paths of Telegram, Slack and Discord. Some clients omit the host.
+        r"(/bot[0-9]{5,16}(?::|%3[Aa])|/services/T[A-Z0-9]{2,16}/B[A-Z0-9]{2,16}/"
+        r"|/api/(?:v[0-9]{1,2}/)?webhooks/[0-9]{17,20}/)[\w-]++",
+        _after_context,
+    ),
+    _secret_pattern(
         "bearer",
         "bearer",
         # A plain word after "bearer" is prose, unless it is longer than words are.
         r"([Bb][Ee][Aa][Rr][Ee][Rr](?:[ \t]|%20){1,4}+)"
-        r"(?![A-Za-z]?[a-z]{0,18}+\.?(?![A-Za-z0-9._~+/=-]))[A-Za-z0-9._~+/=-]{8,}+",
-        rf"\1{REDACTED}",
+        rf"(?:{TOKEN}|"
+        r"(?![A-Za-z]?[a-z]{0,18}+\.?(?![A-Za-z0-9._~+/=-]))[A-Za-z0-9._~+/=-]{8,}+)",
+        _after_context,
     ),
     _secret_pattern(
         "basic",
         "basic",
         r"([Bb][Aa][Ss][Ii][Cc](?:[ \t]|%20){1,4}+)([A-Za-z0-9+/]{8,}+={0,2}+)",
         _without_credentials,
+    ),
+    _secret_pattern(
+        "invalid_header",
+        "'basic ",
+        # HTTP clients quote an invalid header's value, which need not be valid Base64.
+        rf"(value:? b?'Basic ){TOKEN_CHARACTER}++",
+        _after_context,
+    ),
+    _secret_pattern(
+        "quoted_argument",
+        "--",
+        # The separator of a command's arguments takes the place of the operator.
+        rf"(?P<name>{OPTION})(?P<quote>{_QUOTE})?(?P<gap>)"
+        rf"(?P<operator>(?(quote), ?| ))(?=b?{_QUOTE}(?(quote)(?!-)))",
+        None,
+    ),
+    _secret_pattern(
+        "argument", "--", rf"({OPTION} )(?:{PASSWORD}|{TOKEN})", _after_context
     ),
     _secret_pattern(
         "assignment",
@@ -199,18 +277,24 @@ SECRET_PATTERNS: Final = (
     ),
     _secret_pattern(
         "token",
-        "token|sig",
+        "token|sig|key|string",
         # "unexpected token: x" is prose; "token=x" and '"token": x' are not.
         assignment_pattern(
-            "token|(?<=[?&])sig|x-(?:amz|goog)-signature", needs_quote_for_colon=True
+            f"token|(?<=[?&])(?:sig|key)|{PARAMETER_NAMES}", needs_quote_for_colon=True
         ),
         None,
+    ),
+    _secret_pattern(
+        "labelled_token",
+        "token:| key:",
+        rf"((?i:token|(?:api|secret) key): ?[\"'\[]?){TOKEN}",
+        _after_context,
     ),
     _secret_pattern(
         "url_password",
         "://",
         rf"(://[^\s/:@?#\"']*+:)(?!(?:{PLACEHOLDER})@)[^\s/\"'<>]+(?=@)",
-        rf"\1{REDACTED}",
+        _after_context,
     ),
 )
 """All built-in patterns, in matching order: those with the longest matches first."""

@@ -1,0 +1,1 @@
+"""The recognition of secrets, shared by the telemetry library and the stack."""
