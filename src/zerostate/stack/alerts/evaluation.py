@@ -1,11 +1,11 @@
 """Pure functions that update a rule's alerts from an evaluation result."""
 
-import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, TypeAlias
 
 from zerostate.stack.alerts.expression import label_strings
 from zerostate.stack.alerts.identity import distinguished
+from zerostate.stack.alerts.label_hashes import series_key
 from zerostate.stack.alerts.notifications import NAME_LABEL, Notification
 from zerostate.stack.alerts.rules import Rule
 from zerostate.stack.alerts.states import (
@@ -26,7 +26,7 @@ _MAX_RESOLVED: Final = 100
 """Number of most recently resolved alerts retained per rule."""
 
 Alerts: TypeAlias = Mapping[str, Alert]
-"""The alerts of one rule, keyed by the JSON of their series labels."""
+"""The alerts of one rule, keyed by their `series_key`."""
 
 
 def update_alerts(
@@ -46,12 +46,13 @@ def update_alerts(
     `estimated` holds the groups whose values include sampled spans.
     `others` are the alerts of other rules, whose labels a new alert must not have.
     """
-    after = {}
+    after, measured = {}, {}
     for series, value in values.items():
         if not rule.expression.holds(value):
             continue
         series_labels = label_strings(series)
-        key = json.dumps(series_labels, sort_keys=True)
+        key = series_key(series_labels)
+        measured[key] = series_labels
         rule_labels = {
             name: text.render(series_labels, value) for name, text in rule.labels
         }
@@ -100,7 +101,7 @@ def update_alerts(
         for number, entry in enumerate(ended)
         if number < _MAX_RESOLVED or entry[1].since_ns == now_ns
     ]
-    return after | distinguished(rule, before, after, others) | dict(visible)
+    return after | distinguished(rule, before, after, others, measured) | dict(visible)
 
 
 def state_changes(before: Alerts, after: Alerts) -> Iterator[Notification]:

@@ -5,7 +5,6 @@ be confused with another, and never while it fires.
 """
 
 import hashlib
-import json
 import re
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping
@@ -34,15 +33,16 @@ def distinguished(
     before: Mapping[str, Alert],
     after: Mapping[str, Alert],
     others: Iterable[Alert],
+    measured: Mapping[str, Mapping[str, str]],
 ) -> dict[str, Alert]:
     """Return the alerts in `after` that need other labels to be unique, with those labels.
 
     An alert that fires in `before` occupies its labels even if it resolves in `after`,
     because its resolution may be sent last. So do the firing alerts of `others`, which
-    belong to other rules.
+    belong to other rules. `measured` has the labels of the series whose condition holds.
     """
     firing = {key: each for key, each in before.items() if each.state is State.FIRING}
-    new = [key for key, each in after.items() if each.is_active and key not in firing]
+    new = [key for key in measured if key not in firing]
     if not new:
         return {}
     exported, id_label = _added_names(rule)
@@ -58,11 +58,11 @@ def distinguished(
     ]
     labels = {key: plain(after[key].labels) for key in new}
     for key in _colliding(labels, map(plain, taken)):
-        series = json.loads(key)
+        series = measured[key]
         labels[key] |= {to: series[n] for n, to in exported.items() if n in series}
     used_ids = {each[id_label] for each in taken if id_label in each}
     for key in _colliding(labels, taken):
-        labels[key][id_label] = _series_id(rule, key, used_ids)
+        labels[key][id_label] = _series_id(rule, key, measured[key], used_ids)
         used_ids.add(labels[key][id_label])
     return {
         key: replace(after[key], labels=own)
@@ -93,7 +93,7 @@ def without_early_resolutions(
     Alerts that fired under release 0.4.0 or earlier may share their labels.
     """
     firing = {
-        frozenset(each.labels.items())
+        frozenset(masked_values(each.labels).items())
         for own in alerts
         for each in own
         if each.state is State.FIRING
@@ -103,13 +103,14 @@ def without_early_resolutions(
         for each in notifications
         if each.status == "firing"
         or each.is_news
-        or frozenset(each.labels.items()) not in firing
+        or frozenset(masked_values(each.labels).items()) not in firing
     ]
 
 
-def _series_id(rule: Rule, key: str, used_ids: Container[str]) -> str:
+def _series_id(
+    rule: Rule, key: str, series: Mapping[str, str], used_ids: Container[str]
+) -> str:
     """Return a hash of the series, or a number if a hash would let a receiver guess a secret."""
-    series = json.loads(key)
     if masked_values(series) == series:
         return hashlib.sha256(f"{rule.id}{key}".encode()).hexdigest()[:16]
     return next(str(number) for number in count(1) if str(number) not in used_ids)

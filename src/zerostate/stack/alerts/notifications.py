@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import Final, Literal, NamedTuple
 from urllib.parse import urlencode
 
+from zerostate._base.redaction.messages import without_secrets
 from zerostate.stack.alerts.templates import humanize_duration
 from zerostate.units import NS_PER_S
 
@@ -42,7 +43,8 @@ class Notification:
     @property
     def key(self) -> str:
         """The identity of its alert at a receiver."""
-        return json.dumps(dict(self.labels), sort_keys=True)
+        labels = {name: without_secrets(text) for name, text in self.labels.items()}
+        return json.dumps(labels, sort_keys=True)
 
     @property
     def name(self) -> str:

@@ -9,6 +9,7 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.expression import grouping, label_name, label_strings
 from zerostate.stack.alerts.identity import restored_labels
+from zerostate.stack.alerts.label_hashes import series_key, value_identity
 from zerostate.stack.alerts.measurement import SILENCE_NS
 from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.alerts.rules import Group, Rule, RulesFile
@@ -40,14 +41,14 @@ async def orphaned_notifications(
         QueryDeadlineError: A query timed out.
     """
     known = {
-        frozenset(alert.labels.items())
+        series_key(alert.labels)
         for alerts in state.alerts.values()
         for alert in alerts.values()
     }
     orphans = {
         number: notification
         for number, notification in list(state.notifications.items())
-        if frozenset(notification.labels.items()) not in known
+        if series_key(notification.labels) not in known
     }
     for group, rule in rules.rules():
         for number in await _unaffected(group, rule, orphans, reader_of(rule)):
@@ -117,4 +118,6 @@ async def _groups(
 
 
 def _values(labels: dict[str, str], names: tuple[str, ...]) -> tuple[str | None, ...]:
-    return tuple(map(labels.get, names))
+    return tuple(
+        value_identity(labels[name]) if name in labels else None for name in names
+    )

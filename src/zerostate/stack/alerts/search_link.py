@@ -8,6 +8,7 @@ from urllib.parse import quote_plus
 
 from zerostate.stack.alerts.expression import Expression, label_name
 from zerostate.stack.alerts.identity import restored_labels
+from zerostate.stack.alerts.label_hashes import MaskedValue
 from zerostate.stack.alerts.notifications import Notification, page_path
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
@@ -35,7 +36,10 @@ def search_query(
     conditions = [
         _condition(field, labels[name])
         for field in first.measure.by
-        if labels and (name := label_name(str(field))) in labels
+        if labels
+        and (name := label_name(str(field))) in labels
+        # No span has the masked value.
+        and not isinstance(labels[name], MaskedValue)
     ]
     return " | ".join([selected, *(f"{{ {condition} }}" for condition in conditions)])
 

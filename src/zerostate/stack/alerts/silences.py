@@ -3,9 +3,6 @@
 They match by hashes, so they keep working after a deletion has erased their text.
 """
 
-import hashlib
-import json
-import re
 import secrets
 from collections.abc import Callable, Mapping
 from typing import Final, final
@@ -13,6 +10,11 @@ from typing import Final, final
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.alerts.destinations import environment_of
+from zerostate.stack.alerts.label_hashes import (
+    label_aliases,
+    label_hash,
+    silence_hashes,
+)
 from zerostate.stack.alerts.notifications import format_time
 from zerostate.stack.triage.store import Entry, Section, TriageStore
 from zerostate.trace_analysis.service_directory import ServiceDirectory
@@ -23,7 +25,6 @@ MAX_DELAY_NS: Final = 365 * 86_400 * NS_PER_S
 
 _SECTION: Final = "silences"
 _SERVICE_LABELS: Final = ("service", "cause")
-_SCOPE: Final = re.compile(r"^(resource|span)\.")
 
 
 @final
@@ -42,11 +43,11 @@ class Silences:
         """Return whether `labels` include all labels of an active silence."""
         if not (active := self.active()):
             return False
-        pairs = list(labels.items())
-        # The UI shows the labels of rules without their scope.
-        pairs += [(_SCOPE.sub("", name), text) for name, text in labels.items()]
-        if service := labels.get("resource.service.name"):
-            pairs.append(("service", service))
+        pairs = [
+            (alias, text)
+            for name, text in labels.items()
+            for alias in label_aliases(name)
+        ]
         environment = environment_of(labels)
         now_s = self._clock.wall_ns() / NS_PER_S
         pairs += [
@@ -55,7 +56,7 @@ class Silences:
             if name in _SERVICE_LABELS
             for spelling in self._services().spellings(text, environment, now_s)
         ]
-        hashes = set(map(_label_hash, pairs))
+        hashes = silence_hashes(pairs)
         return any(hashes.issuperset(entry.hashes) for entry in active.values())
 
     def active(self) -> Section:
@@ -88,7 +89,7 @@ class Silences:
             InvalidQueryError: It has ended already, or starts after `MAX_DELAY_NS`.
         """
         key, now_ns = secrets.token_hex(4), self._clock.wall_ns()
-        hashes = tuple(map(_label_hash, labels.items()))
+        hashes = tuple(map(label_hash, labels.items()))
         start_ns = now_ns if start_ns is None else start_ns
         if (until_ns := start_ns + duration_ns) <= now_ns:
             raise InvalidQueryError(
@@ -123,7 +124,3 @@ class Silences:
             audit()
 
         await self._store.update(_SECTION, change)
-
-
-def _label_hash(label: tuple[str, str]) -> str:
-    return hashlib.sha256(json.dumps(label).encode()).hexdigest()[:32]

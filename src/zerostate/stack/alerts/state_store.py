@@ -5,12 +5,10 @@ the notification is deleted once its receivers have acknowledged it. Delivery is
 at least once, and an acknowledged notification is not repeated after a crash.
 """
 
-import json
 import logging
 import sqlite3
 from collections.abc import Container, Iterable, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, final
 
@@ -21,7 +19,14 @@ from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.alerts.absences import Absence
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.notifications import Delivery, Notification
-from zerostate.stack.alerts.states import Alert, State
+from zerostate.stack.alerts.states import Alert
+from zerostate.stack.alerts.stored_rows import (
+    decode_alert,
+    decode_key,
+    decode_notification,
+    encode_alert,
+    encode_notification,
+)
 
 STATE_FILE_NAME: Final = "alerts.db"
 
@@ -34,7 +39,7 @@ MAX_INCIDENT_DELIVERIES: Final = 20_000
 _RESERVED_BYTES: Final = 64 * 1024
 """Room for a few notifications and their deliveries."""
 
-FORMAT: Final = 2
+FORMAT: Final = 3
 
 _MIGRATIONS: Final = (
     """
@@ -48,6 +53,8 @@ _MIGRATIONS: Final = (
     );
     create table checked(topic text primary key, time_ns int)
     """,
+    # This empty table exists until the rows are masked, even if that is interrupted.
+    "create table unmasked(unused int)",
 )
 
 _log: Final = logging.getLogger(__name__)
@@ -95,7 +102,7 @@ class AlertStateStore:
                 undo.callback(self._db.close)
                 self.alerts: Final = self._read_alerts()
                 self.notifications: Final = {
-                    number: Notification(**json.loads(body))
+                    number: decode_notification(body)
                     for number, body in self._db.execute(
                         "select number, body from notice order by number"
                     )
@@ -123,7 +130,25 @@ class AlertStateStore:
         self._dirty_rules: set[str] = set()
         self._has_dirty_roles = False
         self._dirty_notifications: dict[int, Notification | None] = {}
+        self._mask_earlier_rows()
         self._reserve_space()
+
+    def _mask_earlier_rows(self) -> None:
+        """Erase the secrets that formats 1 and 2 stored, also from free pages."""
+        try:
+            if self._has_table("unmasked"):
+                self._dirty_rules.update(self.alerts)
+                self._dirty_notifications.update(self.notifications)
+                self.vacuum()
+                self._db.execute("drop table unmasked")
+        except (StoreUnavailableError, sqlite3.Error) as error:
+            _log.warning(
+                "alerts: cannot mask the stored alerts (%s); the next start retries",
+                error,
+            )
+
+    def _has_table(self, table: str) -> bool:
+        return bool(self._db.execute(f"pragma table_info({table})").fetchall())
 
     def _reserve_space(self) -> None:
         """Allocate free pages and a journal, so that a full disk's alert can be recorded.
@@ -141,16 +166,14 @@ class AlertStateStore:
                 self._db.execute("drop table reserve")
 
     def _read_alerts(self) -> dict[str, Alerts]:
-        alerts: dict[str, dict[str, Alert]] = {}
+        alerts = dict[str, dict[str, Alert]]()
         rows = self._db.execute("select rule, series, body from alert")
         for rule, series, body in rows:
-            fields = json.loads(body)
-            alert = Alert(**{**fields, "state": State(fields["state"])})
-            alerts.setdefault(rule, {})[series] = alert
+            alerts.setdefault(rule, {})[decode_key(series)] = decode_alert(body)
         return dict(alerts)
 
     def _optional_rows(self, table: str) -> list[Any]:
-        if not self._db.execute(f"pragma table_info({table})").fetchall():
+        if not self._has_table(table):
             return []
         return self._db.execute(f"select * from {table}").fetchall()  # noqa: S608  # a constant name
 
@@ -295,7 +318,7 @@ class AlertStateStore:
                     self._db.executemany(
                         "insert into alert values(?,?,?)",
                         [
-                            (rule, series, json.dumps(asdict(alert)))
+                            (rule, series, encode_alert(alert))
                             for series, alert in self.alerts.get(rule, {}).items()
                         ],
                     )
@@ -304,7 +327,7 @@ class AlertStateStore:
                     if notification:
                         self._db.execute(
                             "insert into notice values(?,?)",
-                            (number, json.dumps(asdict(notification))),
+                            (number, encode_notification(notification)),
                         )
                 self._write_deliveries()
                 self._write_roles()

@@ -1,7 +1,9 @@
 """No field of a notification carries a credential to a destination."""
 
 import json
+import sqlite3
 from contextlib import closing
+from dataclasses import asdict
 from typing import get_args
 
 import pytest
@@ -9,6 +11,7 @@ import pytest
 from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.notifier import PAGE
 from zerostate.stack.alerts.destinations import Kind
+from zerostate.stack.alerts.label_hashes import label_hash, silence_hashes
 from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.notifications import (
     ERROR_GROUP,
@@ -102,3 +105,62 @@ def test_link_omits_a_filter_with_an_escaped_secret(message: str) -> None:
     notification = Notification("firing", {"alertname": "Rule"}, {}, 1, path=path)
 
     assert masked(notification).path == page_path("/alerts", 0, 1)
+
+
+def _is_secret_stored(stack):
+    files = stack.directory.glob("alerts.db*")
+    return any(SECRET.encode() in file.read_bytes() for file in files)
+
+
+def test_masked_alerts_keep_their_identity_after_a_restart(stack):
+    other = URL.replace(SECRET, SECRET + "a")
+    _step(stack, URL, other)
+    stack.crash()
+    assert not _is_secret_stored(stack)
+    stack.start()
+    stack.loop.run(stack.alerting.erase_orphaned())
+    stack.clock.advance(600)
+
+    assert [_step(stack, URL, other), _step(stack, other), _step(stack)] == [2, 1, 0]
+    assert len(stack.webhook.messages) == 4
+
+
+def test_silence_matches_the_original_label_after_restarts(stack):
+    stack.evaluate(**{URL: 1.0})
+    for _ in range(2):
+        store = stack.alerting.state_store
+        store.rewrite(1, store.notifications[1])
+        store.vacuum()
+        stack.crash()
+        stack.start()
+
+    hashes = silence_hashes(stack.alerting.state_store.notifications[1].labels.items())
+    assert {label_hash(("part", URL)), label_hash(("part", MASKED_URL))} <= hashes
+    assert label_hash(("part", URL.replace(SECRET, "other"))) not in hashes
+
+
+def test_rows_of_format_2_are_masked_and_their_alert_continues(stack):
+    stack.evaluate(**{URL: 1.0})
+    store = stack.alerting.state_store
+    [[(key, alert)]] = (each.items() for each in store.alerts.values())
+    series = json.dumps(dict.fromkeys(json.loads(key), URL))
+    stack.crash()
+    with closing(sqlite3.connect(stack.directory / "alerts.db")) as db, db:
+        db.execute("pragma secure_delete=off")
+        db.execute("pragma user_version=2")
+        db.execute(
+            "update alert set series=?, body=?", (series, json.dumps(asdict(alert)))
+        )
+        db.execute(
+            "update notice set body=?", [json.dumps(asdict(store.notifications[1]))]
+        )
+        db.execute("insert into notice values(2, ?)", [URL * 10_000])
+        db.execute("delete from notice where number=2")
+
+    stack.start()
+    stack.clock.advance(600)
+
+    assert [_step(stack, URL), _step(stack)] == [1, 0]
+    assert stack.webhook.received == [("firing", MASKED_URL), ("resolved", MASKED_URL)]
+    stack.crash()
+    assert not _is_secret_stored(stack)

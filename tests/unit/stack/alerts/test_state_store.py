@@ -64,7 +64,7 @@ def test_existing_state_file_is_locked_while_open(tmp_path):
 def test_newer_format_is_rejected_unchanged(tmp_path):
     path = tmp_path / "alerts.db"
     with closing(sqlite3.connect(path)) as db:
-        db.execute("pragma user_version=3")
+        db.execute("pragma user_version=4")
     before = path.read_bytes()
     with pytest.raises(StoreCorruptError, match=r"newer version.*upgrade zerostate"):
         AlertStateStore(tmp_path)
