@@ -88,11 +88,16 @@ def test_recurring_errors_keep_their_first_occurrence(released, recorded, traffi
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "release",
+    [each for each in RELEASES if each.name in {"7c9f78f5", "c0f3b40e"}],
+    ids=lambda each: each.name,
+)
 def test_regrouped_errors_keep_links_and_states_and_are_not_notified(
     released, recorded, traffic
 ):
     def fail(service, message):
-        # No release could read this frame, so it did not affect the id.
+        # No release up to 0.5.0 could read this frame, so it did not affect the id.
         thrown = {"exception.stacktrace": "   bei Shop.Pay() in /src/Shop.cs:Zeile 4."}
         event = {"name": "exception", "attributes": traffic._attributes(thrown)}
         at_s = now_s + 30
