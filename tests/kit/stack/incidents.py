@@ -16,7 +16,7 @@ from zerostate.stack.analyses import Analyses
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import INCIDENTS_FILE, Database
 from zerostate.stack.derived.sources import Journals, Sources
-from zerostate.stack.store import StoreBounds
+from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.triage.store import TriageStore
@@ -35,7 +35,7 @@ class Clock:
 
 
 def analyses_of(store, clock, directory=None, retention=None, triage=None):
-    """Return the analyses of an embedded store. Without a directory, they stay in memory."""
+    """Return the analyses of a store. Without a directory, they stay in memory."""
     triage = triage or TriageStore(directory)
     sources = Sources(
         samples=store.reader.samples,
@@ -43,7 +43,7 @@ def analyses_of(store, clock, directory=None, retention=None, triage=None):
         triage=triage,
         logs=store.logs,
         metrics=store.metrics,
-        journals=Journals.of(store),
+        journals=Journals.of(store) if isinstance(store, DurableStore) else None,
     )
     data = DerivedData(sources, clock, Database(directory), retention)
     return Analyses(store.reader, data)

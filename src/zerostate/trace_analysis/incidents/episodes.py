@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -14,10 +14,11 @@ from zerostate.trace_analysis.incidents.charts import (
 )
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.grouping.affected import (
+    Affected,
+    Fault,
     Impact,
-    affected_requests,
+    ImpactCounter,
     path_to_entry,
-    served_beside,
 )
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
@@ -48,7 +49,6 @@ from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
     LONG_WAIT_S,
-    MIN_AFFECTED,
     ONSET_S,
     QUIET_S,
     STEP_S,
@@ -58,10 +58,6 @@ from zerostate.trace_analysis.incidents.waiting import rows_of
 from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement
 
 MAX_CAUSES: Final = 5
-
-
-_BACKGROUND_FAILURE_RATIO: Final = 0.2
-"""Fewer failures among slow requests are ascribed to the incident only if they are new."""
 
 
 class Cause(NamedTuple):
@@ -110,7 +106,7 @@ class Episode:
         excuse: The rule by which it is no incident, if any.
         is_minor: Whether it harms no request noticeably.
         is_period: False if release 0.5.0 or an earlier one made it, by merging changes.
-        served: All requests of its entry points from the first affected one to the last, or 0.
+        served: All user requests of its entry services during it, or 0.
     """
 
     environment: str
@@ -164,16 +160,40 @@ def explain_symptoms(
     timeline: Timeline, found: Sequence[Symptom], meters: Meters, known_s: float
 ) -> list[tuple[Episode, Case | None]]:
     """Return the episodes of a timeline that is complete up to `known_s`, without reasons yet."""
-    return [
-        (
-            _episode(timeline, group, found, known_s),
-            None if group.excuse else _case(timeline, group, meters),
-        )
-        for group in groups_of(timeline, found, meters)
+    groups = groups_of(timeline, found, meters)
+    explanations = [explain(timeline, group) for group in groups]
+    faults = [
+        _fault(timeline, group, each.main)
+        for group, each in zip(groups, explanations, strict=True)
     ]
+    harmful = [
+        each for each, group in zip(faults, groups, strict=True) if not group.excuse
+    ]
+    counter = ImpactCounter(timeline, harmful)
+    pairs = []
+    for group, explanation, fault in zip(groups, explanations, faults, strict=True):
+        affected = counter.affected(fault)
+        if fault.main.series.signal is Signal.QUEUE:
+            affected = _with_messages(timeline, fault, affected)
+        episode = replace(
+            _episode(timeline, group, explanation, fault, found),
+            known_s=known_s,
+            operations=tuple(affected.operations),
+            requests=affected.requests,
+            failed_requests=affected.failed,
+            served=affected.served,
+            is_estimate=affected.is_estimate,
+        )
+        pairs.append(
+            (
+                episode,
+                None if group.excuse else _case(timeline, group, meters, affected),
+            )
+        )
+    return pairs
 
 
-def _case(timeline: Timeline, group: Group, meters: Meters) -> Case:
+def _case(timeline: Timeline, group: Group, meters: Meters, affected: Affected) -> Case:
     blame, own = group.main, group.symptoms
     return Case(
         timeline=timeline,
@@ -181,16 +201,16 @@ def _case(timeline: Timeline, group: Group, meters: Meters) -> Case:
         symptoms=own,
         periods=periods_of(own),
         meters=meters,
+        failed_traces=affected.failed_traces,
     )
 
 
-def _episode(
-    timeline: Timeline, group: Group, found: Sequence[Symptom], known_s: float
-) -> Episode:
-    explanation = explain(timeline, group)
-    main = explanation.main
-    own = [each for member in group.with_explained() for each in member.symptoms]
-    changes = [each.change for each in own if each.change]
+def _symptoms_of(group: Group) -> list[Symptom]:
+    return [each for member in group.with_explained() for each in member.symptoms]
+
+
+def _fault(timeline: Timeline, group: Group, main: Symptom) -> Fault:
+    own = _symptoms_of(group)
     timed = _dating(own, main)
     # A backlog builds up from nothing, whereas other delays may follow the usual noise.
     first = timed if main.series.signal is Signal.QUEUE else Loss(timed).core.symptoms
@@ -198,20 +218,37 @@ def _episode(
     end_s = max(each.end_s for each in timed)
     if any(each.series.signal is Signal.QUEUE for each in timed):
         end_s = min(end_s, timeline.end_s)
-    operations, tops = affected_requests(
-        timeline, [*own, *rare_routes(timeline, group.loss, main)], start_s, end_s
+    symptoms = [*own, *rare_routes(timeline, group.loss, main)]
+    return Fault(group.server, main, symptoms, start_s, end_s)
+
+
+def _with_messages(timeline: Timeline, fault: Fault, affected: Affected) -> Affected:
+    """Count the delayed messages of a queue instead of requests."""
+    queue = {"server": fault.subsystem, "signal": Signal.QUEUE}
+    rows = rows_of(
+        timeline, fault.main.series, fault.start_s - STEP_S, fault.end_s, **queue
     )
-    if main.series.signal is Signal.QUEUE:
-        queue = {"server": group.server, "signal": Signal.QUEUE}
-        tops = rows_of(timeline, main.series, start_s - STEP_S, end_s, **queue)
-        tops = tops[tops["time_s"] >= WAIT.limit(main.usual_s)]
-        tops["request_failed"] = False
-    requests = float(tops["weight"].sum(dtype=float))
-    failed = float(tops["weight"][tops["request_failed"]].sum(dtype=float))
-    has_failures = any(each.effect in FAILURES for each in own)
-    are_new = failed >= MIN_AFFECTED and not main.baseline["request_failed"].any()
-    if not (has_failures or are_new) and failed < requests * _BACKGROUND_FAILURE_RATIO:
-        failed = 0
+    weights = rows["weight"][rows["time_s"] >= WAIT.limit(fault.main.usual_s)]
+    return affected._replace(
+        requests=float(weights.sum(dtype=float)),
+        failed=0,
+        served=0,
+        is_estimate=bool(weights.max(initial=1) > 1),
+    )
+
+
+def _episode(
+    timeline: Timeline,
+    group: Group,
+    explanation: Explanation,
+    fault: Fault,
+    found: Sequence[Symptom],
+) -> Episode:
+    """Describe a fault, without the counts of its requests."""
+    _, main, _, start_s, end_s = fault
+    own = _symptoms_of(group)
+    changes = [each.change for each in own if each.change]
+    timed = _dating(own, main)
     change = (
         main.change
         or next(iter(changes), None)
@@ -231,7 +268,7 @@ def _episode(
         start_s=start_s,
         end_s=max(start_s, end_s),
         alarm_s=alarm_s,
-        known_s=known_s,
+        known_s=timeline.end_s,
         changes=_followed(own, found, start_s),
         track=change.track,
         effect=main.effect,
@@ -246,15 +283,8 @@ def _episode(
         time_s=main.usual_s + main.added_s,
         failing_s=min((e.start_s for e in timed if e.effect in FAILURES), default=0),
         causes=_causes(timeline, group, explanation),
-        operations=tuple(operations),
         path=path_to_entry(timeline, main),
-        requests=requests,
-        served=0
-        if main.series.signal is Signal.QUEUE
-        else served_beside(timeline, tops),
-        failed_requests=failed,
         abnormal=_abnormal_weights(own),
-        is_estimate=bool(tops["weight"].max(initial=1) > 1),
         example=Example.of(main.rows),
         healthy_example=_healthy_example(timeline, main, found),
         chart=symptom_chart(timeline, main, start_s, end_s),

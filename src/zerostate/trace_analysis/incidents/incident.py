@@ -337,9 +337,15 @@ class Incident:
     def requests(self) -> tuple[int, int]:
         """The affected requests at their entry points, and the failed ones among them."""
         affected = sum(each.requests for each in self.counted)
-        return self._grown(
-            affected, sum(each.failed_requests for each in self.episodes)
-        )
+        stored = (e for each in self.counted for e in each.operations if e.is_entry)
+        failed = sum(each.failed_requests for each in self.episodes)
+        if np.sum(
+            [(0, 0), *((e.affected, e.failed) for e in stored)], axis=0
+        ).tolist() != [affected, failed]:
+            return self._grown(affected, failed)
+        # An extrapolated total must round like the rows of its table.
+        entries = [each for each in self.operations if each.is_entry]
+        return sum(e.affected for e in entries), sum(e.failed for e in entries)
 
     @cached_property
     def is_estimate(self) -> bool:
@@ -356,7 +362,7 @@ class Incident:
     def operations(self) -> list[Impact]:
         parts = defaultdict(list)
         for impact in (each for episode in self.counted for each in episode.operations):
-            parts[impact.service, impact.operation].append(impact)
+            parts[impact.service, impact.operation, impact.is_entry].append(impact)
         found = []
         for key, own in parts.items():
             affected, failed, total = np.sum(
@@ -364,9 +370,7 @@ class Incident:
             ).tolist()
             grown, failures = self._grown(affected, failed)
             total = round(total * grown / max(affected, 1))
-            found.append(
-                Impact(*key, any(e.is_entry for e in own), grown, failures, total)
-            )
+            found.append(Impact(*key, grown, failures, total))
         return sorted(found, key=lambda each: (-each.failed, -each.affected, each))
 
     @cached_property

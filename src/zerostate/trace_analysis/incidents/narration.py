@@ -167,7 +167,8 @@ def _consequence(incident: Incident) -> Statement:
     if failed and effect is Effect.HANGING:
         return counted("never_ended")
     if failed and effect is not Effect.REJECTING:
-        return counted("failed", slow=requests - failed if effect in DELAYS else 0)
+        others = "slow" if effect in DELAYS else "others"
+        return counted("failed", **{others: requests - failed})
     noun, state = "request", "slow" if effect in DELAYS else "affected"
     if effect is Effect.LOGGING:
         noun, state = "record", "logged"

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Cause, Episode
+from zerostate.trace_analysis.incidents.grouping.affected import Impact
 from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
 from zerostate.trace_analysis.incidents.thresholds import ONSET_S
 from zerostate.trace_analysis.incidents.wording.facts import Fact
@@ -71,23 +72,25 @@ def combined(main: Episode, other: Episode) -> Episode:
     """Add another account of the same fault to an episode. Shared requests count once."""
     names = {each.name for each in main.causes}
     causes = main.causes + [each for each in other.causes if each.name not in names]
-    known = {each[:2] for each in main.operations}
-    further = [each for each in other.operations if each[:2] not in known]
-    entries = [each for each in further if each.is_entry]
+    operations = {each[:3]: each for each in main.operations}
+    for each in other.operations:
+        known = operations.get(each[:3], each)
+        operations[each[:3]] = Impact(*each[:3], *map(max, each[3:], known[3:]))
+    entries = [each for each in operations.values() if each.is_entry]
     failures, delays = np.add(main.abnormal, other.abnormal).tolist()
     return replace(
         main,
         causes=causes[:MAX_CAUSES],
         reasons=(*main.reasons, *_other_reasons(other, main)),
         changes=sorted({*main.changes, *other.changes}),
-        operations=(*main.operations, *further),
+        operations=tuple(operations.values()),
         start_s=min(main.start_s, other.start_s),
         end_s=max(main.end_s, other.end_s),
         abnormal=(failures, delays),
         served=0,
-        requests=max(main.requests + sum(e.affected for e in entries), other.requests),
+        requests=max(main.requests, sum(e.affected for e in entries), other.requests),
         failed_requests=max(
-            main.failed_requests + sum(e.failed for e in entries), other.failed_requests
+            main.failed_requests, sum(e.failed for e in entries), other.failed_requests
         ),
     )
 

@@ -26,6 +26,12 @@ MIN_WAIT_S: Final = 0.5
 MAX_OVERRUN_S: Final = 0.1
 """An operation that sends its own response may end this long after its server span."""
 
+MIN_ABANDONED_NS: Final = round((MIN_WAIT_S + MAX_OVERRUN_S) * NS_PER_S)
+"""Only an operation of this duration can fail a request in whose trace no span is marked."""
+
+ABANDONED: Final = "abandoned by the caller"
+"""The error message of such a request."""
+
 OUTSIDE_REQUESTS: Final = "(outside any request)"
 """The operation of background work."""
 

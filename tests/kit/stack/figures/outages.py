@@ -42,7 +42,8 @@ def failures_after_delays(random):
     failures = during(requests, failed)
     slow_s = start_s(failures[0]) - start_s(during(requests, slow)[0])
     lead = lasted("failing", failures, slow_s=slow_s)
-    return Scenario(spans, [lead, have_failed(len(failures))])
+    others = len(during(requests, slow))
+    return Scenario(spans, [lead, have_failed(len(failures), others=others)])
 
 
 def failures_amid_delays(random):
@@ -51,7 +52,8 @@ def failures_amid_delays(random):
     failures = during(requests, failed)
     slow_s = length_s(during(requests, slow))
     lead = lasted("failing", failures, slow_s=slow_s, is_amid=True)
-    return Scenario(spans, [lead, have_failed(len(failures))])
+    others = len(during(requests, slow)) - len(failures)
+    return Scenario(spans, [lead, have_failed(len(failures), others=others)])
 
 
 def delays_between_failures(random):

@@ -1,22 +1,38 @@
 """The requests that an episode affected, followed up to their entry points."""
 
 from collections import Counter
-from typing import Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple, final
 
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
+from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array, find
+from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.user_requests import UserRequests
 from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    EXPORT_DELAY_S,
+    MIN_AFFECTED,
+    ONSET_S,
+    STEP_S,
+)
+from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
 
 _MAX_DEPTH: Final = 32
 
+_BACKGROUND_FAILURE_RATIO: Final = 0.2
+"""Fewer failures among slow requests are ascribed to the incident only if they are new."""
+
 
 class Impact(NamedTuple):
-    """The requests of an operation that an incident affected, by sampling weight."""
+    """The requests of an operation that an incident affected, by sampling weight.
+
+    With `is_entry`, these are requests of users. Otherwise each retry counts.
+    """
 
     service: str
     operation: str
@@ -26,63 +42,229 @@ class Impact(NamedTuple):
     total: int
 
 
-def _end_s(rows: Array) -> Array:
-    return np.asarray(rows["request_start_s"] + rows["request_time_s"])
+class Fault(NamedTuple):
+    """The symptoms of an episode, with its subsystem and its period."""
+
+    subsystem: str
+    main: Symptom
+    symptoms: Sequence[Symptom]
+    start_s: float
+    end_s: float
+
+    def is_during(self, rows: Array) -> Array:
+        """Return a mask of the rows that start in its period, or within a step of it."""
+        starts_s = rows["start_s"]
+        return np.asarray(
+            (starts_s >= self.start_s - STEP_S) & (starts_s <= self.end_s + STEP_S)
+        )
 
 
-def affected_requests(
-    timeline: Timeline, symptoms: list[Symptom], start_s: float, end_s: float
-) -> tuple[list[Impact], Array]:
-    """Return the affected operations, and the affected requests that nothing else waits for."""
-    keys = [
-        each.rows["request"]
-        for each in symptoms
-        if each.effect is not Effect.SILENT and each.series.signal is not Signal.QUEUE
-    ]
-    receipts = timeline.of_signal(Signal.RECEIPT)
-    messages, consumed = (timeline.rows[name][receipts] for name in ("span", "request"))
-    keys += [
-        consumed[np.isin(messages, each.rows["span"])]
-        for each in symptoms
-        if each.series.signal is Signal.QUEUE
-    ]
-    known = new = np.unique(np.concatenate([consumed[:0], *keys]))
-    for _ in range(_MAX_DEPTH):
-        callees = timeline.find_requests(new)
-        callers = timeline.find_requests(callees["caller"])
-        at = find(callers["request"], callees["caller"])
-        callees, callers = callees[at >= 0], callers.take(at[at >= 0])
-        # A producer is affected only if it waits for its consumer, or fails with it.
-        waits = ~np.isin(callees["request"], consumed)
-        waits |= _end_s(callers) >= _end_s(callees)
-        waits |= callees["failed"] & callers["request_failed"]
-        if not len(new := np.setdiff1d(callers["request"][waits], known)):
-            break
-        known = np.append(known, new)
-    rows = timeline.find_requests(known)
-    rows = rows[~rows["is_background"]]
-    if all(each.is_minor for each in symptoms):
-        # A mild delay makes nothing fail.
-        rows = rows[~rows["request_failed"]]
-    if any(each.effect is Effect.REJECTING for each in symptoms):
-        rows["request_failed"] |= rows["request_rejected"]
-    is_top = ~np.isin(rows["caller"], rows["request"])
-    operations = []
-    for code in np.unique(rows["series"]).tolist():
-        is_own = rows["series"] == code
-        own = rows[is_own]
-        during = timeline.during(code, min(start_s, own["start_s"].min()), end_s)
+class Affected(NamedTuple):
+    """The user requests of an episode. The `operations` that are entries add up to them.
+
+    Attributes:
+        served: All that entered the same services during the episode.
+        failed_traces: The ``trace_low`` of the failed ones.
+    """
+
+    operations: list[Impact]
+    requests: float
+    failed: float
+    served: float
+    is_estimate: bool
+    failed_traces: Array
+
+
+@final
+class ImpactCounter:
+    """The division of a timeline's user requests among faults. A failure counts for only one."""
+
+    def __init__(self, timeline: Timeline, faults: Sequence[Fault]) -> None:
+        self._timeline = timeline
+        self._users = UserRequests(timeline)
+        self._rows = self._users.rows
+        self._faults = faults
+        self._is_probe = np.array(list(map(is_probe, timeline.series)), bool)[
+            self._rows["series"]
+        ]
+        self._owners = np.full(len(self._rows), -1)
+        """For each failed user request, the index of the fault that made it fail, or -1."""
+        for find_failures in (self._observed_failures, self._further_failures):
+            for number, fault in enumerate(faults):
+                entries = find_failures(fault)
+                self._owners[entries[self._owners[entries] < 0]] = number
+
+    def affected(self, fault: Fault) -> Affected:
+        """Count the requests of any fault, also of a harmless one that the constructor did not get."""
+        users = self._users
+        rows = self._rows
+        is_own = np.isin(
+            self._owners, [n for n, e in enumerate(self._faults) if e is fault]
+        )
+        entries, origins = users.failures
+        keys = np.append(
+            self._abnormal_requests(fault), origins["request"][is_own[entries]]
+        )
+        is_affected = users.with_callers(users.find(keys))
+        # Another episode of the same subsystem, and so of the same incident, counts these.
+        siblings = [
+            n for n, e in enumerate(self._faults) if e.subsystem == fault.subsystem
+        ]
+        is_affected &= (is_own | ~np.isin(self._owners, siblings))[users.entries]
+        # The spans of the newest requests are still arriving.
+        is_new = (
+            rows["start_s"] + rows["request_time_s"]
+            > self._timeline.end_s - EXPORT_DELAY_S
+        )
+        is_affected &= ~(users.is_uncertain & is_new)[users.entries]
+        is_uncertain = (is_affected & users.is_uncertain).any()
+        is_affected &= ~rows["is_background"]
+        if all(each.is_minor for each in fault.symptoms):
+            # A mild delay makes nothing fail.
+            is_affected &= ~rows["request_failed"]
+        is_user = users.is_entry
+        if (is_affected & is_user & ~self._is_probe).any():
+            is_user = is_user & ~self._is_probe
+        has_failed = self._has_failed(fault, is_affected, is_own)
+        is_counted = is_affected & is_user
+        starts_s = rows["start_s"]
+        is_during = is_affected | (
+            (starts_s >= fault.start_s) & (starts_s <= fault.end_s)
+        )
+        is_beside = self._in_services_of(is_counted) & is_user & is_during
+        return Affected(
+            operations=self._operations(is_user, is_affected, has_failed, is_during),
+            requests=self._weight(is_counted),
+            failed=self._weight(is_counted & has_failed),
+            served=self._weight(is_beside),
+            is_estimate=bool(
+                is_uncertain or rows["weight"][is_counted].max(initial=1) > 1
+            ),
+            failed_traces=rows["trace_low"][is_counted & has_failed],
+        )
+
+    def _weight(self, is_counted: Array) -> float:
+        return float(self._rows["weight"][is_counted].sum(dtype=float))
+
+    def _abnormal_requests(self, fault: Fault) -> Array:
+        """Return the keys of the requests that have its symptoms, or consume a delayed message."""
+        receipts = self._timeline.rows.take(self._timeline.of_signal(Signal.RECEIPT))
+        keys = [receipts["request"][:0]]
+        for each in fault.symptoms:
+            if each.series.signal is Signal.QUEUE:
+                keys.append(
+                    receipts["request"][np.isin(receipts["span"], each.rows["span"])]
+                )
+            elif each.effect is not Effect.SILENT:
+                keys.append(each.rows["request"])
+        # A call that a retry has repaired is no symptom, but its request did suffer.
+        calls = self._timeline.rows[self._timeline.rows["has_error"]]
+        failing = [e.code for e in fault.symptoms if e.effect is Effect.FAILING]
+        is_repaired = ~calls["request_failed"] & np.isin(calls["series"], failing)
+        is_repaired &= fault.is_during(calls)
+        return np.concatenate([*keys, calls["request"][is_repaired]])
+
+    def _observed_failures(self, fault: Fault) -> Array:
+        """Return the user requests whose failure originated in one of its symptoms."""
+        entries, origins = self._users.failures
+        is_own = np.zeros(len(entries), bool)
+        for each in fault.symptoms:
+            if each.effect in FAILURES:
+                is_same = np.isin(origins["request"], each.rows["request"])
+                is_own |= is_same & (origins["series"] == each.code)
+        return np.asarray(entries[is_own])
+
+    def _further_failures(self, fault: Fault) -> Array:
+        """Return the user requests with new failures that were too few for a symptom.
+
+        These are the failures of its subsystem on rare routes, and those that seem to originate
+        in a caller because a span was lost, or because a circuit breaker made no call.
+        """
+        users = self._users
+        entries, origins = users.failures
+        failing = [each for each in fault.symptoms if each.effect is Effect.FAILING]
+        if not failing:
+            return entries[:0]
+        keys = np.concatenate([each.rows["request"] for each in failing])
+        on_path = self._rows["series"][users.with_callers(users.find(keys))]
+        is_near = np.isin(origins["series"], on_path) | self._at_servers(
+            origins, failing
+        )
+        return np.asarray(
+            entries[is_near & fault.is_during(origins) & ~self._is_older(fault)]
+        )
+
+    def _at_servers(self, rows: Array, symptoms: Sequence[Symptom]) -> Array:
+        servers = {each.series.server for each in symptoms}
+        is_own = np.array(
+            [each.server in servers for each in self._timeline.series], bool
+        )
+        return np.asarray(is_own[rows["series"]])
+
+    def _is_older(self, fault: Fault) -> Array:
+        """Return a mask of the `UserRequests.failures` whose series was failing before a fault."""
+        _, origins = self._users.failures
+        lead_s = fault.start_s - origins["start_s"]
+        is_before = (lead_s > ONSET_S) & (
+            lead_s <= ONSET_S + max(AFTERMATH_S, fault.end_s - fault.start_s)
+        )
+        return np.isin(origins["series"], origins["series"][is_before])
+
+    def _has_failed(self, fault: Fault, is_affected: Array, is_own: Array) -> Array:
+        """Return a mask of the affected requests that failed, unless another fault caused that."""
+        users = self._users
+        entries, origins = users.failures
+        is_foreign = self._owners >= 0
+        if fault.main.series.signal is not Signal.REQUEST:
+            is_foreign[entries] |= self._is_older(fault) & ~self._at_servers(
+                origins, fault.symptoms
+            )
+        is_foreign &= ~is_own
+        is_spared = users.with_callers(
+            users.find(origins["request"][is_foreign[entries]])
+        )
+        has_failed = self._rows["request_failed"] & ~is_spared
+        if any(each.effect is Effect.REJECTING for each in fault.symptoms):
+            has_failed |= self._rows["request_rejected"]
+        has_failed &= is_affected
+        failed = self._weight(has_failed & users.is_entry)
+        are_its_own = (
+            any(each.effect in FAILURES for each in fault.symptoms)
+            or (
+                failed >= MIN_AFFECTED
+                and not fault.main.baseline["request_failed"].any()
+            )
+            or failed
+            >= self._weight(is_affected & users.is_entry) * _BACKGROUND_FAILURE_RATIO
+        )
+        return np.asarray(has_failed & are_its_own)
+
+    def _in_services_of(self, is_marked: Array) -> Array:
+        services = encode((each.service for each in self._timeline.series), {})[
+            self._rows["series"]
+        ]
+        return np.isin(services, services[is_marked])
+
+    def _operations(
+        self, is_user: Array, is_affected: Array, has_failed: Array, is_during: Array
+    ) -> list[Impact]:
+        examples, groups = combine(self._rows["series"], is_user)
         affected, failed, total = (
-            round(float(each["weight"].sum()))
-            for each in (own, own[own["request_failed"]], during)
+            np.bincount(groups, self._rows["weight"] * each)
+            .round()
+            .astype(int)
+            .tolist()
+            for each in (is_affected, has_failed, is_during)
         )
-        _, service, operation, *_ = timeline.series[code]
-        is_entry = bool(is_top[is_own].any())
-        operations.append(
-            Impact(service, operation, is_entry, affected, failed, max(total, affected))
-        )
-    operations.sort(key=lambda each: (-each.failed, -each.affected, each))
-    return operations, rows[is_top]
+        operations = []
+        for group in np.flatnonzero(affected).tolist():
+            series = self._timeline.series[self._rows["series"][examples[group]]]
+            is_entry = bool(is_user[examples[group]])
+            counts = affected[group], failed[group], total[group]
+            operations.append(
+                Impact(series.service, series.operation, is_entry, *counts)
+            )
+        return sorted(operations, key=lambda each: (-each.failed, -each.affected, each))
 
 
 def path_to_entry(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
@@ -97,23 +279,3 @@ def path_to_entry(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
         path.append(timeline.series[code][1:3])
         keys = rows["caller"][rows["series"] == code]
     return path
-
-
-def served_beside(timeline: Timeline, affected: Array) -> float:
-    """Return the requests that entered the same services, from the first affected one to the last.
-
-    Health checks count only if they are affected, because they would dilute an outage.
-    """
-    if not len(affected):
-        return 0
-    services = {
-        timeline.series[code].service for code in np.unique(affected["series"]).tolist()
-    }
-    rows = timeline.served(
-        services, affected["start_s"].min(), affected["start_s"].max()
-    )
-    is_entry = ~(rows["is_background"] | np.isin(rows["caller"], rows["request"]))
-    probes = [code for code, each in enumerate(timeline.series) if is_probe(each)]
-    is_entry &= ~np.isin(rows["series"], np.setdiff1d(probes, affected["series"]))
-    is_entry |= np.isin(rows["request"], affected["request"])
-    return float(rows["weight"][is_entry].sum(dtype=float))

@@ -64,7 +64,7 @@ CHARGE: Final = np.dtype(
         *((name, "?") for name in ("failed", "has_error", "request_failed")),
         *((name, "?") for name in ("has_failed_span", "rejected", "request_rejected")),
         *((name, "?") for name in ("is_orphan", "is_job", "is_model", "is_open_ended")),
-        ("is_background", "?"),
+        *((name, "?") for name in ("is_background", "lacks_caller")),
     ],
     align=True,
 )
@@ -79,8 +79,8 @@ concurrent calls once. ``is_background`` marks the rows of work that is no reque
 
 Each request has exactly one row of `Signal.OWN`. There, ``rejected`` is set where a
 rejection originated, ``is_orphan`` if an inner span lacks its parent, ``is_job`` for a root
-that serves no request or message, and
-``is_open_ended`` if it waits for a stream or a model.
+that serves no request or message, ``lacks_caller`` for a server span whose parent is missing
+or is an orphan, and ``is_open_ended`` if it waits for a stream or a model.
 """
 
 

@@ -144,6 +144,9 @@ class _Forest:
         )
         rows["is_open_ended"] = is_waiting[entries]
         rows["is_orphan"] = self.requests.is_orphan[entries]
+        callers = self.request[self.parent[entries]]
+        is_cut = self.requests.lacks_parent[entries] | self.requests.is_orphan[callers]
+        rows["lacks_caller"] = is_cut & (self.kind[entries] == Kind.SERVER)
         is_top = ~self.has_parent[entries] & (
             self.requests.work[entries] != Work.SERVED
         )

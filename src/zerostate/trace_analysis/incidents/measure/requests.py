@@ -14,6 +14,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     span_keys,
 )
 from zerostate.trace_analysis.requests.model import (
+    ABANDONED,
     MAX_ADOPTING_S,
     MAX_OVERRUN_S,
     MIN_WAIT_S,
@@ -21,8 +22,6 @@ from zerostate.trace_analysis.requests.model import (
     Work,
 )
 from zerostate.trace_analysis.requests.roles import Role, may_forward
-
-_ABANDONED: Final = "abandoned by the caller"
 
 
 @final
@@ -47,9 +46,8 @@ class RequestColumns:
         self._is_operation = self._role == Role.OPERATION
         self.parents: Final = self._with_adoptions()
         self.has_parent: Final = self.parents != self._index
-        self.is_orphan: Final = ~(
-            self.has_parent | self._is_served | _is_root(spans.rows)
-        )
+        self.lacks_parent: Final = ~(self.has_parent | _is_root(spans.rows))
+        self.is_orphan: Final = self.lacks_parent & ~self._is_served
         self.is_entry: Final = self._enters()
         self.is_entry[self._separate_operations()] = True
         self.entries: Final = self._nearest(self.is_entry)
@@ -84,7 +82,7 @@ class RequestColumns:
                 entry._replace(
                     name=naming.name,
                     text=naming.name,
-                    error=_ABANDONED if lacks_error[example] else deciding.error,
+                    error=ABANDONED if lacks_error[example] else deciding.error,
                     rejection=deciding.rejection,
                 )
             )

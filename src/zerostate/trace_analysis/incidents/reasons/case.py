@@ -110,6 +110,8 @@ class Case:
     meters: Meters
     spans: Mapping[int, Sequence[SpanDetail]] = field(default_factory=dict)
     logs: Sequence[LogChange] = ()
+    failed_traces: Array | None = None
+    """The ``trace_low`` of the user requests that an incident counts as failed."""
 
     @property
     def main(self) -> Symptom:
@@ -219,6 +221,13 @@ class Case:
         is_partial |= ~self.is_read(self.sample)
         return bool(is_partial[is_counted].any())
 
+    @property
+    def _is_handled(self) -> bool:
+        """Whether a retry or a fallback saved some of the sampled requests from the failure."""
+        if self.failed_traces is None or not self.is_failure:
+            return False
+        return not np.isin(self.sample.affected["trace_low"], self.failed_traces).all()
+
     def counts(self, found: Confinement, *, is_sample: bool = True) -> Fact:
         requests = self.sample.requests
         is_other = ~requests.is_affected & (
@@ -229,6 +238,7 @@ class Case:
             "contrast",
             **found.counts,
             is_failure=self.is_failure,
+            is_handled=self._is_handled,
             is_sampled=is_sample and self.is_sampled(requests.is_affected),
             are_others_sampled=is_sample and self.is_sampled(is_other),
             is_against_past=found.is_against_past and is_past,
@@ -241,6 +251,7 @@ class Case:
             hits=hits,
             size=size,
             noun=noun,
+            is_handled=self._is_handled,
             is_rejected=self.main.effect is Effect.REJECTING,
             is_sampled=is_sampled,
         )

@@ -12,7 +12,9 @@ _SAMPLED: Final = "{is_sampled:?sampled }"
 _TIMES: Final = "{time_s:time}{has_usual:? instead of {usual_s:time}}"
 _MOSTLY: Final = "{step:?, mostly {step:short}}"
 _ABOUT: Final = "{is_estimate:?about }"
-_STATE: Final = "{is_failure:?failed}{is_failure:^slow}"
+_STATE: Final = (
+    "{is_handled:?affected}{is_handled:^{is_failure:?failed}{is_failure:^slow}}"
+)
 
 _SUBJECTS: Final = {
     "resource": "{name}{part:? ({part})}",
@@ -32,7 +34,7 @@ _SUBJECTS: Final = {
 
 _SYMPTOMS: Final = {
     "failure": "{step:short} failed{error:? with {error:error}}",
-    "timeout": "it did not respond within {time_s:time}, and {failure}",
+    "timeout": "it did not respond within {time_s:time}{calls:? over {calls} calls}, and {failure}",
     "rejection": "{operation} responded with {error}",
     "retried": "{operation} retried {step:short}, with {calls} calls instead of {usual}",
     "more_calls": "{operation} made {calls} calls instead of {usual}" + _MOSTLY,
@@ -96,7 +98,8 @@ _SUMMARIES: Final = {
     + "{count:,} request{count:s} failed{slow:? and {slow:,} {slow:was} slow}.",
     "never_ended": "; " + _ABOUT + "{count:,} request{count:s} did not end.",
     "harm": "{is_estimate:?About }{count:,}{total:? of {total:,} {noun}{total:s}}{total:^ {noun}{count:s}}"
-    " {is_passive:?{count:was} }{state}{slow:?, and {slow:,} {slow:was} slow}.",
+    " {is_passive:?{count:was} }{state}{slow:?, and {slow:,} {slow:was} slow}"
+    "{others:?, and {others:,} more {others:was} affected}.",
     "no_reason": "The underlying reason is unknown.",
     "reason": "{claim} ({proof})",
 }
@@ -172,7 +175,7 @@ _PROOFS: Final = {
     "{is_against_past:?earlier ones}{is_against_past:^others}",
     "of_failed": "{hits:,} of {size:,} "
     + _SAMPLED
-    + "{is_rejected:?rejected}{is_rejected:^failed} {noun}",
+    + "{is_handled:?affected}{is_handled:^{is_rejected:?rejected}{is_rejected:^failed}} {noun}",
     "second_exception": "{proof}; {hits:,} others have {error:short}",
     "of_failures": "{hits:,} of {size:,} failures",
     "of_records": "{hits:,} of the first {size:,} records",

@@ -28,7 +28,7 @@ def test_total_excludes_healthy_probes():
     assert incident["summary"].startswith("20 of 20 requests failed.")
 
 
-def test_total_includes_all_probes_of_an_affected_route():
+def test_failed_probes_are_listed_but_are_no_requests_of_users():
     spans = _failing(range(300, 340))
     for at in range(600):
         is_failing = 300 <= at < 340 and at % 2 == 0
@@ -36,7 +36,9 @@ def test_total_includes_all_probes_of_an_affected_route():
 
     [incident] = spans.incidents(600)
 
-    assert incident["summary"].startswith("40 of 59 requests failed.")
+    assert incident["summary"].startswith("20 of 20 requests failed.")
+    rows = [(e["operation"], e["entry"], e["failed"]) for e in incident["operations"]]
+    assert rows == [("GET", True, 20), ("GET /healthz", False, 20)]
 
 
 def test_total_is_omitted_for_several_episodes():

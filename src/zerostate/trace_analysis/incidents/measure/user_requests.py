@@ -1,0 +1,146 @@
+"""The requests of users: each with the retries and the other requests that it caused."""
+
+from functools import cached_property
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.measure.arrays import encode, largest_of
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.spans import (
+    Array,
+    find,
+    roots,
+    span_keys,
+)
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+
+_MIN_CALLED_SHARE: Final = 0.5
+"""If other services make this share of an operation's requests, it is no entry point."""
+
+
+@final
+class UserRequests:
+    """Arrays with an element for each request of a timeline.
+
+    Attributes:
+        rows: Its row of `Signal.OWN`.
+        callers: The index of the request that waits for it, or else its own.
+        entries: The index of the user's request to which it belongs.
+        is_uncertain: Whether it only stands in for an entry point that recorded no span.
+    """
+
+    def __init__(self, timeline: Timeline) -> None:
+        self._timeline = timeline
+        self.rows: Final = timeline.rows.take(timeline.requests)
+        self._index = np.arange(len(self.rows))
+        self._ends_s = self.rows["request_start_s"] + self.rows["request_time_s"]
+        self.callers: Final = self._recorded_callers()
+        is_inner = self._bridge_lost_spans()
+        self.is_uncertain: Final = is_inner & (self.callers == self._index)
+        self.entries: Final = roots(self.callers)
+        self.is_entry: Final = (self.entries == self._index) & ~self.rows[
+            "is_background"
+        ]
+
+    def find(self, keys: Array) -> Array:
+        """Return the indices of the known requests among `keys`."""
+        at = find(self.rows["request"], keys)
+        return np.asarray(at[at >= 0])
+
+    def with_callers(self, at: Array) -> Array:
+        """Return a mask of some requests, and of all that wait for them."""
+        is_marked = np.zeros(len(self.rows), bool)
+        while len(at := at[~is_marked[at]]):
+            is_marked[at] = True
+            at = self.callers[at]
+        return is_marked
+
+    @cached_property
+    def failures(self) -> tuple[Array, Array]:
+        """The failed user requests whose failure has an origin, and the row of that origin.
+
+        It is the last failure that no caller handled, since the request survived earlier ones.
+        """
+        rows = self._timeline.rows[self._timeline.rows["failed"]]
+        at = find(self.rows["request"], rows["request"])
+        rows = rows[at >= 0]
+        has_failed = self.rows["request_failed"]
+        reached = roots(np.where(has_failed, self.callers, self._index))[at[at >= 0]]
+        is_fatal = has_failed[reached] & self.is_entry[reached]
+        rows = rows[is_fatal]
+        entries = reached[is_fatal]
+        last = largest_of(entries, rows["start_s"])
+        return entries[last], rows[last]
+
+    def _recorded_callers(self) -> Array:
+        rows = self.rows
+        callers = find(rows["request"], rows["caller"])
+        receipts = self._timeline.of_signal(Signal.RECEIPT)
+        # A producer is affected only if it waits for its consumer, or fails with it.
+        waits = ~np.isin(rows["request"], self._timeline.rows["request"][receipts])
+        waits |= self._ends_s[callers] >= self._ends_s
+        waits |= rows["failed"] & rows["request_failed"][callers]
+        waits &= (callers >= 0) & ~rows["is_background"][callers]
+        return np.where(waits, callers, self._index)
+
+    def _bridge_lost_spans(self) -> Array:
+        """Attach the work whose caller is missing to the entry point of its trace.
+
+        Returns:
+            A mask of such work that cannot be an entry point itself.
+        """
+        rows = self.rows
+        has_caller = self.callers != self._index
+        is_fragment = rows["is_orphan"] & rows["is_background"]
+        is_cut = (rows["lacks_caller"] | is_fragment) & ~has_caller
+        if not is_cut.any():
+            return np.asarray(is_cut)
+        series = rows["series"]
+        called = np.bincount(series, has_caller)[series]
+        is_inner = is_cut & (called >= _MIN_CALLED_SHARE * np.bincount(series)[series])
+        is_inner |= is_fragment
+        services = encode((each.service for each in self._timeline.series), {})[series]
+        at = np.flatnonzero(is_cut | (~has_caller & ~rows["is_background"]))
+        hosts, lasts = self._entry_points(at, services, is_cut, is_inner)
+        starts_s = rows["request_start_s"]
+        is_enclosed = (starts_s[at] >= starts_s[hosts]) & (
+            starts_s[at] <= self._ends_s[hosts]
+        )
+        # An untraced client may send requests to several services in one trace.
+        is_enclosed &= (called[at] > 0) | is_fragment[at] | ~is_cut[hosts]
+        # A callee may serve a request long after its caller gave up.
+        is_attached = is_inner[at] & ~is_fragment[at]
+        is_attached |= is_cut[at] & is_enclosed & (services[at] != services[hosts])
+        # Without its entry point, the last attempt is the best evidence of what the user saw.
+        hosts = np.where(is_inner[hosts], lasts, hosts)
+        self.callers[at[is_attached]] = hosts[is_attached]
+        return np.asarray(is_inner)
+
+    def _entry_points(
+        self, at: Array, services: Array, is_cut: Array, is_inner: Array
+    ) -> tuple[Array, Array]:
+        """For each request, return the nearest and the last at the entry service of its trace.
+
+        That is the service of its root, or else of its earliest request, preferably no inner one.
+        """
+        rows = self.rows.take(at)
+        starts_s = rows["request_start_s"]
+        keys = span_keys(rows["trace_high"], rows["trace_low"], np.uint64(0))
+        traces = np.unique(keys, return_inverse=True)[1]
+        is_request = ~rows["is_background"]
+        firsts = at[
+            largest_of(traces, -starts_s, ~is_cut[at], ~is_inner[at], is_request)
+        ][traces]
+        is_host = (services[at] == services[firsts]) & (
+            is_inner[at] == is_inner[firsts]
+        )
+        is_host &= is_request
+        lasts = at[largest_of(traces, starts_s, is_host)][traces]
+        order = np.lexsort((~is_host, starts_s, traces))
+        previous = np.empty(len(at), int)
+        previous[order] = order[
+            np.maximum.accumulate(np.arange(len(at)) * is_host[order])
+        ]
+        has_previous = is_host[previous] & (traces[previous] == traces)
+        return np.where(has_previous, at[previous], firsts), lasts
