@@ -5,18 +5,24 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from zerostate.stack.comparison.schemas import (
     CallMetrics,
     OperationChange,
     OperationChanges,
 )
+from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.span_set import SpanSet
+from zerostate.stack.selection.trace_sample import condition_of
+from zerostate.stack.selection.unmarked_failures import unmarked_failures
 from zerostate.stack.store import Labels, Reader
+from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
+from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
+from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Expression,
@@ -24,6 +30,7 @@ from zerostate.stack.traceql.syntax import (
     Filter,
     Intrinsic,
     MetricsFunction,
+    Pipeline,
     Scope,
     SpansetExpression,
     SpansetOr,
@@ -51,6 +58,14 @@ _COUNTS: Final = MetricsFunction(
 _QUANTILES: Final = MetricsFunction(
     "quantile_over_time", Field(Intrinsic.DURATION), (0.5, 0.95), _OPERATION
 )
+
+_MAX_CLASSIFIED_TRACES: Final = 1_000
+"""Of more traces that may hide a failure, a sample of this size is read."""
+
+_CLASSIFICATION_TIMEOUT_S: Final = 5
+
+_MAX_IDS: Final = 1_000
+"""The span ids in one query."""
 
 _ENTRY_KINDS: Final = ("server", "consumer")
 
@@ -80,6 +95,8 @@ class Calls:
     p50_s: float = 0.0
     weight: float = 1.0
     """Mean number of calls that a stored span represents; above 1 after sampling."""
+    rejected: int = 0
+    is_estimate: bool = False
 
     @property
     def stored(self) -> int:
@@ -104,6 +121,14 @@ async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]
         count = round(series.values[0] or 0)
         counts[key] += count
         errors[key] += count if status == "error" else 0
+    rejected: Counter[Operation] = Counter()
+    for key, status, count in await _counts_where(
+        reader, spans, request_conditions.rejected()
+    ):
+        rejected[key] += count
+        errors[key] -= count if status == "error" else 0
+    unmarked, is_estimate = await _unmarked_errors(reader, spans)
+    errors.update(unmarked)
     stored: Counter[Operation] = Counter()
     for series in (await fetch(_COUNTS, extrapolate=False)).series:
         key, _ = _split(series.labels)
@@ -115,15 +140,55 @@ async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]
     return {
         key: Calls(
             counts[key],
-            errors[key],
+            min(max(errors[key], 0), counts[key]),
             seconds["0.95"],
             seconds["0.5"],
             max(1.0, counts[key] / stored[key]),
+            rejected[key],
+            is_estimate,
         )
         for key, seconds in quantiles.items()
         # Spans may have arrived or expired between the queries.
         if counts[key] and stored[key] and seconds.keys() == {"0.5", "0.95"}
     }
+
+
+async def _counts_where(
+    reader: Reader, spans: SpanSet, text: str
+) -> list[tuple[Operation, str, int]]:
+    """Count the spans of a set that match a condition, by operation and status."""
+    condition = cast("Expression", condition_of(text))
+    query = restricted(spans.spans, condition) or Pipeline(
+        spans.spans, (Filter(condition),)
+    )
+    page = await spans._replace(spans=query).totals(reader, _COUNTS, extrapolate=True)
+    return [(*_split(each.labels), round(each.values[0] or 0)) for each in page.series]
+
+
+async def _unmarked_errors(
+    reader: Reader, spans: SpanSet
+) -> tuple[Counter[Operation], bool]:
+    """Count the spans of a set whose request failed without their error status.
+
+    Returns:
+        The counts, and whether they are estimates.
+    """
+    condition = condition_of(request_conditions.may_fail_request())
+    deciding = SpanRange(condition, spans.times[0], spans.times[1] - 1)
+    listed, is_cut = await adapt_reader(reader).analysis.failed_traces(
+        deciding, MAX_FAILED_TRACES, _CLASSIFICATION_TIMEOUT_S
+    )
+    stride = math.ceil(len(listed) / _MAX_CLASSIFIED_TRACES) or 1
+    trace_ids = listed["trace_id"][::stride].to_pylist() if len(listed) else []
+    found = await unmarked_failures(reader, trace_ids, _CLASSIFICATION_TIMEOUT_S)
+    errors = Counter[Operation]()
+    for first in range(0, len(found.ids), _MAX_IDS):
+        columns = zip(*found.ids[first : first + _MAX_IDS], strict=True)
+        traces, own = ("|".join(sorted(set(map(bytes.hex, each)))) for each in columns)
+        text = f'trace:id =~ "{traces}" && span:id =~ "{own}" && status != error'
+        for key, _, count in await _counts_where(reader, spans, text):
+            errors[key] += count * stride
+    return errors, is_cut or found.is_truncated or stride > 1
 
 
 def _split(labels: Labels) -> tuple[Operation, str]:
@@ -184,7 +249,10 @@ async def compare_operations(
         coverage = Coverage.of(await reader.start_range(), now_ns, now_ns)
         lengths_s = [coverage.seconds(*each.times) for each in (selection, baseline)]
     body: OperationChanges = {"operations": changes(now, before, lengths_s)}
-    if any(calls.weight > 1 for calls in (*now.values(), *before.values())):
+    if any(
+        calls.weight > 1 or calls.is_estimate
+        for calls in (*now.values(), *before.values())
+    ):
         body["estimated"] = True
     names = display_names(service for service, _, _ in (*now, *before))
     # Of the kinds that share a name, the one that handles requests comes last and wins.
@@ -241,6 +309,8 @@ def _calls_json(calls: Calls | None, length_s: float | None) -> CallMetrics | No
         "errorRatio": calls.error_ratio,
         "p95": round(calls.p95_s * 10**6, 3),
     }
+    if calls.rejected:
+        metrics["rejected"] = calls.rejected
     if not length_s:
         del metrics["callsPerSecond"]
     return metrics

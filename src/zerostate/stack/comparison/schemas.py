@@ -73,6 +73,7 @@ class CallMetrics(TypedDict):
     calls: int
     callsPerSecond: NotRequired[float]
     errors: int
+    rejected: NotRequired[int]
     errorRatio: float
     p95: float
 

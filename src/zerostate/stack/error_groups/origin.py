@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple, cast, final
 
@@ -25,7 +26,7 @@ from zerostate.stack.error_groups.task_errors import (
     program_error,
     without_cancelled_tasks,
 )
-from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
+from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, Status, StatusCode
 from zerostate.stack.selection.fitting import fitting_records, fitting_traces
 from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, condition_of
 from zerostate.stack.store import (
@@ -36,6 +37,7 @@ from zerostate.stack.store import (
     StoredSpan,
     Trace,
 )
+from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
 from zerostate.stack.store.model.outlines import outlines_of
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
@@ -53,6 +55,8 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     root_cause,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
+from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
+from zerostate.trace_analysis.requests.model import ABANDONED, MIN_ABANDONED_NS, Outcome
 from zerostate.trace_analysis.runs.call_sites import stack_of
 
 MAX_LOGS: Final = 10_000
@@ -81,6 +85,7 @@ class TraceError(NamedTuple):
         callers: The application's frames, if the exception itself has none.
         outer: The exception in which an ancestor repeats the error of a call.
         is_rejection: Whether the origin only passes on the status that rejected the request.
+        is_unmarked: Whether `row` was stored without the error status that it has here.
         former: The diagnosis of release 0.5.0, if that has another origin.
     """
 
@@ -96,6 +101,7 @@ class TraceError(NamedTuple):
     outer: Attributes = ()
     is_rejection: bool = False
     former: "TraceError | None" = None
+    is_unmarked: bool = False
 
 
 @final
@@ -108,7 +114,7 @@ class ErrorDiagnoser:
         self.addresses: Final = AddressResolver(reader)
 
     async def diagnose(self, trace_id: bytes) -> TraceError | None:
-        """Return the error origin of a trace, or None if no span failed.
+        """Return the error origin of a trace, or None if no span or request failed.
 
         Raises:
             TraceNotFoundError: The trace is not stored.
@@ -153,7 +159,7 @@ class ErrorDiagnoser:
                 without_cancelled_tasks, outlines, cancelled
             )
         if not any(span.status == StatusCode.ERROR for span in outlines):
-            return None
+            return await self._diagnose_unmarked(trace_id, outlines, loaded)
         logged = await _logged_exceptions(log_reader, trace_id)
         types = await self._error_types(trace_id, outlines, loaded)
         rows = await self._details(trace_id, outlines, loaded)
@@ -165,6 +171,26 @@ class ErrorDiagnoser:
             return error
         former = await self._describe(trace_id, found.former, outlines, rows)
         return error._replace(former=former)
+
+    async def _diagnose_unmarked(
+        self,
+        trace_id: bytes,
+        outlines: Sequence[SpanOutline],
+        loaded: Sequence[StoredSpan],
+    ) -> TraceError | None:
+        """Diagnose a trace as if the spans that fail its requests had an error status."""
+        if all(span.duration_ns < MIN_ABANDONED_NS for span in outlines):
+            return None
+        stored = await self._details(trace_id, outlines, loaded)
+        rows = await asyncio.to_thread(_with_abandonment, stored)
+        if not rows:
+            return None
+        outlines = outlines_of(rows, ("false" for _ in rows))
+        found = await asyncio.to_thread(locate, outlines, {}, {}, rows)
+        if found is None:
+            return None
+        error = await self._describe(trace_id, found, outlines, rows)
+        return error._replace(is_unmarked=True)
 
     async def _details(
         self,
@@ -318,6 +344,23 @@ class ErrorDiagnoser:
         if name := await self.addresses.resolve(attributes, call.start_ns):
             return name
         return min(orphaned) if len(orphaned) == 1 else None
+
+
+def _with_abandonment(rows: Sequence[StoredSpan]) -> list[StoredSpan]:
+    """Return spans with an error status on the abandoned operations, or none without these. Blocks."""
+    spans = columns_of(rows)
+    requests = RequestColumns(spans)
+    deciding = requests.deciding[requests.outcome == Outcome.FAILED]
+    ids = set(spans.span_ids(deciding[requests.is_abandoned[deciding]]).tolist())
+    if not ids:
+        return []
+    status = Status(code=StatusCode.ERROR, message=ABANDONED)
+    return [
+        replace(row, span=replace(row.span, status=status))
+        if int.from_bytes(row.span.span_id) in ids
+        else row
+        for row in rows
+    ]
 
 
 def _is_conclusive(outlines: Sequence[SpanOutline]) -> bool:

@@ -30,7 +30,8 @@ from zerostate.stack.error_groups.logged_errors import (
 )
 from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
 from zerostate.stack.error_groups.signature import Failure, user_hash
-from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.fitting import fitting_traces
 from zerostate.stack.selection.trace_sample import (
     MAX_READ_SPANS,
@@ -39,8 +40,13 @@ from zerostate.stack.selection.trace_sample import (
     in_batches,
     within_budget,
 )
+from zerostate.stack.selection.unmarked_failures import unmarked_failures
 from zerostate.stack.store import LogReader, Reader, Trace
-from zerostate.stack.store.aggregates.failure_shapes import SCHEMA, user_of
+from zerostate.stack.store.aggregates.failure_shapes import (
+    SCHEMA,
+    merge_failed_traces,
+    user_of,
+)
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
 from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
@@ -49,6 +55,7 @@ from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
 
 MAX_EXACT_TRACES: Final = 100
 """Up to this many failed traces are all diagnosed."""
@@ -79,6 +86,7 @@ _DIAGNOSIS: Final = "the diagnosis of an error"
 """If it raises an exception, the cause stays unknown, and the other errors are still found."""
 
 _FAILED: Final = condition_of("status = error")
+_MAY_BE_ABANDONED: Final = condition_of(request_conditions.may_be_abandoned())
 
 
 class Part(NamedTuple):
@@ -124,6 +132,8 @@ class FailureSearch:
             table, is_truncated = await self._analysis.failed_traces(
                 window.spans(_FAILED), MAX_FAILED_TRACES, timeout_s
             )
+        if not is_truncated:
+            table, is_truncated = await self._with_unmarked(window, table)
         logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
         if len(logged.table):
             table = await asyncio.to_thread(with_logged_shapes, table, logged.table)
@@ -152,6 +162,29 @@ class FailureSearch:
             joined = await asyncio.to_thread(Failures.join, [traces, *others])
             found.append(await asyncio.to_thread(joined.without_echoes))
         return found
+
+    async def _with_unmarked(
+        self, window: Window, marked: pa.Table
+    ) -> tuple[pa.Table, bool]:
+        """Add the traces whose requests failed without an error status, and say if any may be missing."""
+        if not any(
+            row.kind != SpanKind.CLIENT and row.slowest.duration_ns >= MIN_ABANDONED_NS
+            for row in window.rows
+        ):
+            return marked, False
+        table, is_cut = await self._analysis.failed_traces(
+            window.spans(_MAY_BE_ABANDONED), MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
+        )
+        if not len(table):
+            return marked, is_cut
+        is_listed = pc.is_in(table["trace_id"], marked["trace_id"].combine_chunks())
+        candidates = table["trace_id"].filter(pc.invert(is_listed)).to_pylist()
+        found = await unmarked_failures(self._reader, candidates, SEARCH_TIMEOUT_S)
+        failed = pa.array([trace_id for trace_id, _ in found.ids], pa.binary())
+        parts = [marked, table.filter(pc.is_in(table["trace_id"], failed))]
+        return await asyncio.to_thread(
+            merge_failed_traces, parts
+        ), is_cut or found.is_truncated
 
     def _diagnoser(self, window: Window) -> ErrorDiagnoser:
         """Repeated searches share the service at each address, whose lookup is slow."""

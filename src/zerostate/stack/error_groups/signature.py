@@ -21,6 +21,7 @@ from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
+from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.trace_sample import Window, quoted
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
@@ -73,6 +74,11 @@ class Signature(NamedTuple):
     def of(cls, cause: TraceError) -> Self:
         row = cause.row
         span, attributes = row.span, dict(row.span.attributes)
+        service = Service.of(row.origin.resource)._replace(environment="")
+        if cause.is_unmarked:
+            return cls(
+                service, span.name, span.kind, request_conditions.may_be_abandoned(), ""
+            )
         terms = [
             f"status {'=' if span.status.code == StatusCode.ERROR else '!='} error"
         ]
@@ -111,7 +117,7 @@ class Signature(NamedTuple):
             pattern = f"(?s:.*){message_pattern(cause.program.line)}(?s:.*)"
         is_logged = cause.impact == "logged"
         return cls(
-            Service.of(row.origin.resource)._replace(environment=""),
+            service,
             span.name,
             None if is_logged else span.kind,
             " && ".join(terms[is_logged:]),

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from zerostate.stack.selection.trace_sample import quoted
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.requests import conventions as role_keys
+from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
 from zerostate.trace_analysis.requests.roles import FIELD_NAME, rejection
 
 
@@ -41,6 +42,23 @@ def inner_failures() -> str:
     )
     body = f"{{ status = error && name =~ {_pattern(role_keys.RESOLVER_BODY_NAMES)} }}"
     return f"({own} || ({body} < {{ {_any_of(resolvers)} }}))"
+
+
+def may_be_abandoned() -> str:
+    """Return a condition for at least the spans that fail a request without any error status."""
+    is_rpc = _any_of(f"span.{key} != nil" for key in keys.RPC_SYSTEM)
+    operation = _any_of([_operation(), f"(kind = server && {is_rpc})"])
+    return f"(status != error && duration >= {MIN_ABANDONED_NS}ns && {operation})"
+
+
+def may_fail_request() -> str:
+    """Return a condition for at least the operations and resolvers that fail the request above them."""
+    inner = [
+        _operation(),
+        *(f"span.{key} != nil" for key in role_keys.GRAPHQL_PATH),
+        f"name =~ {_pattern(role_keys.RESOLVER_BODY_NAMES)}",
+    ]
+    return f"((status = error && {_any_of(inner)}) || {may_be_abandoned()})"
 
 
 def _operation() -> str:

@@ -118,6 +118,7 @@ export interface CallMetrics {
   callsPerSecond?: number;
   /** number of failed calls */
   errors: number;
+  rejected?: number;
   /** `errors` divided by `calls` */
   errorRatio: number;
   /** 95th percentile in µs, estimated */

@@ -11,6 +11,7 @@ import pyarrow as pa
 from sqlglot import exp, parse_one, select
 
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store.aggregates.failure_shapes import SCHEMA, merge_failed_traces
 from zerostate.stack.store.aggregates.span_metrics import (
     BUCKETS_PER_OCTAVE,
@@ -38,7 +39,14 @@ from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
 from zerostate.stack.store.queries.titles import find_titles
 from zerostate.stack.store.queries.trace_sample import sample_of
-from zerostate.stack.traceql.syntax import Expression, Field, Intrinsic, Type
+from zerostate.stack.traceql.syntax import (
+    Binary,
+    Expression,
+    Field,
+    Intrinsic,
+    Literal,
+    Type,
+)
 from zerostate.trace_analysis.trace_title import Title
 from zerostate.units import NS_PER_US
 
@@ -156,7 +164,12 @@ def _failed_traces(
         # DuckDB takes far longer to plan the statement than to look for one span.
         if snapshot.dialect == "duckdb" and not part.rows(_ANY_SPAN):
             return SCHEMA.empty_table()
-        query = partial(failed_traces_query, snapshot.dialect, MAX_FAILED_TRACES + 1)
+        query = partial(
+            failed_traces_query,
+            snapshot.dialect,
+            MAX_FAILED_TRACES + 1,
+            only_errors=_requires_error(spans.condition),
+        )
         with suppress(TooManySpansError):
             return part.table(*query(grouped=True), SCHEMA)
         return part.table(*query(grouped=False), SCHEMA)
@@ -179,6 +192,15 @@ def _failed_traces(
         is_truncated = True
     is_truncated |= sum(map(len, parts)) > limit
     return merge_failed_traces(parts)[:limit], is_truncated
+
+
+def _requires_error(condition: Expression | None) -> bool:
+    match condition:
+        case Binary("&&", left, right):
+            return _requires_error(left) or _requires_error(right)
+        case Binary("=", Field(Intrinsic.STATUS), Literal(StatusCode.ERROR)):
+            return True
+    return False
 
 
 def _inside(part: pa.Table, spans: SpanRange) -> pa.Table | None:

@@ -66,12 +66,13 @@ _STORED: Final = (
 
 @cache
 def failed_traces_query(
-    dialect: Dialect, limit: int, *, grouped: bool
+    dialect: Dialect, limit: int, *, grouped: bool, only_errors: bool
 ) -> tuple[exp.Query, Columns]:
     """Return a statement that yields the newest `limit` rows of `failure_shapes.SCHEMA`.
 
     With `grouped`, DuckDB processes equal resources and exceptions once. That is many times
-    faster, but holds 2,048 distinct ones in memory, however long they are.
+    faster, but holds 2,048 distinct ones in memory, however long they are. `only_errors` means
+    that all selected spans have an error status.
     """
     spans, columns = (
         _duckdb_spans(grouped=grouped) if dialect == "duckdb" else _clickhouse_spans()
@@ -99,7 +100,9 @@ def failed_traces_query(
         # The engine reads the columns that the tree names. Unlike the selection's condition
         # on the status, this one is pushed into the scan.
         stored = [exp.column(name, quoted=True) for name in _STORED]
-        failed = select(*stored).from_(SPANS).where(f"status = {int(StatusCode.ERROR)}")
+        failed = select(*stored).from_(SPANS)
+        if only_errors:
+            failed = failed.where(f"status = {int(StatusCode.ERROR)}")
         statement = statement.with_("failed", as_=failed)
     return statement, columns
 
