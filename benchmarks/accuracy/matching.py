@@ -11,6 +11,8 @@ LATE_S = 60
 """A report may start or end this late, so one long report cannot match every fault."""
 SUMMARY_CHARACTERS = 400
 """The reason must be in the part of a summary that a reader sees first."""
+COUNT_TOLERANCE_RATIO = 0.05
+"""A count of failures may differ from the client's by this share, or by one request."""
 
 
 @dataclass(frozen=True)
@@ -21,6 +23,8 @@ class Report:
     cause: str
     """The cause that ranks first, or an empty string."""
     summary: str
+    failed_requests: int | None = None
+    """The count of its incident at the end of the recording, if that still exists."""
 
 
 @dataclass(frozen=True)
@@ -50,6 +54,18 @@ class Match:
         if self.report is None or self.fault.reason is None or not self.has_place:
             return False
         return bool(self.fault.reason.search(self.report.summary[:SUMMARY_CHARACTERS]))
+
+    @property
+    def has_count(self) -> bool:
+        expected = self.fault.failed_requests
+        actual = self.report.failed_requests if self.report else None
+        if expected is None or actual is None:
+            return False
+        return abs(actual - expected) <= max(1, COUNT_TOLERANCE_RATIO * expected)
+
+    @property
+    def is_count_comparable(self) -> bool:
+        return self.report is not None and self.fault.failed_requests is not None
 
     @property
     def delay_s(self) -> float | None:

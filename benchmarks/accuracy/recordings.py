@@ -30,6 +30,8 @@ class Fault:
     end_s: float
     cause: re.Pattern[str]
     reason: re.Pattern[str] | None
+    failed_requests: int | None = None
+    """The failures that the client saw, if they were recorded."""
 
 
 @dataclass(frozen=True)
@@ -139,6 +141,7 @@ def _fault(label: _JsonObject) -> Fault:
         end_s=end_s,
         cause=_pattern(label, "cause", re.IGNORECASE),
         reason=_pattern(label, "reason") if "reason" in label else None,
+        failed_requests=_count(label, "failed") if "failed" in label else None,
     )
 
 
@@ -164,6 +167,13 @@ def _time_s(label: _JsonObject, key: str) -> float:
     if not _is_number(label.get(key)):
         raise _invalid(label, key, "a Unix time in seconds")
     return float(label[key])
+
+
+def _count(label: _JsonObject, key: str) -> int:
+    value = label[key]
+    if isinstance(value, bool) or not isinstance(value, int) or value < 0:
+        raise _invalid(label, key, "a non-negative integer")
+    return value
 
 
 def _string(owner: _JsonObject, key: str) -> str:

@@ -2,11 +2,12 @@
 
 import math
 from collections import defaultdict
+from dataclasses import replace
 
 from benchmarks.accuracy.exports import Export, Telemetry
 from benchmarks.accuracy.matching import Notification, Report
 from benchmarks.accuracy.recordings import RecordingError
-from benchmarks.accuracy.virtual_stack import VirtualClock, virtual_stack
+from benchmarks.accuracy.virtual_stack import VirtualClock, VirtualStack, virtual_stack
 from zerostate.stack.alerts.alerting import NEWS_INTERVAL_S
 from zerostate.units import NS_PER_S
 
@@ -34,6 +35,7 @@ async def imported_reports(telemetry: Telemetry) -> list[Report]:
             end_s=int(incident["endTimeUnixNano"] or last_span_ns) / NS_PER_S,
             cause=incident["causes"][0]["name"] if incident["causes"] else "",
             summary=incident["summary"],
+            failed_requests=incident["failedRequests"],
         )
         for incident in listing["incidents"]
     ]
@@ -51,7 +53,16 @@ async def live_notifications(telemetry: Telemetry) -> list[Notification]:
             await stack.write(exports.get(number, []), with_heartbeats=True)
             await stack.evaluate()
             await stack.notify()
-        return stack.notifications
+        return [await _with_final_count(stack, each) for each in stack.notifications]
+
+
+async def _with_final_count(stack: VirtualStack, sent: Notification) -> Notification:
+    """Add the count of the linked incident, because an opening precedes most failures."""
+    if sent.event is None:
+        return sent
+    incident = await stack.listing.incident(sent.report.id, waits=False)
+    failed = incident["failedRequests"] if incident else None
+    return replace(sent, report=replace(sent.report, failed_requests=failed))
 
 
 def _exports_by_round(telemetry: Telemetry) -> dict[int, list[Export]]:

@@ -9,7 +9,7 @@ from benchmarks.accuracy.matching import Match, Report, Score
 from benchmarks.accuracy.rule_counts import Decisions, count_subjects
 
 _HEADER = (
-    *("recording", "mode", "faults", "time", "place", "reason", "extra"),
+    *("recording", "mode", "faults", "time", "place", "reason", "count", "extra"),
     *("notifications/fault", "false", "other", "delay"),
 )
 _NOT_APPLICABLE = "-"
@@ -68,6 +68,12 @@ def detail_lines(result: Result) -> Iterator[str]:
         yield f"  {_verdict(match):<12} {fault.start_s:.0f}  {fault.description}"
         if match.report:
             yield _report_line("", match.report)
+            if match.is_count_comparable:
+                title = "  count" if match.has_count else "  bad count"
+                yield (
+                    f"  {title:<12} the client saw {fault.failed_requests} failures,"
+                    f" and the incident has {match.report.failed_requests}"
+                )
         for notification in match.notifications:
             if notification.report != match.report:
                 yield _report_line("  also sent", notification.report)
@@ -92,13 +98,18 @@ def _row(name: str, mode: Mode, scores: Sequence[Score]) -> list[object]:
         len(matches),
         sum(match.report is not None for match in matches),
         sum(match.has_place for match in matches),
-        f"{sum(reasons)}/{len(reasons)}" if reasons else _NOT_APPLICABLE,
+        _fraction(reasons),
+        _fraction([match.has_count for match in matches if match.is_count_comparable]),
         sum(len(score.extra_reports) for score in scores),
         f"{statistics.mean(counts):.2f}" if counts else _NOT_APPLICABLE,
         false_count if mode is Mode.LIVE else _NOT_APPLICABLE,
         other_count if mode is Mode.LIVE else _NOT_APPLICABLE,
         f"{statistics.median(delays_s):.0f} s" if delays_s else _NOT_APPLICABLE,
     ]
+
+
+def _fraction(verdicts: Sequence[bool]) -> str:
+    return f"{sum(verdicts)}/{len(verdicts)}" if verdicts else _NOT_APPLICABLE
 
 
 def _verdict(match: Match) -> str:

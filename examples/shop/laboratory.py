@@ -17,7 +17,7 @@ from install import SOURCE_DIR, ShopError, check_prerequisites, install
 from reason_cluster import ReasonCluster, find_zerostate
 from reason_faults import REASON_FAULTS, ReasonInjector, plan_reasons
 from scenario import FLUSH_S, Outcome
-from traffic import Traffic
+from traffic import Traffic, count_failures
 
 WARM_UP_S = 90
 DEFAULT_FAULT_COUNT = 10
@@ -42,6 +42,8 @@ def play(
     finally:
         outcomes = traffic.stop()
     time.sleep(FLUSH_S)
+    for label in injector.labels["incidents"]:
+        label["failed"] = count_failures(outcomes, label["start"], label["end"])
     injector.labels["benign"] += [
         {
             "kind": "stall",

@@ -5,6 +5,7 @@ import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing
+from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 
 from cluster import Cluster
@@ -74,6 +75,26 @@ class Traffic:
 
     def _choose(self, weights: dict[str, float]) -> str:
         return self._random.choices(list(weights), list(weights.values()))[0]
+
+
+def count_failures(outcomes: list[Outcome], start_s: float, end_s: float) -> int:
+    """Count the requests that were in flight during a fault, and failed.
+
+    Gift cards always fail, so they count only if most other checkouts fail too.
+    """
+    during = [
+        each
+        for each in outcomes
+        if start_s - each.duration_ms / 1000 <= each.start_s <= end_s
+    ]
+    others = [each for each in during if not each.path.endswith("sku=giftcard")]
+    checkouts = [each for each in others if each.path.startswith("/checkout")]
+    is_checkout_down = sum(map(_is_failed, checkouts)) > len(checkouts) / 2
+    return sum(map(_is_failed, during if is_checkout_down else others))
+
+
+def _is_failed(outcome: Outcome) -> bool:
+    return not outcome.status or outcome.status >= HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 def _request(port: int, method: str, path: str, customer: str) -> Outcome:

@@ -16,8 +16,8 @@ VERDICT = re.compile(r"^  (right|no reason|wrong place|missed) ", re.MULTILINE)
 @pytest.mark.parametrize(
     ("mode", "verdicts", "total"),
     [
-        ("imported", ["right", "missed", "right", "right"], "4 3 3 1/2 0 - - - -"),
-        ("live", ["right", "missed", "right", "missed"], "4 2 2 0/2 0 1.00 0 2 53 s"),
+        ("imported", ["right", "missed", "right", "right"], "4 3 3 1/2 - 0 - - - -"),
+        ("live", ["right", "missed", "right", "missed"], "4 2 2 0/2 - 0 1.00 0 2 53 s"),
     ],
     ids=["imported", "live"],
 )

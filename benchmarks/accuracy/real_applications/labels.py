@@ -5,6 +5,7 @@ import statistics
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from http import HTTPStatus
 
 from benchmarks.accuracy.real_applications.faults import Label
 from benchmarks.accuracy.real_applications.neighbour import Burst
@@ -108,12 +109,24 @@ def _incident(event: Event, evidence: set[Result], affected: list[Result]) -> di
     for result in affected:
         if start_s <= result.start_s <= end_s:
             end_s = max(end_s, _end_s(result))
+    failed = sum(
+        _is_failed_request(result)
+        for result in affected
+        if event.start_s <= _end_s(result) and result.start_s <= end_s
+    )
     return _period(start_s, end_s, event.label.description) | {
+        "failed": failed,
         "earliest": math.floor(event.start_s),
         "kind": event.kind,
         "cause": event.label.cause,
         "reason": f"(?is){event.label.reason}",
     }
+
+
+def _is_failed_request(result: Result) -> bool:
+    """Return whether a visitor received a server error or no response."""
+    is_error = not result.status or result.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    return result.is_failed and is_error and not result.is_probe
 
 
 def _accidents(affected: list[Result], incidents: list[dict]) -> list[dict]:

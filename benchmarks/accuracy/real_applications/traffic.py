@@ -42,6 +42,8 @@ class Result:
     duration_s: float
     is_failed: bool
     status: int = 0
+    is_probe: bool = False
+    """Whether it is a check of health or of the queue, and not a visitor's request."""
 
 
 def send(
@@ -137,17 +139,28 @@ class Traffic:
 
     def _probe(self) -> None:
         health = Route(0, self._application.health_path)
-        self._measure(health, {"User-Agent": "uptime-probe/1.0"})
+        self._measure(health, {"User-Agent": "uptime-probe/1.0"}, is_probe=True)
         if self._application.queue_age_query:
             age_s = self._queue_age_s()
             if age_s > MAX_QUEUE_AGE_S:
-                late_job = Result("job", time.time() - age_s, age_s, is_failed=True)
+                late_job = Result(
+                    "job", time.time() - age_s, age_s, is_failed=True, is_probe=True
+                )
                 self.results.append(late_job)
 
-    def _measure(self, route: Route, headers: dict[str, str], item: int = 1) -> Result:
+    def _measure(
+        self,
+        route: Route,
+        headers: dict[str, str],
+        item: int = 1,
+        *,
+        is_probe: bool = False,
+    ) -> Result:
         start_s = time.time()
         status = send(route, headers, item=item)
         duration_s = time.time() - start_s
-        result = Result(route.name, start_s, duration_s, status != route.status, status)
+        result = Result(
+            route.name, start_s, duration_s, status != route.status, status, is_probe
+        )
         self.results.append(result)
         return result

@@ -79,6 +79,29 @@ def test_reason_counts_only_with_the_right_time_and_place(found, verdict):
     assert score.matches[0].has_reason == (verdict == "right")
 
 
+@pytest.mark.parametrize(
+    ("seen", "counted", "cell"),
+    [
+        (100, 95, "1/1"),
+        (100, 106, "0/1"),
+        (0, 1, "1/1"),
+        (0, 2, "0/1"),
+        (0, None, "0/1"),
+        (None, 5, "-"),
+    ],
+)
+def test_count_may_differ_by_five_percent_or_one_request(seen, counted, cell):
+    fault = replace(LOCK, failed_requests=seen)
+    missed = replace(fault, earliest_s=5000, start_s=5000, end_s=5100)
+    reports = [replace(report(), failed_requests=counted)]
+    score = score_reports(recording(fault, missed), reports)
+
+    table = score_table([Result("shop", Mode.IMPORTED, score)])
+
+    header, row, _ = map(str.split, table.splitlines())
+    assert row[header.index("count")] == cell
+
+
 def test_fault_takes_the_longest_report_with_its_cause():
     wrong, short, long = report(cause="web"), report(end_s=1010), report(end_s=1050)
 
@@ -138,10 +161,10 @@ def test_score_table_has_a_total_for_each_mode():
     ]
 
     assert [" ".join(line.split()) for line in score_table(results).splitlines()] == [
-        "recording mode faults time place reason extra notifications/fault false other delay",
-        "a imported 1 1 0 0/1 0 - - - -",
-        "a live 1 1 1 1/1 0 2.00 0 0 30 s",
-        "b live 1 0 0 - 1 - 1 0 -",
-        "total imported 1 1 0 0/1 0 - - - -",
-        "total live 2 1 1 1/1 1 2.00 1 0 30 s",
+        "recording mode faults time place reason count extra notifications/fault false other delay",
+        "a imported 1 1 0 0/1 - 0 - - - -",
+        "a live 1 1 1 1/1 - 0 2.00 0 0 30 s",
+        "b live 1 0 0 - - 1 - 1 0 -",
+        "total imported 1 1 0 0/1 - 0 - - - -",
+        "total live 2 1 1 1/1 - 1 2.00 1 0 30 s",
     ]

@@ -86,6 +86,7 @@ def test_exports_are_read_in_order_of_arrival(read, changes, expected):
         ({"incidents": [FAULT | {"end": "noon"}]}, "'noon'; expected a Unix time"),
         ({"incidents": [FAULT | {"end": 1}]}, "'end' (1.0) is before 'start'"),
         ({"incidents": [FAULT | {"end": 20_000}]}, "the spans range from 5 to 5"),
+        ({"incidents": [FAULT | {"failed": -1}]}, "expected a non-negative integer"),
         ({"incidents": [FAULT | {"cause": "("}]}, "expected a regular expression"),
     ],
 )

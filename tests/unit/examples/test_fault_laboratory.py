@@ -97,6 +97,27 @@ def test_write_arrivals_lists_the_times_of_each_file(load, tmp_path):
     }
 
 
+@pytest.mark.parametrize(("checkout_status", "expected"), [(200, 1), (502, 3)])
+def test_count_failures_includes_gift_cards_only_if_checkouts_fail(
+    load, checkout_status, expected
+):
+    traffic = load("traffic")
+    requests = [
+        (90, "/orders", 500),
+        (99, "/orders", 0),
+        (110, "/products/32", 404),
+        (120, "/checkout?sku=giftcard", 502),
+        (130, "/checkout?sku=mug", checkout_status),
+        (201, "/orders", 500),
+    ]
+    outcomes = [
+        traffic.Outcome(at_s, "GET", path, "acme", status, duration_ms=2000)
+        for at_s, path, status in requests
+    ]
+
+    assert traffic.count_failures(outcomes, 100, 200) == expected
+
+
 def _respond_with(monkeypatch, *results):
     responses = (io.StringIO(json.dumps(result)) for result in results)
     monkeypatch.setattr("urllib.request.urlopen", lambda *_, **__: next(responses))

@@ -74,3 +74,18 @@ def test_disturbance_without_fault_is_accidental(label):
 
     assert (event["start"], event["end"]) == (400, 411)
     assert event["description"].startswith("accidental")
+
+
+def test_label_counts_failures_without_probes_and_rejections(load):
+    labels = load("real_applications.labels")
+    fault = labels.Event("lock", 100, 200, labels.Label("A lock.", "postgres", "lock"))
+    results = [labels.Result("GET /", at_s, 0.1, False, 200) for at_s in range(99)]
+    results += [labels.Result("GET /", at_s, 2, True, 502) for at_s in range(99, 109)]
+    results += [
+        labels.Result("GET /", 150, 0.1, True, 401),
+        labels.Result("GET /health", 150, 0.1, True, 502, is_probe=True),
+    ]
+
+    [incident] = labels.label_events([fault], results)["incidents"]
+
+    assert incident["failed"] == 10
