@@ -113,6 +113,7 @@ class _Change(_Map):
     description: _Fact | None = None
     is_expired: bool = False
     is_nested: bool = False
+    traced_calls: tuple[_Series, ...] = ()
 
 
 class _Query(_Array):

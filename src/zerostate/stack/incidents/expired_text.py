@@ -54,7 +54,7 @@ class TextEraser:
             for each in changes
             if self._is_stored(each.track.effect, each.start_s)
             or self._is_stored(each.track.effect, each.progress.seen_s)
-            for series in (each.track.series, *dict(each.limits))
+            for series in (each.track.series, *dict(each.limits), *each.traced_calls)
         }
         self._hashes = {
             track_hash(each.track): track_hash(self._track(each.track))
@@ -74,7 +74,8 @@ class TextEraser:
             closed = change.progress._replace(status=Status.ADOPTED, end_s=end_s)
             change = replace(change, checkpoints=(closed,))
         limits = tuple((self._series(series), level) for series, level in change.limits)
-        return replace(change, track=track, limits=limits)
+        calls = tuple(map(self._series, change.traced_calls))
+        return replace(change, track=track, limits=limits, traced_calls=calls)
 
     def chart(self, chart: Chart) -> Chart:
         return chart._replace(series=self._series(chart.series))

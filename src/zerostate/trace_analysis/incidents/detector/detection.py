@@ -18,15 +18,16 @@ from zerostate.trace_analysis.incidents.detector.alarms import Alarm, Test, alar
 from zerostate.trace_analysis.incidents.detector.materiality import (
     Suspicion,
     is_material,
+    is_steady_growth,
 )
 from zerostate.trace_analysis.incidents.detector.period import Period
 from zerostate.trace_analysis.incidents.detector.progress import (
     abnormal_of,
-    acceptance_s,
     follow,
     open_change,
 )
 from zerostate.trace_analysis.incidents.detector.records import IGNORED, Change, Status
+from zerostate.trace_analysis.incidents.detector.replacements import with_traced_calls
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.spans import Array
@@ -178,13 +179,10 @@ class _Detector:
         self, track: Track, changes: list[Change], outer: Sequence[Change] = ()
     ) -> list[Change]:
         """Follow the open change of a track, and find those that come after it."""
-        cells, period = self._cells(track), self._period
+        cells = self._cells(track)
         while True:
             if changes and changes[-1].is_open:
-                accepted_s = acceptance_s(changes[-1], period.accepted)
-                followed = follow(
-                    changes.pop(), cells, self._series, accepted_s, period.until_s
-                )
+                followed = follow(changes.pop(), cells, self._period)
                 changes += followed
                 if len(followed) > 1:
                     continue
@@ -198,7 +196,7 @@ class _Detector:
             )
             if new is None:
                 return changes
-            changes.append(new)
+            changes.append(with_traced_calls(new, cells, self._period.summary))
 
     def _next_nested(
         self, cells: Array, last: Change | None, outer: Sequence[Change]
@@ -263,7 +261,8 @@ class _Detector:
                 is_aftermath=window["start_s"][0]
                 < earliest_s + thresholds.RECURRENCE_S,
             )
-            if is_material(suspicion):
+            is_continued = is_nested and is_steady_growth(suspicion)
+            if not is_continued and is_material(suspicion):
                 return open_change(suspicion, limits, self._series, earliest_s)
         return failure and open_change(failure, (HIT, {}), self._series, earliest_s)
 

@@ -7,6 +7,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents import thresholds
 from zerostate.trace_analysis.incidents.decisions import requirement, rule
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     quantile,
@@ -29,6 +30,13 @@ _MIN_TAILLESS_COUNT: Final = 50
 """A step with this many observations almost surely has one of the slowest tenth."""
 
 _MIN_TAILLESS_SHARE: Final = 1 / 3
+
+_GROWTH_PARTS: Final = 4
+_MIN_GROWTH_RATIO: Final = 1.05
+"""A slowdown is growing if each of this many parts of it is this much slower than the last."""
+
+_JUMP_RATIO: Final = 2
+"""Durations that exceed the continued growth by this factor have another cause."""
 
 
 class Suspicion(NamedTuple):
@@ -70,6 +78,23 @@ def is_material(suspicion: Suspicion) -> bool:
         )
     is_queue = suspicion.track.series.signal is Signal.QUEUE
     return is_queue or (_is_noticeable(suspicion) and not _is_within_tail(suspicion))
+
+
+@rule
+def is_steady_growth(suspicion: Suspicion) -> bool:
+    """Return whether a slowdown merely continues a rise that lasts through its baseline."""
+    baseline = suspicion.baseline
+    if len(baseline) < _GROWTH_PARTS:
+        return False
+    parts = np.array_split(baseline, _GROWTH_PARTS)
+    levels = [np.average(each["level"], weights=each["weight"]) for each in parts]
+    ratios = 2 ** (np.diff(levels) / LEVELS_PER_OCTAVE)
+    # The abnormal requests may be the slowest few, so they are compared with the tail.
+    tail_s = quantile(parts[-1]["time_s"], parts[-1]["weight"], 0.9)
+    return bool(
+        ratios.min() >= _MIN_GROWTH_RATIO
+        and _median(suspicion.abnormal, "time_s") < _JUMP_RATIO * ratios[-1] * tail_s
+    )
 
 
 def _median(cells: Array, name: str) -> float:

@@ -16,6 +16,7 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Status,
     track_hash,
 )
+from zerostate.trace_analysis.incidents.detector.replacements import replacement_s
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, Scale
 from zerostate.trace_analysis.incidents.measure.spans import Array
@@ -192,25 +193,29 @@ def _with_hits(progress: Progress, hits: Array) -> Progress:
     )
 
 
-def follow(
-    change: Change,
-    cells: Array,
-    series: Sequence[Series],
-    accepted_s: float,
-    until_s: float,
-) -> list[Change]:
+def _closing(change: Change, period: Period) -> tuple[float, Status]:
+    """Return when and how a change ends unless its own track recovers first."""
+    accepted_s, step_s = acceptance_s(change, period.accepted), change.step_s
+    if accepted_s < math.inf:
+        accepted_s = max(change.progress.at_s, (accepted_s // step_s + 1) * step_s)
+    if (replaced_s := replacement_s(change, period)) < accepted_s:
+        return replaced_s, Status.RECOVERED
+    return accepted_s, Status.ADOPTED
+
+
+def follow(change: Change, cells: Array, period: Period) -> list[Change]:
     """Apply the cells after the last checkpoint, until they show a recovery.
 
     If rare failures become frequent, the change ends, and is returned with its successor.
     """
     step_s, progress, (track, effect, *_) = change.step_s, change.progress, change.track
-    if accepted_s < math.inf:
-        accepted_s = max(progress.at_s, (accepted_s // step_s + 1) * step_s)
+    closing_s, closing_status = _closing(change, period)
     is_slowdown = (
         effect in (Effect.SLOW, Effect.MORE_CALLS) and track.signal is not Signal.QUEUE
     )
     adopted_s = change.start_s + thresholds.ADOPTION_S if is_slowdown else math.inf
-    cells = cells[(cells["start_s"] >= progress.at_s) & (cells["start_s"] < accepted_s)]
+    cells = cells[(cells["start_s"] >= progress.at_s) & (cells["start_s"] < closing_s)]
+    series = period.summary.series
     codes = {each: code for code, each in enumerate(series)} if change.limits else {}
     limits = {codes[each]: limit for each, limit in change.limits if each in codes}
     is_abnormal, is_known = abnormal_of(cells, change.level, limits)
@@ -260,8 +265,8 @@ def follow(
         later.append(progress)
         if status is not Status.ONGOING:
             return [change.continued(later)]
-    if accepted_s <= until_s:
-        later.append(progress._replace(at_s=accepted_s, status=Status.ADOPTED))
+    if closing_s <= period.until_s:
+        later.append(progress._replace(at_s=closing_s, status=closing_status))
     return [change.continued(later) if later else change]
 
 

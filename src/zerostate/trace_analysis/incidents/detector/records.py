@@ -146,6 +146,8 @@ class Change:
         witness: Up to format 4, how detection judged the change. It is empty since.
         is_expired: Whether it has ended and lost its summaries, so that it is never replayed.
         is_nested: Whether its baseline is a milder change of its track, which goes on.
+        traced_calls: For failed calls to an address, the series in which a traced service
+            responded there.
     """
 
     track: Track
@@ -168,6 +170,7 @@ class Change:
     witness: str = ""
     is_expired: bool = False
     is_nested: bool = False
+    traced_calls: tuple[Series, ...] = ()
 
     @property
     def key(self) -> str:

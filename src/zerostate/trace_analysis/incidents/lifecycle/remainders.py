@@ -121,8 +121,8 @@ def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
 def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
     """Mark an open incident whose failed requests have recovered, given those changes.
 
-    Failed calls are tracked by address. If an instance is replaced, or a database fails
-    over, nobody calls that address again, so its own track never shows the recovery.
+    Failed calls are tracked by address. If an untraced dependency moves, as when a database
+    fails over, that address is not called again, so its track never shows the recovery.
     """
     if not incident.is_open:
         return incident

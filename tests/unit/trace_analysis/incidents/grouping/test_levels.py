@@ -1,5 +1,7 @@
 """Tests of slowdowns whose level changes after the minutes that first explain them."""
 
+import random
+
 import pytest
 
 from kit.stack.incidents import briefs, causes
@@ -26,6 +28,27 @@ def test_long_fault_ends_although_a_mild_slowdown_goes_on(start_s, now_s):
     [found] = briefs(_notified({0: 0.08, 300: 0.24, start_s: 3, 1_100: 0.24}, now_s))
 
     assert (found.status, found.affected) == ("recovered", (1_100 - start_s) / 2)
+
+
+@pytest.mark.parametrize("length_s", [1_200, 3_600, 10_800])
+def test_slowdown_that_keeps_growing_is_one_incident(length_s):
+    spans, noise = Recording(), random.Random(1)
+    healthy_s = length_s // 3
+    for at in range(0, healthy_s + length_s, 2):
+        time_s = 0.02 * 100 ** max(0, (at - healthy_s) / length_s)
+        spans.add("web GET", at, time_s * noise.lognormvariate(0, 0.3))
+
+    [incident] = spans.incidents(healthy_s + length_s)
+
+    assert (incident["status"], incident["minor"]) == ("ongoing", False)
+
+
+def test_jump_during_a_mild_growing_slowdown_has_its_own_start():
+    growing = {at: 0.2 + (at - 300) / 9_000 for at in range(300, 1_200, 10)}
+
+    found = _notified({0: 0.08, **growing, 1_200: 5}, 1_400)
+
+    assert [each.start_s for each in briefs(found)] == [1_200]
 
 
 def test_delay_of_several_seconds_is_harm_whatever_the_ratio():

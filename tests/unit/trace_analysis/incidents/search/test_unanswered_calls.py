@@ -1,10 +1,12 @@
 """Tests of calls that fail without a server span: who is at fault, why, and until when."""
 
+import asyncio
+
 import pytest
 
-from kit.stack.incidents import brief, causes
+from kit.stack.incidents import brief, causes, watched
 from kit.stack.reasons import examine, logged
-from kit.stack.recording import Recording
+from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
 _FAULT_S = range(100, 140)
@@ -65,6 +67,71 @@ def test_outage_of_an_address_ends_if_requests_succeed_at_another(last_s, status
     incident = spans.incidents(900)[0]
 
     assert brief(incident)[:3] == ("api", status, 100)
+
+
+def _with_fallback(spans, at, host, *, is_down):
+    """Record a request that succeeds even if its call fails."""
+    top = spans.add("web GET", at, 0.012)
+    facts = {"http.request.method": "GET", "url.full": f"http://{host}/item"}
+    error = "refused" if is_down else None
+    call = spans.add(
+        "web GET", at, parent=top, kind=SpanKind.CLIENT, facts=facts, error=error
+    )
+    if not is_down:
+        spans.add("api GET /item", at, 0.009, parent=call)
+
+
+def _replaced_behind_fallback(end_s):
+    spans = Recording()
+    for at in range(end_s):
+        host = "api-2" if at >= _FAULT_S.stop else "api-1"
+        _with_fallback(spans, at, host, is_down=at in _FAULT_S)
+    return spans
+
+
+def test_outage_behind_a_fallback_ends_within_a_minute_of_the_replacement():
+    [incident] = _replaced_behind_fallback(200).incidents(200)
+
+    assert brief(incident)[:3] == ("api", "recovered", 100)
+
+
+def test_replacement_is_noticed_after_a_restart_during_the_outage():
+    spans = _replaced_behind_fallback(200)
+
+    async def run():
+        async with watched(spans.batch(end_s=140)) as stack:
+            await stack.incidents(140)
+            stack.restart()
+            for now_s in (160, 180, 200):
+                await stack.store.write(spans.batch(now_s - 20, now_s))
+                [incident] = await stack.incidents(now_s)
+            return incident
+
+    assert brief(asyncio.run(run()))[:3] == ("api", "recovered", 100)
+
+
+def test_open_circuit_with_a_fallback_does_not_end_the_outage():
+    spans = _replaced_behind_fallback(140).serve("web GET", range(140, 260))
+
+    assert [each["status"] for each in spans.incidents(260)] == ["ongoing"]
+
+
+def test_healthy_replica_does_not_end_the_outage_of_one_that_is_still_called():
+    spans = Recording()
+    for at in range(300):
+        _with_fallback(spans, at, f"api-{at % 3}", is_down=at >= 100 and at % 3 == 0)
+
+    assert [each["status"] for each in spans.incidents(300)] == ["ongoing"]
+
+
+def test_outage_of_a_database_ends_within_a_minute_of_its_failover():
+    spans = Recording()
+    for at in range(200):
+        facts = MYSQL | {"server.address": "db-2" if at >= _FAULT_S.stop else "db-1"}
+        error = "refused" if at in _FAULT_S else None
+        spans.query("web GET", at, facts=facts, error=error)
+
+    assert [each["status"] for each in spans.incidents(200)] == ["recovered"]
 
 
 def test_caller_that_fails_without_calling_does_not_end_the_outage():
