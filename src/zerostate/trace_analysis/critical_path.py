@@ -10,7 +10,8 @@ from functools import partial
 from operator import add
 from typing import Final, NamedTuple, TypeAlias, final
 
-from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
+from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets
+from zerostate.trace_analysis.task_nesting import causal_parents
 
 _MAX_OVERRUN_NS: Final = 50_000_000
 """Longest time by which an awaited span may outlive its parent."""
@@ -105,7 +106,7 @@ def path_columns(spans: Sequence[TimedSpan]) -> SegmentColumns:
 
 
 def _path_columns(spans: Sequence[TimedSpan], column: _Column) -> SegmentColumns:
-    parents = parents_first(spans)
+    parents = causal_parents(spans)
     offsets = column([0]) * len(spans)
     for index, offset_ns in clock_offsets(spans, parents).items():
         offsets[index] = offset_ns

@@ -2,12 +2,13 @@
 
 from collections.abc import Sequence
 
-from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
+from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets
+from zerostate.trace_analysis.task_nesting import causal_parents
 
 
 def self_times_ns(spans: Sequence[TimedSpan]) -> dict[int, int]:
     """Return self times by span index, for the spans that `parents_first` includes."""
-    parents = parents_first(spans)
+    parents = causal_parents(spans)
     offsets = clock_offsets(spans, parents)
     starts = {index: spans[index].start_ns + offsets[index] for index in parents}
     covered_until = dict(starts)

@@ -37,6 +37,7 @@ class Recording:
         error=None,
         resource=(),
         events=(),
+        links=(),
         weight=1,
         is_exported=True,
     ):
@@ -50,6 +51,7 @@ class Recording:
             end_ns=T0_NS + round((at_s + time_s) * 10**9),
             attributes=tuple(dict(facts).items()),
             events=tuple(events),
+            links=tuple(links),
             trace_state=_TRACE_STATES[weight],
         )
         if error is not None:

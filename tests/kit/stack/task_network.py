@@ -1,7 +1,7 @@
 """Spans like those that the peers of the task network record."""
 
 from kit.stack.recording import Recording
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import Link, SpanKind
 
 
 def peer_id(name):
@@ -11,9 +11,11 @@ def peer_id(name):
 class Network(Recording):
     """The spans that the requester alice exports, with those that executors return to it."""
 
-    def __init__(self):
+    def __init__(self, *, is_nested=False):
+        """`is_nested` selects the shape of releases up to 0.6.0."""
         super().__init__(scope="zerostate.node")
         self.recorded = []
+        self._is_nested = is_nested
 
     def span(self, name, at_s, time_s, *, by="alice", to=None, failure=None, **fields):
         resource = {"peer.id": peer_id(by), "service.instance.id": peer_id(by)}
@@ -51,8 +53,11 @@ class Network(Recording):
         result = {"to": executor, "parent": top, "failure": failure}
         self.span("task.result", at_s + call_s, run_s, **result)
         own = {"by": executor, "service": fields.get("name", executor)}
+        position = {"parent": top, "links": [Link(request.trace_id, request.span_id)]}
+        if self._is_nested:
+            position = {"parent": request}
         run = self.span(
-            "execution.task", at_s, run_s, parent=request, failure=failure, **own
+            "execution.task", at_s, run_s, failure=failure, **position, **own
         )
         for name, facts in (
             ("manifest.validate", {"manifest.name": "render"}),

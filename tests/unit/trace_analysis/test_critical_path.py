@@ -237,6 +237,24 @@ def test_path_of_a_paid_task_shows_the_execution_rather_than_the_wait():
     }
 
 
+@pytest.mark.parametrize("parent", ["handler", "task.run"])
+def test_path_of_a_task_shows_transfers_and_execution_in_both_shapes(parent):
+    assert _task_path_ms(
+        ("task.run", None, 0, 550),
+        ("guild.send_message", "task.run", 0, 30),
+        ("handler", "guild.send_message", 10, 560),
+        ("task.transfer.input", "handler", 10, 40),
+        ("execution.task", parent, 40, 500),
+        ("task.transfer.output", "handler", 500, 560),
+        ("task.result", "task.run", 30, 550),
+    ) == {
+        "guild.send_message": 10,
+        "task.transfer.input": 30,
+        "execution.task": 460,
+        "task.transfer.output": 50,
+    }
+
+
 def test_path_of_a_queued_task_shows_the_queue_until_the_accepted_offer():
     assert _task_path_ms(
         ("task.run", None, 0, 600),

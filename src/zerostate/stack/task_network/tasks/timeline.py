@@ -71,7 +71,9 @@ def _stages(trace: Trace, services: Mapping[str, str]) -> Iterator[Stage]:
     stages = [
         span
         for span in trace.spans
-        if span.parent_span_id in roots and span.span_id not in runs
+        if span.parent_span_id in roots
+        and span.span_id not in runs
+        and span.name != spans.EXECUTION_TASK.name
     ]
     groups = [[stage] for stage in stages] + [[]]
     for span in trace.spans:

@@ -36,6 +36,7 @@ MEASURE: Final = "execution.resources.measure"
 CLOSE: Final = "p2p.connection.close"
 CHAIN_PREFIX: Final = "payment.chain."
 REQUEST: Final = "p2p.message.task_request"
+PUBLISH: Final = "p2p.gossip.publish"
 PAYMENT: Final = "p2p.message.payment_update"
 
 CHECKS: Final = (CHECK, QUEUE_CHECK)
@@ -81,7 +82,8 @@ def charges_with_tasks(spans: Spans) -> Charges:
 
     # A kept span becomes the child of its nearest kept ancestor.
     rows, index = rows.copy(), np.arange(len(rows))
-    above = roots(np.where(is_kept, index, spans.parents))[spans.parents]
+    parents = _causal_parents(spans, names)
+    above = roots(np.where(is_kept, index, parents))[parents]
     has_parent = is_kept[above] & (above != index)
     rows["parent"][has_parent] = rows["key"][above[has_parent]]
     rows["parent"][~has_parent & (is_network | (spans.parents != index))] = 0
@@ -105,6 +107,19 @@ def charges_with_tasks(spans: Spans) -> Charges:
     at = find(rows["key"][executions], charges.rows["request"])
     charges.rows["time_s"][at >= 0] = times_s[at[at >= 0]]
     return _without_upkeep(charges, rows["key"][is_network & is_kept])
+
+
+def _causal_parents(spans: Spans, names: Array) -> Array:
+    """Return the parents, with each execution under the message to which it links.
+
+    An execution of a release up to 0.6.0 has no link, and descends from that message.
+    """
+    parents = spans.parents.copy()
+    linking, linked = (find(spans.rows["key"], keys) for keys in spans.links.T)
+    is_delivery = (linking >= 0) & (linked >= 0) & (names[linking] == EXECUTION)
+    is_delivery &= np.isin(names[linked], (REQUEST, PUBLISH))
+    parents[linking[is_delivery]] = linked[is_delivery]
+    return parents
 
 
 def _role(shape: Shape) -> Shape | None:

@@ -151,8 +151,11 @@ def test_lasting_delay_at_a_relay_does_not_hide_an_empty_account():
 
 @pytest.mark.parametrize("fuel", [10**6, 10**9])
 @pytest.mark.parametrize(("delay_s", "slow"), [(0, ["bob"]), (5, [])])
-def test_cancelled_execution_is_slow_if_a_backup_overtook_it(fuel, delay_s, slow):
-    network = Network()
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_cancelled_execution_is_slow_if_a_backup_overtook_it(
+    fuel, delay_s, slow, is_nested
+):
+    network = Network(is_nested=is_nested)
     for at in range(0, _END_S, 2):
         if at in _FAULT_S:
             top = network.span("task.run", at, 11)
