@@ -173,7 +173,7 @@ def test_job_and_task_pages_lead_with_standard_error(
             spans.append(span(trace, number + offset, name, **fields))
     send(stack, of_service("alice", *spans))
 
-    page.goto(f"{ui}/job/{trace_id(trace).hex()}")
+    page.goto(f"{ui}/trace/{trace_id(trace).hex()}?job=job-2")  # as commands print it
     failures = page.get_by_test_id("failures")
     expect(failures).to_contain_text("2 tasks, 1 cause")
     expect(failures).to_contain_text(f"Error: {MARKUP_NAME}")

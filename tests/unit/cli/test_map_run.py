@@ -274,7 +274,7 @@ def test_summary_links_to_the_page_of_the_job(node, capsys):
     run("a", as_json=False)
 
     last = capsys.readouterr().out.splitlines()[-1]
-    assert last.startswith("View it at http://ui/zs/job/ab?job=job-")
+    assert last.startswith("View it at http://ui/zs/trace/ab?job=job-")
 
 
 def test_progress_says_why_tasks_wait(node, monkeypatch):

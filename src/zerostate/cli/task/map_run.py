@@ -304,9 +304,9 @@ class _Job:
         if started.get("trace_url") and not self._trace:
             print_notes([f"Follow it at {started['trace_url']}"])
         self._trace = {name: started.get(name) for name in ("trace_id", "trace_url")}
-        site, is_linked, trace_id = str(started.get("trace_url")).rpartition("/trace/")
-        if is_linked:
-            job_url = f"{site}/job/{trace_id}?job={self._directory.job_id}"
+        if trace_url := started.get("trace_url"):
+            # Jaeger ignores the parameter; the stack's web UI opens the job instead.
+            job_url = f"{trace_url}?job={self._directory.job_id}"
             self._trace = {**self._trace, "job_url": job_url}
 
     async def _report_progress(self, total: int) -> None:

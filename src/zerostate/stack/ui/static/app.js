@@ -54,6 +54,11 @@ async function render() {
   showWarnings({ partial: "" });
   setStoredReader(storedReader(view, navigation.signal, render));
   const url = new URL(location.href);
+  // Commands link to a job through its trace, which Jaeger can show too.
+  if (url.searchParams.has("job") && routePath(url).startsWith("/trace/")) {
+    url.pathname = withPrefix(routePath(url).replace("/trace/", "/job/"));
+    history.replaceState(null, "", url);
+  }
   const page = { view, url, signal: navigation.signal, navigate };
   const path = routePath(url).replace(/(.)\/$/, "$1");
   updateLinks(path, url.searchParams);
