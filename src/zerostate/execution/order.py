@@ -28,6 +28,19 @@ LOCAL_TASK_NAME: Final = "own"
 _FREE_OF_CHARGE: Final = {"base": 0, "per_gigafuel": 0, "max_total": 0}
 
 
+@dataclass(frozen=True, slots=True)
+class TaskOrigin:
+    """The position of an execution in its requester's trace."""
+
+    root_span_id: int
+    """The parent of the execution."""
+
+    requester: PeerId
+
+    traceparent: str
+    """The context of the message that delivered the task, to which the execution links."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
     """A task's resource usage, as billed and signed in its receipt."""
@@ -102,6 +115,9 @@ class TaskOrder:
 
     trace_id: TraceIdHex
     """The trace id to record in the receipt."""
+
+    origin: TaskOrigin | None = None
+    """By default, the execution is a child of the current span."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

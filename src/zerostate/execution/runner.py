@@ -154,7 +154,10 @@ class TaskRunner:
         """
         if isinstance(order, TaskOrder):
             with self._tracer.trace_task_execution(
-                order.task_id, order.guild_id, input_bytes=len(order.input)
+                order.task_id,
+                order.guild_id,
+                input_bytes=len(order.input),
+                origin=order.origin,
             ) as span:
                 return await self._execute(order, span)
         if guild_id is None:

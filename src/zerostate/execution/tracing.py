@@ -3,10 +3,18 @@
 from contextlib import AbstractContextManager
 from typing import Final, Literal, final
 
-from opentelemetry.trace import Span, StatusCode, TracerProvider, set_span_in_context
+from opentelemetry.trace import (
+    NonRecordingSpan,
+    Span,
+    SpanContext,
+    StatusCode,
+    TracerProvider,
+    get_current_span,
+    set_span_in_context,
+)
 
 from zerostate.execution.captured_output import LIVE_TAIL_BYTES, tail_text
-from zerostate.execution.order import LimitName, LimitWarning, Usage
+from zerostate.execution.order import LimitName, LimitWarning, TaskOrigin, Usage
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.propagation import TraceCarrier
@@ -42,13 +50,18 @@ class ExecutionTracer(LayerTracer):
         super().__init__("execution", provider)
 
     def trace_task_execution(
-        self, task_id: str, guild_id: str, *, input_bytes: int | None = None
+        self,
+        task_id: str,
+        guild_id: str,
+        *,
+        input_bytes: int | None = None,
+        origin: TaskOrigin | None = None,
     ) -> AbstractContextManager[Span]:
         """Trace one task, from waiting for a worker to signing the receipt.
 
         If this span is opened manually around
         `zerostate.execution.runner.TaskRunner.execute`, that call reuses it instead of
-        opening another.
+        opening another. `origin` is ignored unless the current span continues its trace.
         """
         attributes: dict[str, str | int] = {
             attr.TASK_ID: task_id,
@@ -56,7 +69,25 @@ class ExecutionTracer(LayerTracer):
         }
         if input_bytes is not None:
             attributes[attr.INPUT_SIZE] = input_bytes
-        return self.span(spans.EXECUTION_TASK, attributes, adopts=True)
+        current = get_current_span().get_span_context()
+        message = TraceCarrier(origin.traceparent if origin else "")
+        if origin is None or message.trace_id != f"{current.trace_id:032x}":
+            return self.span(spans.EXECUTION_TASK, attributes, adopts=True)
+        root = SpanContext(
+            current.trace_id,
+            origin.root_span_id,
+            is_remote=True,
+            trace_flags=current.trace_flags,
+            trace_state=current.trace_state,
+        )
+        return self.span(
+            spans.EXECUTION_TASK,
+            attributes,
+            context=set_span_in_context(NonRecordingSpan(root)),
+            links=message.link(
+                {attr.LINK_AUTHOR: origin.requester, attr.LINK_TRUST: "member"}
+            ),
+        )
 
     def trace_manifest_validation(
         self, *, manifest_sha256: str

@@ -35,6 +35,7 @@ from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
 from zerostate.node.sampling import node_sampler
 from zerostate.node.signals import delaying_cancellation
 from zerostate.node.spans import SpanReturns, peer_resource
+from zerostate.node.spans.backend import Backend
 from zerostate.node.spans.journal import JOURNAL_NAME
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.storage.bans import Bans
@@ -67,6 +68,7 @@ from zerostate.telemetry import (
     TracerProvider,
     init_tracer,
 )
+from zerostate.telemetry.settings.effective import resolve
 from zerostate.units import Minor
 
 BANS_NAME: Final = "bans.json"
@@ -138,10 +140,12 @@ async def _serve(
     telemetry: TelemetryHandle,
     on_ready: Callable[[ReadyInfo], Awaitable[None]],
 ) -> None:
+    settings = resolve(_telemetry_config(config, identity))
+    backend = Backend(settings, config.trace_backend, telemetry.stats)
     async with (
         _open_ops(config, telemetry) as (ops, ops_url),
         delaying_cancellation() as before_cancellation,
-        open_layers(config, identity, telemetry.provider) as layers,
+        open_layers(config, identity, telemetry.provider, backend=backend) as layers,
     ):
         # A cancellation closes the connections at once.
         before_cancellation(partial(_take_leave, layers))
@@ -213,6 +217,7 @@ async def open_layers(
     *,
     opener: HostOpener | None = None,
     clock: Clock | None = None,
+    backend: Backend | None = None,
 ) -> AsyncIterator[Layers]:
     """Start the layers of one peer, and shut them down on exit from the context.
 
@@ -224,7 +229,10 @@ async def open_layers(
     """
     clock = clock or SystemClock()
     spans = SpanReturns(
-        provider, sharing=config.share_spans, collects=config.collect_spans
+        provider,
+        sharing=config.share_spans,
+        collects=config.collect_spans,
+        backend=backend,
     )
     provider = spans.provider
     p2p_tracer, payment_tracer = P2PTracer(provider, spans), PaymentTracer(provider)
@@ -374,7 +382,15 @@ def _load_group(
         return None
     path = config.data_dir / ROSTER_NAME
     name, payment = config.service_name, config.payment
-    group = Group(peers, config.group, path, clock, name=name, payment=payment)
+    group = Group(
+        peers,
+        config.group,
+        path,
+        clock,
+        name=name,
+        payment=payment,
+        trace_backend=config.trace_backend,
+    )
     tracer.name_of = group.name_of
     return group
 

@@ -25,6 +25,7 @@ from zerostate.guild.config import MAX_HEARTBEAT_INTERVAL_S
 from zerostate.guild.membership import EXECUTES, MAX_CAPABILITIES
 from zerostate.ids import PeerId
 from zerostate.node.config_checks import check_capabilities, check_chain, check_trust
+from zerostate.node.group.roster import BackendName
 from zerostate.node.ops.address import ListenAddress
 from zerostate.node.storage.data_dir import SOCKET_NAME
 from zerostate.node.storage.earnings import MAX_EARNINGS
@@ -199,11 +200,16 @@ class NodeConfig(BaseModel):
 
     collect_spans: bool = True
     """Whether to request and export the spans that other peers record for this peer's
-    tasks. It is redundant if all peers export to the same stack."""
+    tasks. Peers that share this peer's backend export their spans themselves."""
+
+    trace_backend: BackendName | None = None
+    """A unique name for the backend behind `otlp_endpoint`, for peers that reach it under
+    different addresses or credentials. Peers with the same name export each span once.
+    By default, they compare their endpoints."""
 
     sampling_rate: Annotated[float, Field(ge=0, le=1)] | None = None
     """Fraction of the traces started by this peer to sample. Jobs and checks of executors
-    are sampled at any rate above 0."""
+    are sampled at any rate above 0, and background work at `background_sampling_rate`."""
 
     background_sampling_rate: Annotated[float, Field(ge=0, le=1)] = 0.05
     """Fraction of background traces to sample: heartbeats, periodic health checks and DHT

@@ -45,7 +45,7 @@ class TaskBid(_message.Message):
     def __init__(self, task_id: _Optional[str] = ..., refusal: _Optional[str] = ..., price_base: _Optional[int] = ..., price_per_gigafuel: _Optional[int] = ..., price_max_total: _Optional[int] = ..., tasks_ahead: _Optional[int] = ..., valid_ms: _Optional[int] = ..., has_room: bool = ...) -> None: ...
 
 class TaskRequest(_message.Message):
-    __slots__ = ("task_id", "guild_id", "manifest", "module_sha256", "input_sha256", "module_bytes", "input_bytes", "trace_id", "asks_again", "shared", "is_backup")
+    __slots__ = ("task_id", "guild_id", "manifest", "module_sha256", "input_sha256", "module_bytes", "input_bytes", "trace_id", "asks_again", "shared", "is_backup", "root_span_id")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     GUILD_ID_FIELD_NUMBER: _ClassVar[int]
     MANIFEST_FIELD_NUMBER: _ClassVar[int]
@@ -57,6 +57,7 @@ class TaskRequest(_message.Message):
     ASKS_AGAIN_FIELD_NUMBER: _ClassVar[int]
     SHARED_FIELD_NUMBER: _ClassVar[int]
     IS_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    ROOT_SPAN_ID_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     guild_id: str
     manifest: bytes
@@ -68,7 +69,8 @@ class TaskRequest(_message.Message):
     asks_again: bool
     shared: _containers.RepeatedCompositeFieldContainer[Range]
     is_backup: bool
-    def __init__(self, task_id: _Optional[str] = ..., guild_id: _Optional[str] = ..., manifest: _Optional[bytes] = ..., module_sha256: _Optional[bytes] = ..., input_sha256: _Optional[bytes] = ..., module_bytes: _Optional[int] = ..., input_bytes: _Optional[int] = ..., trace_id: _Optional[str] = ..., asks_again: bool = ..., shared: _Optional[_Iterable[_Union[Range, _Mapping]]] = ..., is_backup: bool = ...) -> None: ...
+    root_span_id: int
+    def __init__(self, task_id: _Optional[str] = ..., guild_id: _Optional[str] = ..., manifest: _Optional[bytes] = ..., module_sha256: _Optional[bytes] = ..., input_sha256: _Optional[bytes] = ..., module_bytes: _Optional[int] = ..., input_bytes: _Optional[int] = ..., trace_id: _Optional[str] = ..., asks_again: bool = ..., shared: _Optional[_Iterable[_Union[Range, _Mapping]]] = ..., is_backup: bool = ..., root_span_id: _Optional[int] = ...) -> None: ...
 
 class Range(_message.Message):
     __slots__ = ("offset", "size_bytes", "sha256")

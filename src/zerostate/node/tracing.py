@@ -244,6 +244,12 @@ class TaskSpanRecorder:
     def is_recorded(self) -> bool:
         return self._span.get_span_context().trace_flags.sampled
 
+    @property
+    def span_id(self) -> int:
+        """The id of the root span, or 0 if it is not recorded."""
+        is_recorded = self.is_recorded and self._span.is_recording()
+        return self._span.get_span_context().span_id if is_recorded else 0
+
     def as_parent(self) -> AbstractContextManager[None]:
         """Make the task's root span current for the duration of the block."""
         return _attached(set_span_in_context(self._span))

@@ -16,6 +16,7 @@ from opentelemetry.trace import (
     TraceFlags,
     Tracer,
     TracerProvider,
+    get_current_span,
     set_span_in_context,
 )
 from opentelemetry.util.types import AnyValue
@@ -28,6 +29,7 @@ from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.bits import SAMPLED
 from zerostate.telemetry.recorder.current import CurrentSpan
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.origin import Origin
 from zerostate.telemetry.recorder.wire import delimited, text_bytes
 from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
 
@@ -80,6 +82,10 @@ class _ObservedTracer(Tracer):
         block = cast("CurrentSpan", self._tracer.start_as_current_span(*args, **kwargs))
         block.tracer = self
         return block
+
+
+def current_span_id() -> int:
+    return get_current_span().get_span_context().span_id
 
 
 def is_handler(span: RecordedSpan) -> bool:
@@ -161,6 +167,20 @@ def forward_spans(provider: RecorderProvider, spans: Iterable[ForwardedSpan]) ->
             core.count_started()
             core.count_ended()
             core.put(span)
+
+
+def divert(span: RecordedSpan, on_end: Callable[[RecordedSpan], None]) -> None:
+    """Pass an open span to `on_end` when it ends, which must lead to `export_diverted`."""
+    origin = Origin(span.origin.core, span.origin.scope)
+    origin.put = on_end
+    span.origin = origin
+
+
+def export_diverted(span: RecordedSpan, exported: RecordedSpan | ForwardedSpan) -> None:
+    """Queue `exported` in place of a diverted span, which is already counted as ended."""
+    put = span.origin.core.put
+    if put is not None:
+        put(exported)
 
 
 def forward_log(

@@ -5,12 +5,14 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from kit.node.printing_modules import PRINTS_AND_TRAPS
-from kit.node.returned_spans import open_separate_world
+from kit.node.returned_spans import NamedBackend, open_separate_world
 from kit.node.task_world import IDENTITIES, TASKS
 from zerostate.cli.report import Report
 from zerostate.node.spans.collector import Collector
+from zerostate.stack.task_network.tasks.timeline import timeline_of
 from zerostate.verification.claims import read_claims
 from zerostate.verification.evidence import extract_evidence
+from zerostate.verification.traces import Trace
 from zerostate.verification.verdict import judge
 
 WORD_COUNT = (TASKS / "word_count.wasm").read_bytes()
@@ -129,3 +131,35 @@ async def test_flush_waits_for_the_spans_that_are_in_flight(tmp_path, monkeypatc
             released.set()
 
     assert flushed == [True, True]
+
+
+@pytest.mark.parametrize("sharing", ["all", "phases"])
+async def test_execution_is_a_child_of_the_root_and_links_to_its_request(
+    tmp_path, sharing
+):
+    async with open_separate_world(
+        tmp_path, executor={"share_spans": sharing}
+    ) as world:
+        report = await world.run(WORD_COUNT, manifest=PRICED)
+        trace = await world.trace(report.trace_id)
+
+    by_id = {span.span_id: span for span in trace.spans}
+    (execution,) = (span for span in trace.spans if span.name == "execution.task")
+    (link,) = execution.links
+    assert by_id[execution.parent_span_id].name == "task.run"
+    assert by_id[by_id[link.span_id].parent_span_id].name == "p2p.message.task_request"
+    assert "execution.task" not in {s["name"] for s in timeline_of(trace)["stages"]}
+
+
+@pytest.mark.parametrize("sharing", ["all", "phases", "none"])
+async def test_shared_backend_receives_each_span_once(tmp_path, sharing):
+    settings = {"executor": {"share_spans": sharing}}
+    async with open_separate_world(tmp_path, NamedBackend("ours"), **settings) as world:
+        report = await world.run(WORD_COUNT, manifest=PRICED)
+        await world.trace(report.trace_id)
+
+    parts = [recorder.trace(report.trace_id) for recorder in world.recorders.values()]
+    trace = Trace(report.trace_id, tuple(span for part in parts for span in part.spans))
+    assert [part.services() for part in parts] == [[name] for name in world.recorders]
+    assert not trace.missing_parents()
+    assert verdict_of(trace) == "verified"

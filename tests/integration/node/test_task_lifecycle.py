@@ -120,17 +120,17 @@ async def test_task_trace_has_expected_structure(world):
                       task.transfer.input
                         p2p.message.task_accept CLIENT
                           p2p.message.task_accept SERVER
-                      execution.task
-                        execution.manifest.validate
-                        execution.wasm.compile
-                        execution.wasm.instantiate
-                        execution.wasm.execute
-                        execution.resources.measure
-                        execution.receipt.generate
                       task.transfer.output
                         p2p.message.task_result CLIENT
                           p2p.message.task_result SERVER
           task.result
+          execution.task links=1
+            execution.manifest.validate
+            execution.wasm.compile
+            execution.wasm.instantiate
+            execution.wasm.execute
+            execution.resources.measure
+            execution.receipt.generate
           payment.flow
             payment.channel.open
               payment.signature.sign

@@ -7,12 +7,20 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from opentelemetry.proto.trace.v1.trace_pb2 import TracesData
 
 from architecture.repository import ROOT
 from kit.build_cache import built_once
 from kit.export.receiver import Receiver
 from kit.node.task_world import TASKS
-from kit.processes.nodes import RUN, poll_until_status, ready_line, running, zerostate
+from kit.processes.nodes import (
+    RUN,
+    http_get,
+    poll_until_status,
+    ready_line,
+    running,
+    zerostate,
+)
 from kit.processes.requirements import cannot_run
 from kit.public_surface import import_tool
 from kit.released import Released
@@ -140,3 +148,56 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
         )
         assert code != 0
         assert "earlier release, whose limit is 600" in errors
+
+
+@pytest.mark.parametrize("commit", ["0173489f"])
+def test_requester_has_complete_trace_if_one_peer_is_released(installation, tmp_path):
+    def configure(name, **settings):
+        config = {
+            "service_name": name,
+            "data_dir": name,
+            "capabilities": ["wasm"],
+            "ops_listen": "127.0.0.1:0",
+            "otlp_endpoint": f"127.0.0.1:{receivers[name].port}",
+            "export_delay_s": 0.1,
+        }
+        installation.write_json(f"{name}.json", config | settings)
+        return *RUN, f"{name}.json", "--json"
+
+    with ExitStack() as servers:
+        receivers = {name: servers.enter_context(Receiver()) for name in ("old", "new")}
+        old = servers.enter_context(
+            installation.serve(*installation.cli, *configure("old"))
+        )
+        arguments = configure("new", bootstrap=old["addresses"])
+        new = ready_line(servers.enter_context(running(*arguments, cwd=tmp_path)))
+        poll_until_status(new["ops"], "/readyz", 200)
+
+        for name, ready in ("old", old), ("new", new):
+            report = installation.zerostate(
+                "task", "submit", TASKS / "word_count.wasm", "--node", name
+            )
+            parents = _wait_for_complete_trace(receivers[name], report["trace_id"])
+            assert parents["execution.task"] == "guild.receive_message"
+            assert "spans.rejected" not in http_get(ready["ops"], "/metrics")[1].text
+
+
+def _wait_for_complete_trace(receiver, trace_id):
+    """Return the name of each span's parent, by the span's name."""
+    required = {"task.run", "execution.wasm.execute", "payment.channel.update"}
+    while True:
+        requests = list(receiver.requests)
+        payload = b"".join(r.payload for r in requests if r.path == "/v1/traces")
+        spans = [
+            span
+            for group in TracesData.FromString(payload).resource_spans
+            for scope in group.scope_spans
+            for span in scope.spans
+            if span.trace_id.hex() == trace_id
+        ]
+        names = {b"": ""} | {span.span_id: span.name for span in spans}
+        if required <= set(names.values()) and all(
+            s.parent_span_id in names for s in spans
+        ):
+            return {span.name: names[span.parent_span_id] for span in spans}
+        assert receiver.wait_for_requests(len(requests) + 1), sorted(names.values())

@@ -43,6 +43,19 @@ class Exporter:
         return parse_trace({"result": result}, trace_id)
 
 
+class NamedBackend:
+    """A fake `Backend`; the name None is an uncertain identity."""
+
+    def __init__(self, name):
+        self.name = name
+
+    async def identity(self, _path):
+        return self.name
+
+    def is_failing(self):
+        return False
+
+
 class SeparateWorld(World):
     """A `World` whose peers export to separate stacks."""
 
@@ -56,7 +69,7 @@ class SeparateWorld(World):
 
 
 @asynccontextmanager
-async def open_separate_world(directory, **settings):
+async def open_separate_world(directory, backend=None, **settings):
     world = SeparateWorld(directory, settings)
     world.recorders = {
         name: Exporter(name, **{"peer.id": IDENTITIES[name].peer_id, "host.name": name})
@@ -67,7 +80,13 @@ async def open_separate_world(directory, **settings):
             provider = world.recorders[name].provider
             opener = world.network.opener(identity)
             world.layers[name] = await stack.enter_async_context(
-                open_layers(world.config(name), identity, provider, opener=opener)
+                open_layers(
+                    world.config(name),
+                    identity,
+                    provider,
+                    opener=opener,
+                    backend=backend,
+                )
             )
         requester, *others = (layers.peers for layers in world.layers.values())
         for peers in others:

@@ -118,7 +118,8 @@ def join_group(options: PeerOptions, source: str | TextIO) -> dict[str, str]:
                 raise failure from None
             raise
         replace_atomically(options.data_dir / ROSTER_NAME, roster.to_wire())
-        create_private(path, member_config(options, invite.owner, address).encode())
+        text = member_config(options, invite.owner, address, roster.trace_backend)
+        create_private(path, text.encode())
     return {"peer_id": identity.peer_id, "group": invite.owner, "config": str(path)}
 
 

@@ -26,6 +26,9 @@ MAX_ROSTER_BYTES: Final = 1 << 20
 _PeerId = Annotated[PeerId, AfterValidator(parse_peer_id)]
 
 
+BackendName = Annotated[str, Field(max_length=MAX_NAME_CHARS, pattern=r"^[ -~]+$")]
+
+
 def is_valid_name(name: str) -> bool:
     return 0 < len(name) <= MAX_NAME_CHARS and name.isprintable()
 
@@ -48,6 +51,9 @@ class Roster(BaseModel):
     owner: _PeerId
     payment: bool = True
 
+    trace_backend: BackendName | None = None
+    """The owner's setting, for the configuration of new members."""
+
     members: Annotated[dict[_PeerId, str], Field(max_length=MAX_MEMBERS)] = {}
     """Self-declared names, by peer id."""
 
@@ -61,7 +67,7 @@ class Roster(BaseModel):
 
     def to_wire(self) -> bytes:
         omitted = {"invites"} if self.duplicated else {"invites", "duplicated"}
-        return self.model_dump_json(exclude=omitted).encode()
+        return self.model_dump_json(exclude=omitted, exclude_none=True).encode()
 
     @classmethod
     def from_wire(cls, data: bytes, owner: PeerId) -> Self:

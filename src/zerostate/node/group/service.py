@@ -68,8 +68,9 @@ class Group:
         *,
         name: str,
         payment: bool,
+        trace_backend: str | None = None,
     ) -> None:
-        """Load the roster synchronously; `name` and `payment` apply only on the owner.
+        """Load the roster synchronously; the keyword arguments apply only on the owner.
 
         Raises:
             StoreCorruptError: The stored roster is invalid.
@@ -84,7 +85,9 @@ class Group:
         self.roster = Roster.load(path, owner)
         if self.is_owner:
             members = {**self.roster.members, owner: name}
-            self.roster = self._with(members=members, payment=payment)
+            self.roster = self._with(
+                members=members, payment=payment, trace_backend=trace_backend
+            )
             peers.access.is_invitee = lambda peer_id: peer_id in self.invites
             peers.serve_group(self._serve)
         peers.access.set_members(self.roster.members)

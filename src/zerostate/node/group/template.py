@@ -81,9 +81,11 @@ def owner_config(options: PeerOptions, owner: PeerId, *, payment: bool) -> str:
     return "\n".join(lines) + "\n"
 
 
-def member_config(options: PeerOptions, owner: PeerId, address: str) -> str:
+def member_config(
+    options: PeerOptions, owner: PeerId, address: str, trace_backend: str | None = None
+) -> str:
     lines = (
-        *_common(options),
+        *_common(options, trace_backend),
         *_setting("The group's owner. Non-members are denied.", "group", owner),
         *_setting("Peers to stay connected to.", "bootstrap", [address]),
         *_setting("Relays through which members reach this peer.", "relays", [address]),
@@ -92,7 +94,7 @@ def member_config(options: PeerOptions, owner: PeerId, address: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _common(options: PeerOptions) -> Iterator[str]:
+def _common(options: PeerOptions, trace_backend: str | None = None) -> Iterator[str]:
     listen = [] if options.port is None else [f"/ip4/0.0.0.0/tcp/{options.port}"]
     if any(text.startswith(("/ip6/", "/dns6/")) for text in options.announce):
         listen.append(f"/ip6/::/tcp/{options.port}")
@@ -134,6 +136,12 @@ def _common(options: PeerOptions) -> Iterator[str]:
         yield '# otlp_endpoint = "http://127.0.0.1:4318"'
     else:
         yield f"otlp_endpoint = {_toml(options.otlp_endpoint)}"
+    yield ""
+    yield "# The same name on all peers whose spans reach that backend, and on no others."
+    if trace_backend is None or options.otlp_endpoint is None:
+        yield f"# trace_backend = {_toml(trace_backend or 'traces.example.org')}"
+    else:
+        yield f"trace_backend = {_toml(trace_backend)}"
     yield ""
     yield "# That stack's web UI, for the links that tasks and jobs print."
     if options.ui_url is None:

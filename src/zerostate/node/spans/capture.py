@@ -1,7 +1,7 @@
 """Member side of span return: captures the spans caused by a requester's messages."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from time import time_ns
 from typing import Final, Literal, final
@@ -9,13 +9,14 @@ from typing import Final, Literal, final
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.own_export import OwnExport
 from zerostate.node.spans.validation import TRANSFER_PREFIX
 from zerostate.p2p.limits import BoundedDict
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED
-from zerostate.telemetry.sharing import SharedSpanEncoder, is_handler
+from zerostate.telemetry.sharing import SharedSpanEncoder, current_span_id, is_handler
 from zerostate.units import NS_PER_S
 
 Sharing = Literal["all", "phases", "none"]
@@ -53,6 +54,9 @@ class Capture:
 
     requester: PeerId
     task_id: str
+    export: OwnExport | None = None
+    """None if this peer has no backend."""
+
     shared: list[tuple[RecordedSpan, int]] = field(default_factory=list)
     """Each span with the id of its nearest shared ancestor, parents first."""
 
@@ -91,6 +95,7 @@ class Captures:
         self._encoder = encoder
         self._counts = counts
         self.is_closed = False
+        self.export_for: Callable[[PeerId], OwnExport | None] = lambda _: None
         self._active: dict[tuple[PeerId, str], Capture] = {}
         self._idle: BoundedDict[tuple[PeerId, str], Capture] = BoundedDict(MAX_CAPTURES)
         # For each tracked span: its capture, and the parent id to report for its children.
@@ -110,14 +115,26 @@ class Captures:
                 self._counts["spans.omitted"] += 1
                 return
             self._active[key] = self._idle.pop(key, Capture(*key))
-        self._add(self._active[key], handler, handler.parent_id)
+        capture = self._active[key]
+        if capture.export is None and not self.is_closed:
+            capture.export = self.export_for(requester)
+        self._add(capture, handler, handler.parent_id)
+
+    def undecided(self, requester: PeerId) -> OwnExport | None:
+        """Return an export of the requester's spans that awaits its backend comparison."""
+        exports = (c.export for c in self._active.values() if c.requester == requester)
+        return next((e for e in exports if e and not e.decided.is_set()), None)
 
     def on_start(self, span: RecordedSpan) -> None:
-        parent = self._tracked.get(span.parent_id)
+        # An execution starts inside its handler, but may be a child of the task's root.
+        is_execution = span.name == spans.EXECUTION_TASK.name
+        cause_id = current_span_id() if is_execution else span.parent_id
+        parent = self._tracked.get(cause_id)
         # A handler's parent id is chosen by the message's author, so it proves nothing.
         if parent is not None and not is_handler(span):
-            self._add(parent[0], span, parent[1])
-            if span.parent_id in parent[0].stranded:
+            is_child = cause_id == span.parent_id
+            self._add(parent[0], span, parent[1] if is_child else span.parent_id)
+            if cause_id in parent[0].stranded:
                 parent[0].stranded.add(span.span_id)
                 if span.name.startswith(_MESSAGE_PREFIX):
                     # The restarted requester would record a child, but reject this span.
@@ -133,6 +150,8 @@ class Captures:
         )
 
     def _add(self, capture: Capture, span: RecordedSpan, parent_id: int) -> None:
+        if capture.export is not None:
+            capture.export.add(span)
         is_phase = span.name.startswith(_PHASE_PREFIXES)
         is_wanted = is_phase or self._sharing == "all"
         is_full = len(self._tracked) >= MAX_CAPTURED_SPANS
@@ -209,6 +228,7 @@ class Captures:
             omitted=capture.omitted,
             finished=encoded,
             running=running,
+            is_exported=capture.export is not None and capture.export.is_shared,
         )
         return report, len(finished)
 

@@ -1,12 +1,11 @@
 """Requester side of span return: validates, attributes and exports returned spans."""
 
-import logging
 import os
 from collections import Counter
 from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, final
+from typing import TYPE_CHECKING, Final, final
 
 import trio
 from google.protobuf.message import DecodeError
@@ -16,9 +15,10 @@ from zerostate.errors import MessageTooLargeError, P2PError, WireError
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.clocks import clock_offset_ns
 from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Reporter
-from zerostate.node.spans.validation import MAX_SKEW_NS, ReturnedSpan, accept
+from zerostate.node.spans.validation import ReturnedSpan, accept
 from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
@@ -27,18 +27,16 @@ from zerostate.telemetry.running_spans.running import forward_heartbeat
 from zerostate.telemetry.sharing import ForwardedSpan, encode_forwarded, forward_spans
 from zerostate.units import NS_PER_S
 
+if TYPE_CHECKING:
+    from zerostate.node.spans.comparison import BackendComparisons
+
 NAMESPACE: Final = "zerostate"
 """``service.namespace`` of all peers, so that none can pose as one of the operator's services."""
-
-MAX_OFFSET_AGE_S: Final = 60
-"""Age at which a clock offset is measured again; twice the default health interval."""
 
 MIN_HEARTBEAT_GAP_S: Final = 0.2
 """Minimum time between exported snapshots, which no cumulative limit bounds."""
 
 _SHORT_ID_CHARS: Final = 8
-
-_logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
@@ -71,6 +69,7 @@ class Collector:
         self._clock = clock
         self._counts = counts
         self.names: MutableMapping[PeerId, str] = {}
+        self.comparisons: BackendComparisons | None = None
 
     async def on_message(self, message: Message) -> bytes:
         """Handle a ``task_spans`` request. Invalid spans are counted, not reported back."""
@@ -80,16 +79,18 @@ class Collector:
                 f"task_spans exceeds {limits.MAX_MESSAGE_BYTES} bytes"
             )
         try:
-            reports = pb.ReturnedSpans.FromString(message.body).tasks
+            body = pb.ReturnedSpans.FromString(message.body)
         except DecodeError as exc:
             self._counts["spans.rejected.malformed"] += 1
             raise WireError("not a ReturnedSpans message") from exc
-        if len(reports) > limits.MAX_MESSAGE_TASKS:
+        if body.comparison and self.comparisons is not None:
+            return await self.comparisons.respond(message.author, body.comparison)
+        if len(body.tasks) > limits.MAX_MESSAGE_TASKS:
             self._counts["spans.rejected.too_many"] += 1
             raise MessageTooLargeError(
                 f"task_spans names more than {limits.MAX_MESSAGE_TASKS} tasks"
             )
-        for report in reports:
+        for report in body.tasks:
             task = self._tasks.get(report.task_id)
             if task is None:
                 self._counts["spans.rejected.unknown_task"] += 1
@@ -108,14 +109,18 @@ class Collector:
         if reporter.offset_ns is None:
             # Shielded, because the spans have been accepted and will not be sent again.
             with trio.CancelScope(shield=True):
-                reporter.offset_ns = await self._clock_offset_ns(author)
+                reporter.offset_ns = await clock_offset_ns(
+                    self._peers, self._clock, author
+                )
         if reporter.offset_ns:
             for returned in accepted.spans:
                 returned.shift(-reporter.offset_ns)
         export_program_logs(author, reporter, (r.span for r in accepted.spans))
         resource = self._resource(author, accepted.resource, reporter, report.omitted)
         finished = [returned for returned in accepted.spans if returned.is_finished]
-        forward_spans(self._provider, _forwarded(resource, finished))
+        reporter.is_exported = report.is_exported
+        if not report.is_exported:
+            forward_spans(self._provider, _forwarded(resource, finished))
         self._counts["spans.accepted"] += len(finished)
         running = [returned for returned in accepted.spans if not returned.is_finished]
         reporter.running = [returned.span for returned in running]
@@ -146,6 +151,7 @@ class Collector:
             span._replace(resource=span.resource + marker.SerializeToString())
             for task in self._tasks
             for peer_id in connected & task.reporters.keys()
+            if not task.reporters[peer_id].is_exported
             for span in task.reporters[peer_id].snapshot
         )
         forward_spans(self._provider, unfinished)
@@ -153,20 +159,6 @@ class Collector:
     async def _request_report(self, peer_id: PeerId) -> None:
         with suppress(P2PError):
             await self._peers.request(peer_id, TASK_SPANS, b"")
-
-    async def _clock_offset_ns(self, peer_id: PeerId) -> int:
-        """Return the peer's clock minus the local one, or 0 if it is unknown or within its error."""
-        report = self._peers.health.reports().get(peer_id)
-        oldest_ns = self._clock.wall_ns() - MAX_OFFSET_AGE_S * NS_PER_S
-        if report is None or report.failure or report.at_unix_ns < oldest_ns:
-            with suppress(P2PError):
-                report = await self._peers.health.check(peer_id)
-        offset_ns = report.clock_offset_ns if report else None
-        if report is None or offset_ns is None:
-            _logger.info("clock offset of %s is unknown; assuming none", peer_id)
-            return 0
-        is_credible = (report.clock_error_ns or 0) < abs(offset_ns) <= MAX_SKEW_NS
-        return offset_ns if is_credible else 0
 
     def _resource(
         self,

@@ -140,7 +140,7 @@ class SpanJournal:
             _logger.info("exporting %d spans of the previous run", len(recovered))
         while batch := recovered[:REPLAY_BATCH]:
             del recovered[:REPLAY_BATCH]
-            forward_spans(self._provider, map(_forwarded, batch))
+            forward_spans(self._provider, map(as_forwarded, batch))
             await self._flush()
 
     async def _truncate(self) -> None:
@@ -234,7 +234,8 @@ def _interrupt(span: pb.Span, stopped_ns: int) -> None:
     error_type.value.string_value = TaskInterruptedError.code
 
 
-def _forwarded(request: pb.TracesData) -> ForwardedSpan:
+def as_forwarded(request: pb.TracesData) -> ForwardedSpan:
+    """Return the only span of `request`, ready for export."""
     group = request.resource_spans[0]
     scope = group.scope_spans[0]
     resource = group.resource.SerializeToString()

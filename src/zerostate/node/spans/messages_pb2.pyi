@@ -7,24 +7,28 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReturnedSpans(_message.Message):
-    __slots__ = ("tasks",)
+    __slots__ = ("tasks", "comparison")
     TASKS_FIELD_NUMBER: _ClassVar[int]
+    COMPARISON_FIELD_NUMBER: _ClassVar[int]
     tasks: _containers.RepeatedCompositeFieldContainer[TaskSpans]
-    def __init__(self, tasks: _Optional[_Iterable[_Union[TaskSpans, _Mapping]]] = ...) -> None: ...
+    comparison: bytes
+    def __init__(self, tasks: _Optional[_Iterable[_Union[TaskSpans, _Mapping]]] = ..., comparison: _Optional[bytes] = ...) -> None: ...
 
 class TaskSpans(_message.Message):
-    __slots__ = ("task_id", "receipt_sha256", "omitted", "finished", "running")
+    __slots__ = ("task_id", "receipt_sha256", "omitted", "finished", "running", "is_exported")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_SHA256_FIELD_NUMBER: _ClassVar[int]
     OMITTED_FIELD_NUMBER: _ClassVar[int]
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     RUNNING_FIELD_NUMBER: _ClassVar[int]
+    IS_EXPORTED_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     receipt_sha256: bytes
     omitted: int
     finished: bytes
     running: bytes
-    def __init__(self, task_id: _Optional[str] = ..., receipt_sha256: _Optional[bytes] = ..., omitted: _Optional[int] = ..., finished: _Optional[bytes] = ..., running: _Optional[bytes] = ...) -> None: ...
+    is_exported: bool
+    def __init__(self, task_id: _Optional[str] = ..., receipt_sha256: _Optional[bytes] = ..., omitted: _Optional[int] = ..., finished: _Optional[bytes] = ..., running: _Optional[bytes] = ..., is_exported: bool = ...) -> None: ...
 
 class TracesData(_message.Message):
     __slots__ = ("resource_spans",)

@@ -23,8 +23,10 @@ from zerostate.errors import P2PError
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.backend import Backend
 from zerostate.node.spans.capture import Capture, Captures, Sharing, discard
 from zerostate.node.spans.collector import Collector, RunningSpan, running_spans
+from zerostate.node.spans.comparison import BackendComparisons
 from zerostate.node.spans.journal import JOURNALLED_NAMES, SpanJournal
 from zerostate.node.spans.tasks import CollectedTasks, Parent
 from zerostate.p2p import Message, PeerNode
@@ -35,7 +37,12 @@ from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry import TracerProvider
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
-from zerostate.telemetry.sharing import ObservedProvider, SharedSpanEncoder, exports
+from zerostate.telemetry.sharing import (
+    ObservedProvider,
+    SharedSpanEncoder,
+    export_encoder,
+    exports,
+)
 from zerostate.telemetry.trust import Admission, Treatment
 
 if TYPE_CHECKING:
@@ -69,7 +76,8 @@ class SpanReturns(SpanExchange):
     """Returns spans to other requesters, and collects those of this peer's tasks.
 
     It is inactive unless `provider` is ZeroState's own recorder. A requester that
-    exports no spans does not request any.
+    exports no spans does not request any. Without a `backend`, no peer is assumed to
+    share it.
 
     Attributes:
         provider: The provider that the node's layers must record with.
@@ -77,8 +85,14 @@ class SpanReturns(SpanExchange):
     """
 
     def __init__(
-        self, provider: TracerProvider, *, sharing: Sharing, collects: bool
+        self,
+        provider: TracerProvider,
+        *,
+        sharing: Sharing,
+        collects: bool,
+        backend: Backend | None = None,
     ) -> None:
+        self._backend = backend
         self._counts: Counter[str] = Counter()
         self._recorder = provider if isinstance(provider, RecorderProvider) else None
         resource = self._recorder.resource_attributes if self._recorder else {}
@@ -190,10 +204,29 @@ class SpanReturns(SpanExchange):
         self._peers = peers
         try:
             async with open_background() as nursery:
+                self._compare_backends(peers, clock, nursery)
                 start_clean(nursery, upkeep.run, "returning spans", self._run)
-                yield
+                try:
+                    yield
+                finally:
+                    self._captures.export_for = lambda _: None
         finally:
             await self.close()
+
+    def _compare_backends(
+        self, peers: PeerNode, clock: Clock, nursery: trio.Nursery
+    ) -> None:
+        recorder, collector = self._recorder, self._collector
+        if self._backend and collector and recorder and exports(recorder):
+            collector.comparisons = BackendComparisons(
+                self._backend,
+                peers,
+                clock=clock,
+                encoder=export_encoder(recorder),
+                nursery=nursery,
+                counts=self._counts,
+            )
+            self._captures.export_for = collector.comparisons.export_for
 
     async def close(self) -> None:
         """Exchange the last spans, once. The connections must not have been cancelled."""
@@ -247,6 +280,9 @@ class SpanReturns(SpanExchange):
 
     async def _send_batch(self, peers: PeerNode, requester: PeerId) -> bool:
         """Send one message; return whether reports may remain because it was full."""
+        captures = self._captures
+        while not captures.is_closed and (export := captures.undecided(requester)):
+            await export.decided.wait()
         message = pb.ReturnedSpans()
         batch: list[tuple[Capture, int]] = []
         size_bytes, is_full = 0, False
@@ -262,6 +298,8 @@ class SpanReturns(SpanExchange):
                 break
         if not batch:
             return False
+        if any(report.is_exported for report in message.tasks):
+            self._ensure_export(message)
         body = message.SerializeToString()
         try:
             await peers.request(requester, TASK_SPANS, body, timeout_s=SEND_TIMEOUT_S)
@@ -272,3 +310,12 @@ class SpanReturns(SpanExchange):
         else:
             self._counts["spans.returned"] += sum(count for _, count in batch)
         return is_full
+
+    def _ensure_export(self, message: pb.ReturnedSpans) -> None:
+        """Start exporting the reported spans, or have the requester export them too."""
+        if self._backend is not None and self._backend.is_failing():
+            for report in message.tasks:
+                report.is_exported = False
+        elif self._recorder is not None:
+            # This peer has the only copy, which a crash would lose until the next batch.
+            self._recorder.force_flush(0)

@@ -49,6 +49,9 @@ class Reporter:
     snapshot: list[ForwardedSpan] = field(default_factory=list)
     """The `running` spans, ready for export."""
 
+    is_exported: bool = False
+    """Whether the peer itself exports its spans to the requester's backend."""
+
     heartbeat_s: float | None = None
 
     logged: Counter[bytes] = field(default_factory=Counter)

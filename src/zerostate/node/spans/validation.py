@@ -12,11 +12,11 @@ from google.protobuf.message import DecodeError
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.clocks import MAX_SKEW_NS, shift
 from zerostate.node.spans.tasks import CollectedTask, Parent, Reporter
-from zerostate.p2p.messages.message import MAX_CLOCK_SKEW_S
+from zerostate.p2p.types import TASK_REQUEST
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.units import NS_PER_S
 
 Violation = Literal[
     "malformed",
@@ -37,7 +37,6 @@ MAX_NAME_CHARS: Final = 128
 TRANSFER_PREFIX: Final = "task.transfer."
 """Prefix of the only ``task.*`` spans that an executor records."""
 
-MAX_SKEW_NS: Final = MAX_CLOCK_SKEW_S * NS_PER_S
 
 _SPAN_ID_BYTES: Final = 8
 _MAX_KIND: Final = 5
@@ -78,10 +77,7 @@ class ReturnedSpan:
 
     def shift(self, by_ns: int) -> None:
         self.original = None
-        self.span.start_time_unix_nano += by_ns
-        self.span.end_time_unix_nano += by_ns
-        for event in self.span.events:
-            event.time_unix_nano += by_ns
+        shift(self.span, by_ns)
 
 
 @final
@@ -120,7 +116,7 @@ def accept(
     reporter = task.reporters.get(author) or Reporter()
     children: defaultdict[bytes, list[ReturnedSpan]] = defaultdict(list)
     for candidate in candidates:
-        children[candidate.span.parent_span_id].append(candidate)
+        children[_cause_of(task, candidate.span)].append(candidate)
     queue = [parent_id for parent_id in children if _may_use(task, author, parent_id)]
     validator = _Validator(task, author, reporter)
     # Breadth-first traversal: the queue grows during iteration.
@@ -138,6 +134,23 @@ def accept(
         reporter.finished_bytes += len(report.finished)
         task.reporters[author] = reporter
     return accepted
+
+
+def _cause_of(task: CollectedTask, span: pb.Span) -> bytes:
+    """Return the id of the span that must entitle a peer to report `span`.
+
+    This is its parent, except for an execution under the task's root, which must link to
+    a task request.
+    """
+    if (
+        span.name == spans.EXECUTION_TASK.name
+        and span.parent_span_id == task.root.span_id.to_bytes(_SPAN_ID_BYTES)
+        and len(span.links) == 1
+    ):
+        linked = task.parents.get(span.links[0].span_id)
+        if linked is not None and linked.message_type == TASK_REQUEST:
+            return span.links[0].span_id
+    return span.parent_span_id
 
 
 def _may_use(task: CollectedTask, author: PeerId, parent_id: bytes) -> bool:

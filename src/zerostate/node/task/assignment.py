@@ -140,7 +140,9 @@ class Assignments:
                 assignment = self._add(
                     guild_id, files, bid, report, is_backup=is_backup
                 )
-                return await self._send_request(assignment, is_direct=is_direct)
+                return await self._send_request(
+                    assignment, notes.span_id, is_direct=is_direct
+                )
             except (
                 P2PError,
                 NotAMemberError,
@@ -312,14 +314,14 @@ class Assignments:
         return assignment
 
     async def _send_request(
-        self, assignment: Assignment, *, is_direct: bool
+        self, assignment: Assignment, root_span_id: int, *, is_direct: bool
     ) -> Assignment:
         try:
             await self._parts.guilds.send_message(
                 assignment.expected.guild_id,
                 assignment.executor,
                 "task_request",
-                assignment.request().SerializeToString(),
+                assignment.request(root_span_id).SerializeToString(),
                 confirmed=assignment.responded,
                 is_direct=is_direct,
             )

@@ -140,7 +140,7 @@ class Assignment:
         elif not self.is_compiling and self.compiled_s is not None:
             self.compiled_s = min(self.compiled_s, trio.current_time())
 
-    def request(self) -> pb.TaskRequest:
+    def request(self, root_span_id: int = 0) -> pb.TaskRequest:
         files, expected = self.files, self.expected
         return pb.TaskRequest(
             task_id=expected.task_id,
@@ -154,6 +154,7 @@ class Assignment:
             asks_again=True,
             shared=shared_ranges(files),
             is_backup=self.is_backup,
+            root_span_id=root_span_id,
         )
 
     def next_input(self, accept: pb.TaskAccept) -> pb.TaskInput:

@@ -25,6 +25,7 @@ from zerostate.errors import (
     ZeroStateError,
 )
 from zerostate.execution.contents import HashedBytes
+from zerostate.execution.order import TaskOrigin
 from zerostate.execution.runner import TaskOrder
 from zerostate.execution.signed_manifest import manifest_sha256, open_manifest
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex, parse_task_id
@@ -168,7 +169,7 @@ class Executor:
             result: pb.TaskResult | None = _failure(task_id, exc)
         else:
             with self._credit.reserve(requester, task_id, stream):
-                result = await self._accept(request, guild_id, requester, stream)
+                result = await self._accept(request, guild_id, message, stream)
             await self._notify_next()
         if result is None:
             _logger.info("%s was abandoned by its requester", task_id)
@@ -268,11 +269,11 @@ class Executor:
         self,
         request: pb.TaskRequest,
         guild_id: GuildId,
-        requester: PeerId,
+        message: Message,
         stream: ExpectedStream | None,
     ) -> pb.TaskResult | None:
         """Accept a task, fetch its input and run it; see `_run`."""
-        task_id = TaskId(request.task_id)
+        task_id, requester = TaskId(request.task_id), message.author
         _logger.info("accepted task from %s", requester, extra={attr.TASK_ID: task_id})
         self._in_progress[task_id] = stream
         self._turns.start(requester)
@@ -281,7 +282,7 @@ class Executor:
             with self.executing.track(task_id, requester, request.manifest) as listed:
                 with self._cancellations.scope(requester, task_id):
                     files = await self._fetch(request, requester)
-                    result = await self._run(request, guild_id, requester, files)
+                    result = await self._run(request, guild_id, message, files)
                     listed.outcome = None if result is None else result.outcome
                 if result is not None and result.receipt:
                     # Persist the result before the receipt is sent.
@@ -338,14 +339,18 @@ class Executor:
         self,
         request: pb.TaskRequest,
         guild_id: GuildId,
-        requester: PeerId,
+        message: Message,
         files: tuple[bytes, bytes],
     ) -> pb.TaskResult | None:
         """Execute a task, converting any failure into a result for the requester.
 
         Returns None if the requester abandoned the task and no receipt was signed.
         """
-        task_id = TaskId(request.task_id)
+        task_id, requester = TaskId(request.task_id), message.author
+        # Releases up to 0.6.0 name no root, and accept only descendants of their message.
+        origin = TaskOrigin(
+            request.root_span_id, requester, message.carrier.traceparent
+        )
         try:
             module, task_input = files[0], HashedBytes(files[1])
             if task_input.sha256 != request.input_sha256:
@@ -362,6 +367,7 @@ class Executor:
                     module=module,
                     input=task_input,
                     trace_id=TraceIdHex(request.trace_id),
+                    origin=origin if request.root_span_id else None,
                 ),
             )
         except ZeroStateError as exc:

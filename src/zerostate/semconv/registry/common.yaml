@@ -85,7 +85,7 @@ attributes:
         - {id: own, value: own, brief: The context originates from this peer., stability: development}
         - {id: known, value: known, brief: A trusted peer; the message was addressed to another peer., stability: development}
         - {id: counterpart, value: counterpart, brief: A channel counterparty; the message was addressed to another peer., stability: development}
-        - {id: member, value: member, brief: A fellow guild member; the message was addressed to another peer., stability: development}
+        - {id: member, value: member, brief: A fellow guild member; the message delivered a task or was addressed to another peer., stability: development}
         - {id: stranger, value: stranger, brief: An unknown peer., stability: development}
     brief: This peer's trust level for the author of the linked context.
     stability: development

@@ -266,6 +266,7 @@ spans:
     name: {note: execution.task}
     kind: internal
     brief: Execute a task, covering all phases
+    note: A child of `task.run`, linked to the span that sent the task request.
     stability: development
     annotations: {constant: EXECUTION_TASK}
     entity_associations: [zerostate.peer]

@@ -32,7 +32,7 @@ class Origin:
         self.count_started: Final = core.count_started
         self.count_ended: Final = core.count_ended
         self.open_spans: Final = core.open_spans.owners
-        self.put: Final = core.put
+        self.put = core.put
         self.max_attributes: Final = core.limits.max_attributes
         self.plain_types: Final = (
             PLAIN_TYPES if core.limits.max_value_chars is None else NUMBER_TYPES

@@ -11,6 +11,9 @@ from zerostate.errors import ConfigError
 from zerostate.evidence.identity import Identity
 from zerostate.jobs.node_lookup import config_file, default_node, node_paths
 from zerostate.node.config import NodeConfig
+from zerostate.node.group import joining
+from zerostate.node.group.invite import Invite
+from zerostate.node.group.roster import Roster
 from zerostate.node.group.template import member_config
 from zerostate.node.storage.identity import load_or_create
 
@@ -143,3 +146,22 @@ def test_follow_is_rejected_on_the_owner(capsys):
 
     assert main(["node", "follow", "hub.example"]) == 2
     assert "on a member" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"), [(["--otlp-endpoint", "127.0.0.1:1"], "ours"), ([], None)]
+)
+def test_join_copies_the_owners_backend_name_if_it_has_an_endpoint(
+    monkeypatch, options, expected
+):
+    owner, endpoint = Identity.generate().peer_id, "/ip4/127.0.0.1/tcp/1"
+    sent = Roster(owner=owner, trace_backend="ours").to_wire()
+
+    async def join_group(*_arguments):
+        return f"{endpoint}/p2p/{owner}", Roster.from_wire(sent, owner)
+
+    monkeypatch.setattr(joining, "join_group", join_group)
+    invite = Invite(Identity.generate(), owner, (endpoint,), 0)
+
+    assert main(["node", "join", invite.encode(), *options]) == 0
+    assert NodeConfig.load(config_file(None)).trace_backend == expected

@@ -8,7 +8,7 @@ import pytest
 import trio
 from opentelemetry.proto.trace.v1 import trace_pb2 as otlp
 
-from kit.node.returned_spans import Exporter
+from kit.node.returned_spans import Exporter, NamedBackend
 from zerostate.clock import SystemClock
 from zerostate.errors import RemoteError
 from zerostate.evidence.identity import Identity
@@ -35,6 +35,7 @@ class Peer:
     node: PeerNode
     exporter: Exporter
     returns: SpanReturns
+    backend: NamedBackend | None
 
 
 class Scene:
@@ -106,7 +107,7 @@ class Scene:
 
 
 @asynccontextmanager
-async def open_scene(*, sharing="none", bob_clock=None):
+async def open_scene(*, sharing="none", bob_clock=None, backends=()):
     network, peers = MemoryNetwork(), []
     known = frozenset(identity.peer_id for identity in IDENTITIES)
     config = P2PConfig(known=known, health_interval_s=0, dht=False)
@@ -114,7 +115,10 @@ async def open_scene(*, sharing="none", bob_clock=None):
         for name, identity in zip(("alice", "bob", "carol"), IDENTITIES, strict=True):
             clock = (bob_clock if name == "bob" else None) or SystemClock()
             exporter = Exporter(name)
-            returns = SpanReturns(exporter.provider, sharing=sharing, collects=True)
+            backend = NamedBackend(backends[name]) if name in backends else None
+            returns = SpanReturns(
+                exporter.provider, sharing=sharing, collects=True, backend=backend
+            )
             node = await stack.enter_async_context(
                 open_peer_node(
                     config,
@@ -125,7 +129,7 @@ async def open_scene(*, sharing="none", bob_clock=None):
                 )
             )
             await stack.enter_async_context(returns.serve(node, clock, Supervisor()))
-            peers.append(Peer(node, exporter, returns))
+            peers.append(Peer(node, exporter, returns, backend))
         for peer in peers[1:]:
             await peers[0].node.connect(peer.node.addresses[0])
         yield Scene(peers)
@@ -318,3 +322,26 @@ async def test_open_spans_are_reported_periodically(autojump_clock):
         assert (running.name, running.attributes) == ("long", {"wasm.stderr": "50%"})
         assert scene.alice.returns.running(TASK) == ()
         assert "long" in [span.name for span in scene.returned()]
+
+
+@pytest.mark.parametrize(
+    ("name", "author", "linked", "is_accepted"),
+    [
+        ("execution.task", "bob", ["bob"], True),
+        ("execution.task", "bob", [], False),
+        ("execution.task", "carol", ["bob"], False),
+        ("execution.task", "carol", ["carol"], False),
+        ("work", "bob", ["bob"], False),
+    ],
+)
+async def test_child_of_root_must_be_an_execution_linked_to_its_request(
+    scene, name, author, linked, is_accepted
+):
+    span = scene.span(name=name, parent_span_id=scene.root_id)
+    for recipient in linked:
+        context = scene.contexts[getattr(scene, recipient).node.peer_id]
+        span.links.add(trace_id=span.trace_id, span_id=context)
+    await scene.send(span, by=getattr(scene, author))
+
+    assert len(scene.returned()) == is_accepted
+    assert scene.violations() == ({} if is_accepted else {"unknown_parent": 1})
