@@ -76,6 +76,7 @@ def _check_incident(incident, simulation, *, has_all_calls=True):
         start_s, end_s = (
             (int(incident[f"{e}TimeUnixNano"]) - T0_NS) / 1e9 for e in ("start", "end")
         )
+        start_s = min(start_s, affected[0].at_s)
         during = {each for each in simulation.seen if start_s <= each.at_s <= end_s}
         # The silence of a backend may outlast the last affected request, which ends the total.
         amid = [

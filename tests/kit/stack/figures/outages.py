@@ -157,6 +157,23 @@ def timeouts(random):
     )
 
 
+def retried_timeouts(random):
+    spans, failed = Recording(), []
+    for at_s, is_lost in arrivals(random):
+        failure = failing(is_lost, "timeout")
+        wait_s, attempts = (2, 3) if is_lost else (0.01, 1)
+        top = spans.add("web GET", at_s, attempts * wait_s + 0.002, **failure)
+        for number in range(attempts):
+            fields = {"facts": NO_RESPONSE, "delay_s": number * wait_s} | failure
+            sent = call(spans, top, "web GET", wait_s, **fields)
+        spans.add("api GET", at_s + 0.002, 0.005, parent=sent, is_exported=not is_lost)
+        failed += [top] * is_lost
+    timeout = expect("timeout", time_s=6, calls=3)
+    return Scenario(
+        spans, [lasted("unresponsive", failed), timeout, have_failed(len(failed))]
+    )
+
+
 def retried_queries(random):
     spans, attempts, queries = Recording(), [], []
     for at_s, is_retried in arrivals(random):
@@ -270,6 +287,7 @@ SCENARIOS = (
     two_exceptions,
     rejections,
     timeouts,
+    retried_timeouts,
     retried_queries,
     hanging_requests,
     logged_errors,

@@ -87,6 +87,9 @@ class ImpactCounter:
         self._is_probe = np.array(list(map(is_probe, timeline.series)), bool)[
             self._rows["series"]
         ]
+        ends_s = self._rows["start_s"] + self._rows["request_time_s"]
+        self._is_new = ends_s > timeline.end_s - EXPORT_DELAY_S
+        """Whether further spans of each request may still arrive."""
         self._owners = np.full(len(self._rows), -1)
         """For each failed user request, the index of the fault that made it fail, or -1."""
         for find_failures in (self._observed_failures, self._further_failures):
@@ -106,17 +109,13 @@ class ImpactCounter:
             self._abnormal_requests(fault), origins["request"][is_own[entries]]
         )
         is_affected = users.with_callers(users.find(keys))
+        is_affected |= users.with_callers(self._bypassing(fault, is_affected))
         # Another episode of the same subsystem, and so of the same incident, counts these.
         siblings = [
             n for n, e in enumerate(self._faults) if e.subsystem == fault.subsystem
         ]
         is_affected &= (is_own | ~np.isin(self._owners, siblings))[users.entries]
-        # The spans of the newest requests are still arriving.
-        is_new = (
-            rows["start_s"] + rows["request_time_s"]
-            > self._timeline.end_s - EXPORT_DELAY_S
-        )
-        is_affected &= ~(users.is_uncertain & is_new)[users.entries]
+        is_affected &= ~(users.is_uncertain & self._is_new)[users.entries]
         is_uncertain = (is_affected & users.is_uncertain).any()
         is_affected &= ~rows["is_background"]
         if all(each.is_minor for each in fault.symptoms):
@@ -128,9 +127,8 @@ class ImpactCounter:
         has_failed = self._has_failed(fault, is_affected, is_own)
         is_counted = is_affected & is_user
         starts_s = rows["start_s"]
-        is_during = is_affected | (
-            (starts_s >= fault.start_s) & (starts_s <= fault.end_s)
-        )
+        first_s = starts_s[is_counted].min(initial=fault.start_s)
+        is_during = is_affected | ((starts_s >= first_s) & (starts_s <= fault.end_s))
         is_beside = self._in_services_of(is_counted) & is_user & is_during
         return Affected(
             operations=self._operations(is_user, is_affected, has_failed, is_during),
@@ -164,6 +162,34 @@ class ImpactCounter:
         is_repaired &= fault.is_during(calls)
         return np.concatenate([*keys, calls["request"][is_repaired]])
 
+    def _bypassing(self, fault: Fault, is_affected: Array) -> Array:
+        """Return the requests that omitted a call to the failing subsystem which they always made.
+
+        An open circuit breaker answers these from its fallback, and no span shows an error.
+        """
+        rows = self._rows
+        failing = [
+            e
+            for e in fault.symptoms
+            if e.effect is Effect.FAILING and e.series.server == fault.subsystem
+        ]
+        calls = self._timeline.rows
+        keys = calls["request"][self._at_servers(calls, failing)]
+        has_called = self._users.with_callers(self._users.find(keys))
+        is_answered = ~(rows["request_failed"] | rows["request_rejected"])
+        has_omitted = is_answered & ~has_called
+        is_earlier = rows["start_s"] < fault.start_s
+        with_fallback = np.setdiff1d(
+            rows["series"][is_affected & is_answered & has_called],
+            rows["series"][has_omitted & is_earlier],
+        )
+        return np.flatnonzero(
+            has_omitted
+            & ~self._is_new
+            & fault.is_during(rows)
+            & np.isin(rows["series"], with_fallback)
+        )
+
     def _observed_failures(self, fault: Fault) -> Array:
         """Return the user requests whose failure originated in one of its symptoms."""
         entries, origins = self._users.failures
@@ -190,6 +216,9 @@ class ImpactCounter:
         is_near = np.isin(origins["series"], on_path) | self._at_servers(
             origins, failing
         )
+        # For the series of its symptoms, detection has decided when the fault ends.
+        is_followed = np.isin(origins["series"], [each.code for each in failing])
+        is_near &= ~is_followed | (origins["start_s"] <= fault.end_s)
         return np.asarray(
             entries[is_near & fault.is_during(origins) & ~self._is_older(fault)]
         )

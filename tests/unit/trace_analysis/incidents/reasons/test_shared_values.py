@@ -261,7 +261,7 @@ def test_release_of_a_caller_that_breaks_its_callee_is_the_first_cause():
     assert found.cause == "web"
     assert found.reasons == {
         "version": "The affected requests pass through version 2 of web"
-        " (80 of 80 sampled failed requests, and 0 of 40 sampled earlier ones)"
+        " (80 of 80 sampled affected requests, and 0 of 40 sampled earlier ones)"
     }
     assert found.traces("version") == list(range(100, 200))
 

@@ -1,5 +1,7 @@
 """Tests of the total with which a summary compares the harmed requests."""
 
+import pytest
+
 from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
@@ -45,3 +47,26 @@ def test_total_is_omitted_for_several_episodes():
     [incident] = _failing([*range(300, 340), *range(460, 500)]).incidents(600)
 
     assert incident["summary"].startswith("40 requests failed.")
+
+
+@pytest.mark.parametrize(("has_cache", "affected"), [(False, 60), (True, 40)])
+def test_requests_that_an_open_circuit_breaker_answers_are_affected(
+    has_cache, affected
+):
+    spans = Recording()
+    for at in range(600):
+        request = spans.add("web GET /", at, 0.02)
+        if not (320 <= at < 340 or (has_cache and at < 300 and at % 2)):
+            error = "refused" if 300 <= at < 360 else None
+            spans.add(
+                "web call",
+                at,
+                parent=request,
+                kind=SpanKind.CLIENT,
+                facts=MYSQL,
+                error=error,
+            )
+
+    [incident] = spans.incidents(600)
+
+    assert (incident["affectedRequests"], incident["failedRequests"]) == (affected, 0)
