@@ -30,10 +30,13 @@ class DigestTable(Generic[_Digest]):
         revision: int,
         kind: type[_Digest],
         merge: Callable[[Sequence[_Digest]], _Digest],
+        *,
+        lengths: Sequence[int] = LENGTHS,
     ) -> None:
         self._database, self._name, self._kind = database, name, kind
         self._revision = f"{version('zerostate')}/{revision}"
         self._merge = merge
+        self._lengths = lengths
 
     def sequences(self) -> dict[int, int]:
         """Return the sequence number of the change feed up to which each period is digested."""
@@ -59,7 +62,9 @@ class DigestTable(Generic[_Digest]):
     def store(self, digests: Mapping[int, _Digest | None], sequence: int) -> None:
         """Replace the digests of periods, or remove those that are None."""
         contents = {n: pack(each) for n, each in digests.items() if each is not None}
-        outdated = {(self._name, size, n // size) for n in digests for size in LENGTHS}
+        outdated = {
+            (self._name, size, n // size) for n in digests for size in self._lengths
+        }
         with self._database.transaction():
             self._database.write(
                 "delete from digests where name = ? and length = ? and number = ?",
@@ -80,22 +85,36 @@ class DigestTable(Generic[_Digest]):
         periods: range,
         *,
         alone: Collection[int] = (),
+        step_starts: Collection[int] = (),
         max_length: int = LENGTHS[0],
     ) -> Iterator[_Digest]:
-        """Yield the fewest digests that cover periods. The first and the last are also `alone`."""
+        """Yield the fewest digests that cover periods. The first and the last are also `alone`.
+
+        No merged digest crosses one of the minutes in `step_starts`.
+        """
         # Without the lock, a merged digest could be outdated between its listing and its read.
         with self._database.transaction():
             merged = {key for key in self._merged_keys() if key[0] <= max_length}
-            merged -= {(length, n // length) for n in alone for length in LENGTHS}
+            merged -= {(length, n // length) for n in alone for length in self._lengths}
+            merged -= {
+                (length, minute // (length * PERIOD_MINUTES))
+                for minute in step_starts
+                for length in self._lengths
+                if minute % (length * PERIOD_MINUTES)
+            }
             inner = range(periods.start + 1, periods.stop - 1)
-            keys = dict.fromkeys(_key(n, inner, merged) for n in self._periods(periods))
+            keys = dict.fromkeys(
+                _key(n, inner, merged, self._lengths) for n in self._periods(periods)
+            )
             contents = [self._content(number, length) for length, number in keys]
         return (unpack(each, self._kind) for each in contents if each is not None)
 
     def merge_settled(self, unsettled: Collection[int]) -> None:
         """Merge the missing long digests that have none of the `unsettled` periods."""
         periods, merged = self._periods(range(2**62)), self._merged_keys()
-        for length, shorter in zip(LENGTHS[-2::-1], LENGTHS[:0:-1], strict=True):
+        for length, shorter in zip(
+            self._lengths[-2::-1], self._lengths[:0:-1], strict=True
+        ):
             numbers = {n // length for n in periods} - {n // length for n in unsettled}
             count = length // shorter
             for number in (n for n in numbers if (length, n) not in merged):
@@ -123,10 +142,13 @@ class DigestTable(Generic[_Digest]):
 
 
 def _key(
-    period: int, within: range, merged: Collection[tuple[int, int]]
+    period: int,
+    within: range,
+    merged: Collection[tuple[int, int]],
+    lengths: Sequence[int],
 ) -> tuple[int, int]:
     """Return the length and the number of the longest digest of a period inside a range."""
-    for length in LENGTHS[:-1]:
+    for length in lengths[:-1]:
         first = period - period % length
         is_inside = first in within and first + length - 1 in within
         if is_inside and (length, period // length) in merged:

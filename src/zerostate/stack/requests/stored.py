@@ -14,7 +14,7 @@ from zerostate.errors import ZeroStateError
 from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.counters import MinuteCounters, Recent
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.readings import MAX_UNSAMPLED_SPANS, Readings
 from zerostate.stack.derived.request_counts import Key, Packed, RequestCounts, View
@@ -34,6 +34,9 @@ from zerostate.stack.store.capabilities.span_samples import (
 
 _REVISION: Final = 3
 """Raise it if the model of a request or the fields of a key change."""
+
+_LENGTHS: Final = (144, 6, 1)
+"""Digests are merged by day and by hour, because the long steps of charts start on the hour."""
 
 _MAX_RUNS: Final = 4
 """With more separate runs of minutes to estimate, one query for all of them is faster."""
@@ -145,7 +148,8 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         unused = [each for each in recent.replaced if each in minutes]
         for digest in self._table.covering(
             range(minutes[0] // PERIOD_MINUTES, minutes[-1] // PERIOD_MINUTES + 1),
-            alone=replaced | {each // PERIOD_MINUTES for each in starts},
+            alone=replaced,
+            step_starts=starts,
         ):
             counts = RequestCounts.unpack(digest).during(times_s)
             yield counts.without_minutes(unused) if unused else counts
@@ -161,7 +165,9 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
 
     @override
     def _open_table(self, database: Database) -> DigestTable[Packed]:
-        return DigestTable(database, self.name, _REVISION, Packed, _merge)
+        return DigestTable(
+            database, self.name, _REVISION, Packed, _merge, lengths=_LENGTHS
+        )
 
     @override
     def _extract(
@@ -262,6 +268,6 @@ def _merge(digests: Sequence[Packed]) -> Packed:
     first_s = min(counts.cells["at_s"].tolist(), default=0)
     return (
         counts.with_bounded_names()
-        .in_steps(first_s, LENGTHS[0] * PERIOD_MINUTES * 60)
+        .in_steps(first_s, _LENGTHS[0] * PERIOD_MINUTES * 60)
         .pack()
     )

@@ -161,13 +161,13 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
     waited_s = typical(main.rows, "step_s")
     if waited_s >= _MIN_TIMEOUT_S:
         # A deadlock and a host that drops packets look the same to a caller.
-        calls = round(typical(main.rows, "calls"))
+        attempts = round(typical(main.rows, "calls"))
         state, symptom = (
             "unresponsive",
             fact(
                 "timeout",
                 time_s=waited_s,
-                calls=calls if calls > 1 else 0,
+                calls=attempts if attempts > 1 else 0,
                 failure=symptom,
             ),
         )

@@ -274,6 +274,8 @@ def test_histograms_equal_the_span_metrics_of_plain_requests_in_any_steps(seed):
             assert await stack.analyses.requests.catch_up(inf)
             for step in (None, 7, 120, 500, 2_000):
                 first = _MINUTE + random.randrange(-100, 100)
+                if step == 120:
+                    first -= first % 60
                 query = MetricsQuery(
                     first_minute=first, last_minute=first + 2_900, step_minutes=step
                 )
