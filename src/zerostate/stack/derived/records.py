@@ -147,6 +147,9 @@ class _Impact(_Array):
     affected: int
     failed: int
     total: int
+    traces: tuple[int, ...] = ()
+    failed_traces: tuple[int, ...] = ()
+    shortest_s: float = 0
 
 
 class _Example(_Array):

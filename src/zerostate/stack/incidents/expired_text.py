@@ -98,7 +98,11 @@ class TextEraser:
             causes=[Cause(each.name, each.kind, _NOTICE) for each in episode.causes],
             path=[(name, self._operation(step)) for name, step in episode.path],
             operations=tuple(
-                each._replace(operation=self._operation(each.operation))
+                each._replace(
+                    operation=self._operation(each.operation),
+                    traces=(),
+                    failed_traces=(),
+                )
                 for each in episode.operations
             ),
             example=Example("", ""),

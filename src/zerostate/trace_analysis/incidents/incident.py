@@ -364,7 +364,7 @@ class Incident:
         found = []
         for key, own in parts.items():
             affected, failed, total = np.sum(
-                [each[3:] for each in own], axis=0
+                [each[3:6] for each in own], axis=0
             ).tolist()
             grown, failures = self._grown(affected, failed)
             total = round(total * grown / max(affected, 1))

@@ -13,7 +13,6 @@ from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Cause, Episode
-from zerostate.trace_analysis.incidents.grouping.affected import Impact
 from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
 from zerostate.trace_analysis.incidents.thresholds import ONSET_S
 from zerostate.trace_analysis.incidents.wording.facts import Fact
@@ -75,7 +74,11 @@ def combined(main: Episode, other: Episode) -> Episode:
     operations = {each[:3]: each for each in main.operations}
     for each in other.operations:
         known = operations.get(each[:3], each)
-        operations[each[:3]] = Impact(*each[:3], *map(max, each[3:], known[3:]))
+        operations[each[:3]] = max(known, each, key=lambda e: e.affected)._replace(
+            failed=max(known.failed, each.failed),
+            total=max(known.total, each.total),
+            failed_traces=max(known.failed_traces, each.failed_traces, key=len),
+        )
     entries = [each for each in operations.values() if each.is_entry]
     failures, delays = np.add(main.abnormal, other.abnormal).tolist()
     return replace(

@@ -22,6 +22,9 @@ from zerostate.trace_analysis.incidents.thresholds import (
 )
 from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
 
+MAX_TRACES: Final = 200
+"""A query for this many trace ids fits into the URL that a reverse proxy accepts."""
+
 _MAX_DEPTH: Final = 32
 
 _BACKGROUND_FAILURE_RATIO: Final = 0.2
@@ -32,6 +35,11 @@ class Impact(NamedTuple):
     """The requests of an operation that an incident affected, by sampling weight.
 
     With `is_entry`, these are requests of users. Otherwise each retry counts.
+
+    Attributes:
+        traces: The ``trace_low`` of each of the first `MAX_TRACES` affected requests.
+        failed_traces: The same for the failed ones.
+        shortest_s: The shortest duration of an affected request that did not fail, or 0.
     """
 
     service: str
@@ -40,6 +48,9 @@ class Impact(NamedTuple):
     affected: int
     failed: int
     total: int
+    traces: tuple[int, ...] = ()
+    failed_traces: tuple[int, ...] = ()
+    shortest_s: float = 0
 
 
 class Fault(NamedTuple):
@@ -285,13 +296,26 @@ class ImpactCounter:
             .tolist()
             for each in (is_affected, has_failed, is_during)
         )
+        at = np.flatnonzero(is_affected)
+        at = at[np.argsort(self._rows["request_start_s"][at], kind="stable")]
         operations = []
         for group in np.flatnonzero(affected).tolist():
             series = self._timeline.series[self._rows["series"][examples[group]]]
             is_entry = bool(is_user[examples[group]])
             counts = affected[group], failed[group], total[group]
+            own = at[groups[at] == group]
+            traces = self._rows["trace_low"][own]
+            times_s = self._rows["request_time_s"][own[~has_failed[own]]]
             operations.append(
-                Impact(series.service, series.operation, is_entry, *counts)
+                Impact(
+                    series.service,
+                    series.operation,
+                    is_entry,
+                    *counts,
+                    traces=tuple(traces[:MAX_TRACES].tolist()),
+                    failed_traces=tuple(traces[has_failed[own]][:MAX_TRACES].tolist()),
+                    shortest_s=min(times_s.tolist(), default=0),
+                )
             )
         return sorted(operations, key=lambda each: (-each.failed, -each.affected, each))
 
