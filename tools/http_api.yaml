@@ -79,6 +79,8 @@ parameters:
   tag: attribute name
   maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`
   wait: "`false` returns the [stored results](#shared-responses) at once"
+  separateHealthChecks: "`true` moves [health checks](requests.md#health-checks) from the figures of a service to `healthChecks`"
+  traces: "`true` adds the [queries](requests.md#from-a-figure-to-its-traces) of each operation, or `spansExpired`"
   preview: with `wait=false`, `true` lets the findings of a large range omit slow versions and attribute values; the response then has `preview`
   incidents: "`true` adds `incidentId` to the findings that an incident explains"
   start: start of the time range
@@ -192,6 +194,9 @@ fields:
   otlpHttp: empty if the receiver is disabled
   otlpGrpc: empty if the receiver is disabled
   Silence.endsAt: when the silence expires
+  foldedName: the name that the span would have as an endpoint, if that differs
+  omittedOperations: the number of affected operations that are not listed
+  inexact: for each query that may not select exactly what is counted, the reason
   topics: what is reported without rules
   waiting: number of undelivered notifications
   endsAt: null if the alert is still firing
@@ -336,7 +341,7 @@ sections:
       returns: EvaluationState
     /api/zs/incidents/{incident_id}:
       summary: One incident, whatever its time. Its `status` is `withdrawn` if later telemetry no longer shows it. 404 if it has expired or its spans were deleted.
-      query: wait
+      query: traces wait
       returns: Incident
     /api/zs/incidents/{incident_id}/changes:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
@@ -403,16 +408,16 @@ sections:
       returns: RequestConditions
     /api/zs/services:
       summary: Metrics of each service's incoming calls.
-      query: start end since service environment step maxAge wait
+      query: start end since service environment step separateHealthChecks maxAge wait
       returns: Services
     /api/zs/service-graph:
       summary: Metrics of services and of the calls between them.
-      query: start end since service environment step maxAge wait
+      query: start end since service environment step separateHealthChecks maxAge wait
       returns: ServiceGraph
     /api/zs/durations:
       returns: DurationHistory
       summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
-      query: service! start end since environment step operation kind wait
+      query: service! start end since environment step operation kind separateHealthChecks wait
     /api/zs/compare:
       summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the services, dependencies and queues in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
       query: start end since q selection selectionStart selectionEnd baselineStart baselineEnd

@@ -1,4 +1,4 @@
-"""Every count equals what simulated clients saw, or is marked as an estimate."""
+"""Every count equals what simulated clients saw, or is marked as an estimate, and links to their traces."""
 
 import re
 from collections import defaultdict
@@ -15,6 +15,7 @@ from kit.stack.response_schemas import checked_client
 from kit.stack.simulated_clients import ROUTES, Fault, Simulation
 from kit.stack.spans import T0_NS, batch
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.api.tempo.routes import tempo_routes
 
 _ROUND_S = 40
 _END_S = 640
@@ -85,6 +86,58 @@ def _check_incident(incident, simulation, *, has_all_calls=True):
         assert len(amid) <= int(total) <= len(during.union(affected))
 
 
+async def _found(client, rows, outcome):
+    """Return the traces that the queries of some figures find."""
+    found = set()
+    for queries in (row["traces"] for row in rows if outcome in row["traces"]):
+        assert outcome not in queries.get("inexact", {})
+        times = {
+            key: queries.get(f"{key}UnixSeconds", at_ns)
+            for key, at_ns in _RANGE.items()
+        }
+        query = f"({queries[outcome]}) | count_over_time() by (trace:id)"
+        response = await client.get(
+            "/tempo/api/metrics/query", params=times | {"q": query}
+        )
+        assert response.is_success, response.text
+        found |= {
+            e["labels"][0]["value"]["stringValue"] for e in response.json()["series"]
+        }
+    return found
+
+
+async def _check_incident_links(client, key, simulation, *, has_all_calls):
+    incident = (await client.get(f"/api/zs/incidents/{key}?traces=true")).json()
+    affected, failed = (
+        {each.trace_id for each in own}
+        for own in _truth(simulation, incident["causes"][0]["name"])
+    )
+    entries = [each for each in incident["operations"] if each["entry"]]
+    assert await _found(client, entries, "failed") == failed
+    found = await _found(client, entries, "all")
+    assert len(found) == incident["affectedRequests"]
+    assert found == affected if has_all_calls else found <= affected
+    inner = [
+        e
+        for e in incident["operations"]
+        if not e["entry"] and "inexact" not in e["traces"]
+    ]
+    assert await _found(client, inner, "all") <= affected
+
+
+async def _check_edge_links(client, simulation):
+    edges = (await client.get("/api/zs/service-graph", params=_RANGE)).json()["calls"]
+    for backend in set(ROUTES.values()):
+        own = [each for each in edges if each["server"] == backend]
+        seen = [each for each in simulation.seen if ROUTES[each.route] == backend]
+        assert await _found(client, own, "all") == {e.trace_id for e in seen}
+        affected, failed = (
+            {e.trace_id for e in each} for each in _truth(simulation, backend)
+        )
+        # The only failed call of an affected request may have been lost.
+        assert failed <= await _found(client, own, "failed") <= affected
+
+
 async def _check_views(client, simulation):
     async def get(name, **params):
         return (await client.get(f"/api/zs/{name}", params=_RANGE | params)).json()
@@ -108,6 +161,14 @@ async def _check_views(client, simulation):
                 sum(each["calls"] for each in rows)
                 == failed + simulation.served[name, False]
             )
+            if rows is not row["points"]:
+                traces = simulation.traces[name, True]
+                assert await _found(client, rows, "failed") == traces
+                assert (
+                    await _found(client, rows, "all")
+                    == traces | simulation.traces[name, False]
+                )
+    await _check_edge_links(client, simulation)
 
 
 def _check_notification(alert, simulation, now_s):
@@ -158,6 +219,7 @@ def test_counts_equal_those_of_the_clients(with_store, tmp_path_factory, seed, n
             assert notified >= faults.keys()
             assert await stack.analyses.evaluator.catch_up(inf)
             routes = query_routes(store.reader, stack.clock, analyses=stack.analyses)
+            routes += tempo_routes(store.reader, stack.clock)
             client = checked_client(Starlette(routes=routes))
             await _check_views(client, simulation)
             incidents = (await client.get("/api/zs/incidents", params=_RANGE)).json()[
@@ -168,6 +230,9 @@ def test_counts_equal_those_of_the_clients(with_store, tmp_path_factory, seed, n
             )
             for incident in incidents:
                 _check_incident(incident, simulation, has_all_calls=not lost_calls)
+                await _check_incident_links(
+                    client, incident["id"], simulation, has_all_calls=not lost_calls
+                )
 
     with_store(scenario)
 

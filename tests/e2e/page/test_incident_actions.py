@@ -94,6 +94,7 @@ def test_healthy_requests_are_those_during_the_incident_if_enough_remain(
     page: Page, url: str
 ) -> None:
     [incident] = incidents_at(url)
+    incident = httpx.get(f"{url}/api/zs/incidents/{incident['id']}?traces=true").json()
     for each in incident["operations"]:
         each["requests"] = 70
     page.route(
@@ -124,7 +125,10 @@ def test_expired_incident_and_expired_spans_are_called_expired(
     for key, text in (("6" + "0" * 15, "has expired"), ("nonsense", "not found")):
         page.goto(f"{url}/incidents/{key}")
         expect(page.get_by_role("heading", level=2)).to_contain_text(text)
-    page.route("**/metrics/query?*", lambda route: route.fulfill(json={"series": []}))
+    expired = incidents_at(url)[0] | {"spansExpired": True}
+    page.route(
+        f"**/api/zs/incidents/{expired['id']}?*", lambda r: r.fulfill(json=expired)
+    )
     _open(page, url)
     expect(page.get_by_text("The spans of this incident have expired")).to_be_visible()
     expect(page.locator(".incident-operations a")).to_have_count(0)
@@ -174,7 +178,8 @@ def test_timeline_has_the_figures_of_the_verdict_and_the_table(
         body = route.fetch().json()
         for each in body["services"]:
             each["points"] = each.get("points", [])[:-3]
-        if "step=" not in route.request.url:
+        params = httpx.URL(route.request.url).params
+        if int(params["end"]) - int(params["start"]) < 180 * 10**6:
             row = {"service": "api", "calls": 456, "errors": 0, "errorRatio": 0}
             body["services"] = [row | {"callsPerSecond": 3.8, "p95": 7e6}]
         route.fulfill(json=body)

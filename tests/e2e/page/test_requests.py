@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 
 from kit.page.spans import send
 from kit.processes.stack import StackProcess
+from kit.stack.recording import Recording
 from kit.stack.request_outcomes import (
     ABORTED,
     CRASHED,
@@ -104,3 +105,33 @@ def test_incomplete_figures_are_marked(page, ui, path):
     page.goto(ui + path)
 
     expect(page.get_by_text("Some traces have not been read yet")).to_be_visible()
+
+
+def test_health_checks_do_not_dilute_the_error_ratio(page, tmp_path):
+    spans = Recording()
+    for n in range(20):
+        spans.add(
+            "shop GET /items",
+            0,
+            error="" if n < 15 else None,
+            resource={"service.version": str(n // 10)},
+        )
+    spans.serve("shop GET /healthz", [0] * 200, resource={"service.version": "1"})
+    with StackProcess(tmp_path) as stack:
+        send(stack, *spans.batch().resource_spans)
+        ui = stack.ready["ui"]
+        httpx.get(f"{ui}/api/zs/services").raise_for_status()
+
+        for path in (
+            "/?lookback=1h",
+            "/services",
+            "/service?name=shop&compare=versions",
+        ):
+            page.goto(ui + path)
+            link = page.get_by_role("link", name="75%", exact=True).first
+            assert len(found_by(ui, link)) == 15
+            expect(page.get_by_text("health checks").first).to_be_visible()
+            expect(page.get_by_text("6.8%")).to_have_count(0)
+        links = page.get_by_role("table", name="Versions").get_by_role("link")
+        expect(links).to_have_text(["10", "50%", "10", "100%"])
+        page.goto("about:blank")

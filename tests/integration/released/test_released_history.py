@@ -63,6 +63,10 @@ def test_incidents_and_acknowledgement_remain_across_restarts(released, recorded
             assert not stack.get("/api/services")["data"]
             listed = stack.get("/api/zs/incidents", **window)["incidents"]
             linked = {key: stack.get(f"/api/zs/incidents/{key}") for key in expected}
+            for key, facts in expected.items():
+                body = stack.get(f"/api/zs/incidents/{key}", traces="true")
+                assert body["operations"] == facts["operations"]
+                assert body.get("spansExpired", False) == bool(facts["operations"])
 
         assert facts_by_id(listed) == facts_by_id(linked.values()) == expected
         if not downtime_s:

@@ -1,6 +1,6 @@
 """Clients of a gateway with retries and a fallback, and what they and each service saw."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import NamedTuple
 
 from kit.stack.recording import Recording
@@ -45,6 +45,7 @@ class Simulation:
     Attributes:
         seen: The log of the clients.
         served: The exported requests, by service and by whether they failed.
+        traces: The ids of their traces, likewise.
     """
 
     def __init__(
@@ -63,6 +64,7 @@ class Simulation:
         self.spans = Recording()
         self.seen = []
         self.served = Counter()
+        self.traces = defaultdict(set)
         self._random = random
         self._faults = faults
         self._attempts = attempts
@@ -138,7 +140,7 @@ class Simulation:
         self.served[service, status != 200] += is_exported
         if status == 500:
             fields["events"] = [_exception(times_s[0], f"{service.title()}Exception")]
-        return self.spans.add(
+        span = self.spans.add(
             name,
             *times_s,
             facts={"http.request.method": "GET", "http.response.status_code": status},
@@ -146,6 +148,9 @@ class Simulation:
             is_exported=is_exported,
             **fields,
         )
+        if is_exported:
+            self.traces[service, status != 200].add(span.trace_id.hex())
+        return span
 
     def _call(self, caller, callee, times_s, status, **fields):
         facts = {"http.request.method": "GET", "server.address": callee}

@@ -12,6 +12,7 @@ from kit.stack.client import AppClient
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from zerostate.clock import Clock
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.api.tempo.routes import tempo_routes
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import DurableStore
 
@@ -52,4 +53,6 @@ def open_store(*batches: TraceBatch, **options) -> DurableStore:
 
 def query_client(*batches: TraceBatch, clock: Clock | None = None) -> AppClient:
     """Return a client of the query API over an `open_store` that contains `batches`."""
-    return AppClient(Starlette(routes=query_routes(open_store(*batches).reader, clock)))
+    reader = open_store(*batches).reader
+    routes = query_routes(reader, clock) + tempo_routes(reader, clock)
+    return AppClient(Starlette(routes=routes))

@@ -5,15 +5,18 @@ from typing import Final
 from zerostate.stack.comparison.evidence import reason_json
 from zerostate.stack.comparison.schemas import ExampleSpan
 from zerostate.stack.incidents import schemas
+from zerostate.stack.selection.incident_queries import affected_traces
 from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.episodes import Example
+from zerostate.trace_analysis.incidents.grouping.affected import Impact
 from zerostate.trace_analysis.incidents.holds import stalls
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
 from zerostate.trace_analysis.incidents.narration import narrate
 from zerostate.trace_analysis.incidents.titles import title_of
 from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.requests.roles import is_health_check
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 MAX_OPERATIONS: Final = 20
@@ -63,17 +66,7 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         "affectedRequests": requests,
         "failedRequests": failed,
         "estimated": incident.is_estimate,
-        "operations": [
-            {
-                "service": each.service,
-                "operation": each.operation,
-                "entry": each.is_entry,
-                "affected": each.affected,
-                "failed": each.failed,
-                "requests": each.total,
-            }
-            for each in incident.operations[:MAX_OPERATIONS]
-        ],
+        "operations": list(map(_operation, incident.operations[:MAX_OPERATIONS])),
         "path": [{"name": name, "operation": step} for name, step in main.path],
         "example": _example(main.example),
         "healthyExample": _example(healthy) if healthy else None,
@@ -88,6 +81,8 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
             "values": chart.values,
         },
     }
+    if omitted := len(incident.operations) - len(body["operations"]):
+        body["omittedOperations"] = omitted
     if incident.hold:
         hold = stalls.prolonged(incident.hold, incident, now_s)
         is_active = status is Status.ONGOING
@@ -95,6 +90,29 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         track = main.track._replace(series=chart.series, effect=main.effect)
         body["hold"] = hold_json(hold, track, period_s, is_active, incident.id)
     return body
+
+
+def add_traces(body: schemas.Incident, incident: Incident, now_s: float) -> None:
+    """Add the queries for the requests of each operation to the result of `incident_json`."""
+    end_s = incident.end_s if body["endTimeUnixNano"] else now_s
+    for row, impact in zip(
+        body["operations"], incident.operations[:MAX_OPERATIONS], strict=True
+    ):
+        row["traces"] = affected_traces(incident, impact, end_s)
+
+
+def _operation(impact: Impact) -> schemas.AffectedOperation:
+    row: schemas.AffectedOperation = {
+        "service": impact.service,
+        "operation": impact.operation,
+        "entry": impact.is_entry,
+        "affected": impact.affected,
+        "failed": impact.failed,
+        "requests": impact.total,
+    }
+    if is_health_check(impact.operation):
+        row["healthCheck"] = True
+    return row
 
 
 def hold_json(

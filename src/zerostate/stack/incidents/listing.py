@@ -15,6 +15,7 @@ from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
 from zerostate.stack.incidents.concurrent_changes import period_ns, periods_of
 from zerostate.stack.incidents.display_names import displayed_change, displayed_incident
 from zerostate.stack.incidents.encoding import (
+    add_traces,
     held_change_json,
     incident_json,
     nanos,
@@ -104,18 +105,30 @@ class IncidentListing:
         )
 
     async def incident(
-        self, incident_id: str, *, waits: bool = True
+        self, incident_id: str, *, waits: bool = True, with_traces: bool = False
     ) -> schemas.Incident | None:
         """Return an incident, or None if the id is invalid or the incident has expired."""
-        found = await self._find(incident_id, waits=waits)
-        if found:
-            return self.encode([found], self._now_s())[0]
-        record = self.record(incident_id)
-        if not (record and (episode := record.last_seen)):
+        if found := await self._find(incident_id, waits=waits):
+            incident = found[0]
+            [body] = self.encode([found], self._now_s())
+        elif (record := self.record(incident_id)) and (episode := record.last_seen):
+            incident = Incident([episode], [], id=record.id)
+            body = self._json(incident, episode.chart, self._now_s())
+            body["status"] = "withdrawn"
+        else:
             return None
-        incident = Incident([episode], [], id=record.id)
-        body = self._json(incident, episode.chart, self._now_s())
-        return body | {"status": "withdrawn"}
+        if with_traces and body["operations"]:
+            if await self._has_spans(incident):
+                add_traces(body, incident, self._now_s())
+            else:
+                body["spansExpired"] = True
+        return body
+
+    async def _has_spans(self, incident: Incident) -> bool:
+        minutes = await self.evaluator.data.sources.samples.minute_counts()
+        return any(
+            incident.start_s - 60 < each * 60 <= incident.end_s for each in minutes
+        )
 
     async def changes(
         self, incident_id: str, *, waits: bool = True
@@ -191,6 +204,20 @@ class IncidentListing:
         presence = self.evaluator.data.presence
         found = stopped_environments(presence, end_s - DAY_S, end_s)
         return {name: each.last_s for name, each in found.items()}
+
+    def overlapping(self, incident: schemas.Incident) -> list[schemas.Incident]:
+        """Return the other incidents of the last round whose periods overlap that of one."""
+        now_s = self._now_s()
+        start_s = int(incident["startTimeUnixNano"]) / NS_PER_S
+        end_ns = incident["endTimeUnixNano"]
+        end_s = int(end_ns) / NS_PER_S if end_ns else now_s
+        return [
+            self._json(other, chart, now_s)
+            for other, chart in self.evaluator.results.incidents
+            if other.id != incident["id"]
+            and other.start_s <= end_s
+            and (other.end_s >= start_s or other.status(now_s) is Status.ONGOING)
+        ]
 
     def encode(
         self, found: Sequence[tuple[Incident, Chart]], now_s: float

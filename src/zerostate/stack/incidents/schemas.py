@@ -4,6 +4,7 @@ from typing import NotRequired, TypedDict
 
 from zerostate.stack.comparison.schemas import Cause, ExampleSpan, Reason
 from zerostate.stack.derived.schemas import Deployment
+from zerostate.stack.selection.schemas import AffectedTraces
 
 
 class Mechanism(TypedDict):
@@ -18,6 +19,8 @@ class AffectedOperation(TypedDict):
     affected: int
     failed: int
     requests: int
+    healthCheck: NotRequired[bool]
+    traces: NotRequired[AffectedTraces]
 
 
 class PathNode(TypedDict):
@@ -94,6 +97,8 @@ class Incident(TypedDict):
     failedRequests: int
     estimated: bool
     operations: list[AffectedOperation]
+    omittedOperations: NotRequired[int]
+    spansExpired: NotRequired[bool]
     path: list[PathNode]
     example: ExampleSpan
     healthyExample: ExampleSpan | None

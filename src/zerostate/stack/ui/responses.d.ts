@@ -32,6 +32,15 @@ export interface AffectedOperation {
   affected: number;
   failed: number;
   requests: number;
+  healthCheck?: boolean;
+  traces?: AffectedTraces;
+}
+
+export interface AffectedTraces extends TraceQueries {
+  startUnixSeconds: number;
+  endUnixSeconds: number;
+  condition: string;
+  selection?: string;
 }
 
 export interface AffectedUsers {
@@ -246,7 +255,7 @@ export interface DroppedSpans {
   spans: DroppedSpan[];
 }
 
-export interface DurationHistory extends TimeRange, RedMetrics {
+export interface DurationHistory extends TimeRange, Figures {
   /** the deployment environments that have spans, regardless of the filter */
   environments?: string[];
   /** `true` if the metrics cover only incoming requests */
@@ -254,7 +263,11 @@ export interface DurationHistory extends TimeRange, RedMetrics {
   /** the operations by which a service without incoming calls is measured */
   rootOperations?: string[];
   /** metrics of all spans; only for a service with neither requests nor jobs */
-  background?: RedMetrics;
+  background?: Figures;
+  healthChecks?: Figures;
+  condition?: string;
+  failedCondition?: string;
+  versions?: VersionRow[];
   slowest: SlowestSpan | null;
   /** boundaries of the histogram buckets in µs */
   bounds: number[];
@@ -266,7 +279,7 @@ export interface DurationPoint extends Point {
   counts: number[];
 }
 
-export interface Edge extends RedMetrics {
+export interface Edge extends Figures {
   client: string;
   server: string;
   connection: "request" | "messaging" | "database" | "external" | "publish" | "consume";
@@ -401,6 +414,10 @@ export interface Figure {
   why: string;
 }
 
+export interface Figures extends RedMetrics {
+  traces?: TraceQueries;
+}
+
 export interface Finding {
   kind: string;
   title: string;
@@ -532,6 +549,9 @@ export interface Incident {
   /** `true` if the figures are extrapolated from sampled spans */
   estimated: boolean;
   operations: AffectedOperation[];
+  /** the number of affected operations that are not listed */
+  omittedOperations?: number;
+  spansExpired?: boolean;
   path: PathNode[];
   example: ExampleSpan;
   healthyExample: ExampleSpan | null;
@@ -852,11 +872,14 @@ export interface OperationChanges {
   summary?: string;
 }
 
-export interface OperationRow extends RedMetrics {
+export interface OperationRow extends Figures {
   service: string;
   operation: string;
   /** span kind in lower case */
   kind: string;
+  /** the name that the span would have as an endpoint, if that differs */
+  foldedName?: string;
+  healthCheck?: boolean;
   slowest: SlowestSpan;
   /** non-empty steps; only with `step` */
   points?: Point[];
@@ -1271,14 +1294,16 @@ export interface ServiceGraph extends Services {
   statementKeys?: string[];
 }
 
-export interface ServiceRow extends RedMetrics {
+export interface ServiceRow extends Figures {
   service: string;
   /** metrics of its jobs, the `rootOperations`; only for a service without incoming calls */
-  spans?: RedMetrics;
+  spans?: Figures;
   /** the operations by which a service without incoming calls is measured */
   rootOperations?: string[];
   /** metrics of all spans; only for a service with neither requests nor jobs */
-  background?: RedMetrics;
+  background?: Figures;
+  healthChecks?: Figures;
+  condition?: string;
   /** non-empty steps; only with `step` */
   points?: Point[];
 }
@@ -1512,6 +1537,14 @@ export interface TraceFindings {
   jobTasks?: number;
 }
 
+export interface TraceQueries {
+  all: string;
+  failed?: string;
+  rejected?: string;
+  /** for each query that may not select exactly what is counted, the reason */
+  inexact?: Record<string, string>;
+}
+
 export interface TracesData {
   resourceSpans: ResourceSpans[];
 }
@@ -1560,6 +1593,10 @@ export interface ValueShares {
   value: unknown;
   selection: Share;
   baseline: Share;
+}
+
+export interface VersionRow extends Figures {
+  version: string;
 }
 
 export interface WebhookStatus {

@@ -46,6 +46,38 @@ test("rate uses two significant digits and a suitable unit", () => {
 const found = (...incidents) => ({ incidents, state: "current", notice: "" });
 const busy = (errors) => [{ service: "a", calls: 100, errors, callsPerSecond: 2, p95: 5 }];
 
+test("verdictOf says that requests are failing only while they are", () => {
+  const minutes = (...counts) => {
+    const points = counts.map(([calls, errors], at) => ({ start: at * 60e6, calls, errors }));
+    const [calls, errors] = [0, 1].map((at) => counts.reduce((sum, each) => sum + each[at], 0));
+    return [{ ...busy(errors)[0], calls, errorRatio: errors / calls, points }];
+  };
+  const recovered = (service) =>
+    found({
+      status: "recovered",
+      endTimeUnixNano: String(70e9),
+      operations: [{ service, failed: 60 }],
+    });
+  const cases = [
+    [found(), minutes([50, 50], [50, 0]), "No ongoing incidents"],
+    [found(), minutes([98, 50], [2, 0]), "50% of requests are failing"],
+    [recovered("a"), minutes([50, 50], [50, 10]), "No ongoing incidents"],
+    [recovered("b"), minutes([50, 50], [50, 10]), "60% of requests are failing"],
+    [recovered("a"), minutes([50, 50], [50, 10], [50, 10]), "20% of requests are failing"],
+  ];
+  for (const [result, current, title] of cases)
+    assert.equal(verdictOf(result, current).title, title);
+  assert.match(
+    verdictOf(found(), cases[0][1]).detail,
+    /^In the last 2 to 3 minutes: .* 50% failed/,
+  );
+});
+
+test("verdictOf does not take health checks for requests", () => {
+  const idle = [{ ...busy(0)[0], calls: 0, healthChecks: busy(0)[0] }];
+  assert.equal(verdictOf(found(), idle).title, "Only health checks in the last 2 minutes");
+});
+
 test("verdictOf is green only with current, healthy traffic that can be judged", () => {
   const cases = [
     [found({ status: "recovered" }), busy(1), "good", "No ongoing incidents"],

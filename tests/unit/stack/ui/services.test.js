@@ -16,14 +16,11 @@ import {
 } from "./static/services/heat.js";
 import { curve, drawingOf } from "./static/services/layout.js";
 import { serviceUrl, withParams } from "./static/services/urls.js";
-import { callQuery, conditionsOf, setConditions } from "./static/services/request_queries.js";
 import { equals, spansWith, tracesUrl } from "./static/services/span_filters.js";
 import { fillGaps, fitSteps, stepsOf } from "./static/services/steps.js";
 import { sorted } from "./static/services/table.js";
 import { chosenVersions } from "./static/services/versions.js";
 import { centreOn, fitView, zoomed } from "./static/services/zoom.js";
-
-setConditions({ served: "(kind = server || kind = consumer)", marked: "status = error" });
 
 const MINUTE_MS = 60_000;
 const T0_MS = 1_700_000_040_000;
@@ -202,28 +199,13 @@ test("zoom keeps its anchor fixed and fitView does not enlarge", () => {
 
 test("query builders escape span strings", () => {
   const odd = 'a"} || {\\\n`';
-  assert.equal(
-    spansWith(...conditionsOf({ service: odd })),
-    `{ resource.service.name = ${JSON.stringify(odd)} && (kind = server || kind = consumer) }`,
-  );
+  assert.equal(equals("name", odd), `name = ${JSON.stringify(odd)}`);
   assert.equal(equals("status", "error"), "status = error");
   assert.equal(
     equals("span.http.response.status_code", 500),
     "span.http.response.status_code = 500",
   );
   assert.equal(equals("span.tier", "gold"), 'span.tier = "gold"');
-  assert.match(
-    callQuery(call("a", "b", "messaging"), "failed"),
-    /status = error }\)\) \|\| .*kind = producer && status = error } > /,
-  );
-  assert.match(
-    callQuery({ ...call("a", "b"), condition: "span.at = 81" }),
-    /\) \|\| .*kind = client && span.at = 81/,
-  );
-  assert.deepEqual(
-    conditionsOf({ service: "a", rootOperations: ["x", "y"] })[1],
-    '(name = "x" || name = "y")',
-  );
   assert.equal(spansWith(), "{ }");
   const url = new URL(tracesUrl("{ }", { startMs: 0, endMs: 1000 }), "http://localhost");
   assert.deepEqual(Object.fromEntries(url.searchParams), {

@@ -1,11 +1,10 @@
 """Latency time series and heat map of a service."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, final
 
-from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
@@ -14,21 +13,27 @@ from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.native.operations import (
     RedQuery,
+    Selection,
     aggregate_red_fields,
+    contents_of,
     in_environment,
     mark_incomplete,
     parse_metrics_query,
+    select_endpoint,
+    select_work,
     slowest_of,
     time_fields,
 )
-from zerostate.stack.api.native.schemas import DurationHistory
+from zerostate.stack.api.native.schemas import DurationHistory, VersionRow
 from zerostate.stack.api.params import get_param, parse_kind
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.derived.request_counts import (
     View,
 )
+from zerostate.stack.requests.figures import RequestMetrics
 from zerostate.stack.requests.stored import StoredRequests
+from zerostate.stack.selection.request_queries import Scope, failed_condition
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (
@@ -37,6 +42,7 @@ from zerostate.stack.store.aggregates.span_metrics import (
     bucket_lower_bound_ns,
 )
 from zerostate.trace_analysis.requests.model import Work
+from zerostate.trace_analysis.requests.roles import operation_name
 from zerostate.units import NS_PER_US
 
 ROWS_PER_OCTAVE: Final = 4
@@ -70,18 +76,39 @@ class DurationsApi:
         view = View.ENDPOINT if "operation" in params else View.SERVICE
         figures = await self._requests.figures(query, view, waits=waits(request))
         measured = figures.measure(figures.services)
-        is_service = not ("operation" in params or get_param(params, "kind"))
-        rows = _select(measured.rows, params)
-        if not (is_service or (rows and view is View.ENDPOINT)):
+        service = Scope.of_service(query.service, query.environment)
+        operation = params.get("operation")
+        param = get_param(params, "kind")
+        kind = parse_kind(*param) if param else None
+        is_service = operation is None and kind is None
+        checks = None
+        if is_service:
+            selection, checks = select_work(measured, service, query)
+        elif operation is not None and (
+            rows := _select(measured.rows, operation, kind)
+        ):
+            named = (
+                e
+                for e in _select(spans, None, kind)
+                if operation_name(e.operation) == operation
+            )
+            selection = select_endpoint(
+                rows, named, service.of_endpoint(operation, kind)
+            )
+        else:
             # A kind alone selects spans, as does an operation that is no endpoint.
-            rows = _select(await self._reader.operation_metrics(query), params)
+            rows = _select(await self._reader.operation_metrics(query), operation, kind)
+            scope = service if operation is None else service.of_span_name(operation)
+            selection = Selection(rows, scope.of_kind(kind))
 
         def respond() -> Response:
             body = _history(
-                query, rows, environments, measured.jobs if is_service else []
+                query, selection, environments, measured.jobs if is_service else []
             )
             if is_service and spans and measured.work is Work.BACKGROUND:
-                body["background"] = aggregate_red_fields(spans, query.seconds())
+                body["background"] = Selection(spans, service).figures(query)
+            if checks:
+                body["healthChecks"] = checks.figures(query)
             mark_incomplete(body, figures)
             return json_response(body)
 
@@ -89,23 +116,36 @@ class DurationsApi:
 
 
 def _select(
-    metrics: Iterable[OperationMetrics], params: QueryParams
+    metrics: Iterable[OperationMetrics], operation: str | None, kind: int | None
 ) -> list[OperationMetrics]:
-    operation, kind = params.get("operation"), get_param(params, "kind")
-    number = None if kind is None else parse_kind(*kind)
     return [
         item
         for item in metrics
-        if operation in (None, item.operation) and number in (None, item.kind)
+        if operation in (None, item.operation) and kind in (None, item.kind)
+    ]
+
+
+def _versions(query: RedQuery, selection: Selection) -> list[VersionRow]:
+    groups = defaultdict(list)
+    for row in selection.rows:
+        if isinstance(row, RequestMetrics) and row.version:
+            groups[row.version].append(row)
+    return [
+        {
+            "version": version,
+            **Selection(rows, selection.scope.of_version(version)).figures(query),
+        }
+        for version, rows in sorted(groups.items())
     ]
 
 
 def _history(
     query: RedQuery,
-    metrics: Sequence[OperationMetrics],
+    selection: Selection,
     environments: list[str],
     roots: list[str],
 ) -> DurationHistory:
+    metrics = selection.rows
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
     for item in metrics:
         points[item.minute].append(item)
@@ -114,7 +154,8 @@ def _history(
     row_range = range(min(numbers), max(numbers) + 1) if numbers else range(0)
     body: DurationHistory = {
         **time_fields(query),
-        **aggregate_red_fields(metrics, query.seconds()),  # type: ignore[typeddict-item]  # optional keys follow
+        **selection.figures(query),  # type: ignore[typeddict-item]  # optional keys follow
+        "condition": selection.scope.condition,
         "receivesCalls": any(item.kind in RECEIVERS for item in metrics),
         "slowest": slowest_of(metrics) if metrics else None,
         "bounds": [
@@ -131,6 +172,10 @@ def _history(
             for minute, counts in rows.items()
         ],
     }
+    if "hasUnmarkedErrors" not in body:
+        body["failedCondition"] = failed_condition(contents_of(body))
+    if versions := _versions(query, selection):
+        body["versions"] = versions
     if environments:
         body["environments"] = environments
     if roots:

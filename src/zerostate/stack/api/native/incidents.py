@@ -96,7 +96,9 @@ class IncidentsApi:
     async def _find(self, request: Request) -> Incident:
         return _found(
             await self._finder.incident(
-                request.path_params["incident_id"], waits=waits(request)
+                request.path_params["incident_id"],
+                waits=waits(request),
+                with_traces=request.query_params.get("traces") == "true",
             )
         )
 

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
-from typing import Final, final
+from typing import Final, NamedTuple, cast, final
 
 from starlette.datastructures import QueryParams
 from starlette.requests import Request
@@ -14,6 +14,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.native.schemas import (
+    Figures,
     OperationRow,
     Operations,
     Point,
@@ -31,21 +32,37 @@ from zerostate.stack.derived.request_counts import View
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.requests.figures import (
+    Measured,
     Outcomes,
     RequestFigures,
     outcomes_of,
 )
 from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.selection import request_conditions
+from zerostate.stack.selection.request_queries import (
+    SERVED,
+    Contents,
+    Scope,
+    request_queries,
+)
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.trace_analysis.requests.roles import ID_IN_NAME, MAX_NAME_CHARS
+from zerostate.trace_analysis.requests.model import Work
+from zerostate.trace_analysis.requests.roles import (
+    ID_IN_NAME,
+    MAX_NAME_CHARS,
+    is_health_check,
+    operation_name,
+)
 from zerostate.units import NS_PER_US
 
 MAX_POINTS: Final = 1_500
 """Maximum points per series: about a day at one-minute resolution."""
+
+_SHARED_NAME: Final = "The query also finds spans of this name that are part of other requests or operations."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +70,7 @@ class RedQuery(MetricsQuery):
     """A metrics query, with the covered time by which its rates are divided."""
 
     coverage: Coverage = field(compare=False)
+    separates_health_checks: bool = field(default=False, compare=False)
 
     def seconds(self, step_minute: int | None = None) -> float:
         """Return the covered time of the step that starts at a minute, or of the range."""
@@ -89,7 +107,7 @@ class OperationsApi:
         rows = await self._reader.operation_metrics(query)
         names = display_names((row.identity for row in rows), query.service)
         return await build_in_thread(
-            lambda: json_response(_operations(query, rows, names))
+            lambda: json_response(_span_operations(query, rows, names))
         )
 
     async def _endpoints(self, request: Request) -> Response:
@@ -108,7 +126,7 @@ class OperationsApi:
                 for own in by_service(spans, names).values()
                 for row in figures.measure(each.identity for each in own).rows
             ]
-            body = _operations(query, rows, names)
+            body = _endpoints(query, rows, spans, names)
             mark_incomplete(body, figures)
             return json_response(body)
 
@@ -148,7 +166,7 @@ def mark_incomplete(body: TimeRange, figures: RequestFigures) -> None:
 async def parse_metrics_query(
     request: Request, reader: Reader, requests: StoredRequests, now_ns: int
 ) -> RedQuery:
-    """Parse the parameters ``service``, ``environment``, ``step`` and the time range.
+    """Parse the parameters ``service``, ``environment``, ``step``, ``separateHealthChecks`` and the time range.
 
     Raises:
         InvalidQueryError: A parameter is malformed, or there are too many points.
@@ -168,6 +186,7 @@ async def parse_metrics_query(
         step_minutes=_step_minutes(params),
         starts_ns=starts_ns,
         coverage=Coverage.of(await reader.start_range(), end_ns, now_ns),
+        separates_health_checks=params.get("separateHealthChecks") == "true",
     )
     minutes = last - query.first_minute + 1
     if query.step_minutes and minutes > MAX_POINTS * query.step_minutes:
@@ -248,26 +267,123 @@ def aggregate_red_fields(
     return fields
 
 
-def _operations(
-    query: RedQuery, rows: Sequence[OperationMetrics], names: Mapping[Service, str]
-) -> Operations:
-    operations: defaultdict[tuple[str, str, int], list[OperationMetrics]]
-    operations = defaultdict(list)
+def contents_of(fields: RedMetrics) -> Contents:
+    return Contents(
+        has_failures=fields["errors"] > 0,
+        has_rejections="rejected" in fields,
+        has_unmarked_failures="hasUnmarkedErrors" in fields,
+    )
+
+
+class Selection(NamedTuple):
+    """Requests or spans, and the conditions that find them."""
+
+    rows: Sequence[OperationMetrics]
+    scope: Scope
+
+    def figures(self, query: RedQuery) -> Figures:
+        fields = cast("Figures", aggregate_red_fields(self.rows, query.seconds()))
+        if self.rows:
+            fields["traces"] = request_queries(self.scope, contents_of(fields))
+        return fields
+
+
+def select_work(
+    measured: Measured, service: Scope, query: RedQuery
+) -> tuple[Selection, Selection | None]:
+    """Return the requests or jobs of a service, and any health checks that the query separates."""
+    rows = measured.rows
+    if measured.work is Work.BACKGROUND:
+        return Selection(rows, service), None
+    if measured.work is Work.JOB:
+        return Selection(rows, service.of_jobs(measured.jobs)), None
+    served = service.where(SERVED)
+    names = set(filter(is_health_check, {row.operation for row in rows}))
+    if not (names and query.separates_health_checks):
+        return Selection(rows, served), None
+    others, checks = served.split_health_checks(names)
+    return (
+        Selection([row for row in rows if row.operation not in names], others),
+        Selection([row for row in rows if row.operation in names], checks),
+    )
+
+
+def select_endpoint(
+    rows: Sequence[OperationMetrics], spans: Iterable[OperationMetrics], scope: Scope
+) -> Selection:
+    """Return the requests of an endpoint, given all spans with its name and kind."""
+    surplus = sum(e.durations.weight for e in spans) - sum(
+        e.durations.weight for e in rows
+    )
+    return Selection(rows, scope.where(caveat=_SHARED_NAME) if surplus >= 1 else scope)
+
+
+class _Operation(NamedTuple):
+    service: str
+    name: str
+    kind: int
+
+
+def _by_operation(
+    rows: Iterable[OperationMetrics],
+    names: Mapping[Service, str],
+    *,
+    folds_ids: bool = False,
+) -> dict[_Operation, list[OperationMetrics]]:
+    groups = defaultdict(list)
     for row in rows:
-        operations[names[row.identity], row.operation, row.kind].append(row)
+        name = operation_name(row.operation) if folds_ids else row.operation
+        groups[_Operation(names[row.identity], name, row.kind)].append(row)
+    return dict(sorted(groups.items()))
+
+
+def _span_operations(
+    query: RedQuery, spans: Sequence[OperationMetrics], names: Mapping[Service, str]
+) -> Operations:
     results = []
-    for (service, operation, kind), group in sorted(operations.items()):
-        fields: OperationRow = {
-            "service": service,
-            "operation": operation,
-            "kind": kind_name(kind),
-            **aggregate_red_fields(group, query.seconds()),  # type: ignore[typeddict-item]  # optional keys follow
-            "slowest": slowest_of(group),
-        }
-        if query.step_minutes:
-            fields["points"] = points_of(group, query)
-        results.append(fields)
+    for key, group in _by_operation(spans, names).items():
+        service = Scope.of_service(key.service, query.environment)
+        scope = service.of_span_name(key.name).of_kind(key.kind)
+        row = _operation_row(key, Selection(group, scope), query)
+        if (folded := operation_name(key.name)) != key.name:
+            row["foldedName"] = folded
+        results.append(row)
     return Operations(**time_fields(query), operations=results)
+
+
+def _endpoints(
+    query: RedQuery,
+    requests: Sequence[OperationMetrics],
+    spans: Sequence[OperationMetrics],
+    names: Mapping[Service, str],
+) -> Operations:
+    named = _by_operation(spans, names, folds_ids=True)
+    results = []
+    for key, group in _by_operation(requests, names).items():
+        service = Scope.of_service(key.service, query.environment)
+        scope = service.of_endpoint(key.name, key.kind)
+        row = _operation_row(
+            key, select_endpoint(group, named.get(key, ()), scope), query
+        )
+        if key.kind in RECEIVERS and is_health_check(key.name):
+            row["healthCheck"] = True
+        results.append(row)
+    return Operations(**time_fields(query), operations=results)
+
+
+def _operation_row(
+    key: _Operation, selection: Selection, query: RedQuery
+) -> OperationRow:
+    row: OperationRow = {
+        "service": key.service,
+        "operation": key.name,
+        "kind": kind_name(key.kind),
+        **selection.figures(query),  # type: ignore[typeddict-item]  # optional keys follow
+        "slowest": slowest_of(selection.rows),
+    }
+    if query.step_minutes:
+        row["points"] = points_of(selection.rows, query)
+    return row
 
 
 def slowest_of(rows: Iterable[OperationMetrics]) -> SlowestSpan:

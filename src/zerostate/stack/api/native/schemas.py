@@ -12,6 +12,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from zerostate.stack.api.native.otlp_schemas import Log
 from zerostate.stack.api.paging import Paginated
+from zerostate.stack.selection.schemas import TraceQueries
 
 AlertState = Literal["inactive", "pending", "firing", "resolved"]
 EdgeKind = Literal["request", "messaging", "database", "external", "publish", "consume"]
@@ -34,6 +35,14 @@ class RedMetrics(Quantiles):
     estimated: NotRequired[bool]
 
 
+class Figures(RedMetrics):
+    traces: NotRequired[TraceQueries]
+
+
+class VersionRow(Figures):
+    version: str
+
+
 class Point(RedMetrics):
     start: int
 
@@ -44,23 +53,27 @@ class SlowestSpan(TypedDict):
     duration: float
 
 
-class OperationRow(RedMetrics):
+class OperationRow(Figures):
     service: str
     operation: str
     kind: str
+    foldedName: NotRequired[str]
+    healthCheck: NotRequired[bool]
     slowest: SlowestSpan
     points: NotRequired[list[Point]]
 
 
-class ServiceRow(RedMetrics):
+class ServiceRow(Figures):
     service: str
-    spans: NotRequired[RedMetrics]
+    spans: NotRequired[Figures]
     rootOperations: NotRequired[list[str]]
-    background: NotRequired[RedMetrics]
+    background: NotRequired[Figures]
+    healthChecks: NotRequired[Figures]
+    condition: NotRequired[str]
     points: NotRequired[list[Point]]
 
 
-class Edge(RedMetrics):
+class Edge(Figures):
     client: str
     server: str
     connection: EdgeKind
@@ -94,11 +107,15 @@ class DurationPoint(Point):
     counts: list[int]
 
 
-class DurationHistory(TimeRange, RedMetrics):
+class DurationHistory(TimeRange, Figures):
     environments: NotRequired[list[str]]
     receivesCalls: bool
     rootOperations: NotRequired[list[str]]
-    background: NotRequired[RedMetrics]
+    background: NotRequired[Figures]
+    healthChecks: NotRequired[Figures]
+    condition: NotRequired[str]
+    failedCondition: NotRequired[str]
+    versions: NotRequired[list[VersionRow]]
     slowest: SlowestSpan | None
     bounds: list[float]
     points: list[DurationPoint]

@@ -9,17 +9,18 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock
-from zerostate.stack.api.native.edge_conditions import edge_condition
 from zerostate.stack.api.native.operations import (
     RedQuery,
-    aggregate_red_fields,
+    Selection,
     by_service,
+    contents_of,
     in_environment,
     mark_incomplete,
     parse_metrics_query,
     points_of,
     quantiles,
     red_fields,
+    select_work,
     time_fields,
 )
 from zerostate.stack.api.native.schemas import (
@@ -34,6 +35,8 @@ from zerostate.stack.api.shared_views import waits
 from zerostate.stack.derived.request_counts import View
 from zerostate.stack.requests.figures import Outcomes, RequestFigures
 from zerostate.stack.requests.stored import StoredRequests
+from zerostate.stack.selection.call_queries import call_queries, edge_condition
+from zerostate.stack.selection.request_queries import Scope
 from zerostate.stack.store import (
     CallMetrics,
     Connection,
@@ -141,13 +144,20 @@ def _edge(
         "client": names[client] if client else edge.client,
         "server": names[server] if server else edge.server,
         "connection": cast("EdgeKind", edge.connection.name.lower()),
-        **red_fields(edge.client_durations, outcomes, query.seconds()),
+        **red_fields(edge.client_durations, outcomes, query.seconds()),  # type: ignore[typeddict-item]  # optional keys follow
         "atServer": quantiles(at_server if at_server.counts else edge.client_durations),
         "peers": list(edge.peers),
         "condition": edge_condition(edge),
     }
     if outcomes.failed and outcomes.failed + outcomes.rejected > edge.failed:
         fields["hasUnmarkedErrors"] = True
+    # A call belongs to the environment of its caller.
+    fields["traces"] = call_queries(
+        edge,
+        Scope.of_service(fields["client"], query.environment),
+        Scope.of_service(fields["server"], None if client else query.environment),
+        contents_of(fields),
+    )
     return fields
 
 
@@ -159,17 +169,22 @@ def _service(
 ) -> ServiceRow:
     """Return a service's inbound call metrics, plus those of its other work if it has no calls."""
     measured = figures.measure(row.identity for row in spans)
-    received = measured.rows if measured.work is Work.SERVED else []
+    scope = Scope.of_service(service, query.environment)
+    work, checks = select_work(measured, scope, query)
+    received = work if measured.work is Work.SERVED else Selection([], scope)
     fields: ServiceRow = {
         "service": service,
-        **aggregate_red_fields(received, query.seconds()),  # type: ignore[typeddict-item]  # optional keys follow
+        **received.figures(query),  # type: ignore[typeddict-item]  # optional keys follow
+        "condition": work.scope.condition,
     }
-    if not received:
-        fields["spans"] = aggregate_red_fields(measured.rows, query.seconds())
+    if checks:
+        fields["healthChecks"] = checks.figures(query)
+    if measured.work is not Work.SERVED:
+        fields["spans"] = work.figures(query)
     if measured.work is Work.JOB:
         fields["rootOperations"] = measured.jobs
     elif measured.work is Work.BACKGROUND:
-        fields["background"] = aggregate_red_fields(spans, query.seconds())
+        fields["background"] = Selection(spans, scope).figures(query)
     if query.step_minutes:
-        fields["points"] = points_of(measured.rows, query)
+        fields["points"] = points_of(work.rows, query)
     return fields

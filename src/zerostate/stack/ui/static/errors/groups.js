@@ -152,6 +152,15 @@ export function drawErrorSummary(result, range) {
   );
   return [
     h("ul", { class: "entries" }, ...items),
+    ...(listed.some(({ impact }) => impact === "request")
+      ? [
+          h(
+            "p",
+            { class: "hint" },
+            "A trace counts if it has the error, even if a retry then succeeded.",
+          ),
+        ]
+      : []),
     ...(rest ? [more] : []),
     ...incompleteNotice(result),
   ];

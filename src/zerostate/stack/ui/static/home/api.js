@@ -8,7 +8,7 @@
 import { getJson, getSummaries } from "../base/api.js";
 import { ofEnvironment, spanFilter } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
-import { requestFitted } from "../services/api.js";
+import { SEPARATE_CHECKS, requestFitted } from "../services/api.js";
 import { stepsOf } from "../services/steps.js";
 import { CURRENT_MIN, excludeFrequentQuery, groupByRoot } from "./model.js";
 
@@ -39,13 +39,15 @@ const POINTS = 90;
 export async function getServiceMetrics(range, signal) {
   const { endMs, environment } = range;
   const [whole, current] = await Promise.all([
-    requestFitted("services", stepsOf(range, POINTS), {}, signal),
+    requestFitted("services", stepsOf(range, POINTS), SEPARATE_CHECKS, signal),
     range.lookback &&
       getJson(
         buildUrl("/api/zs/services", {
           start: (Math.floor(endMs) - CURRENT_MIN * 60_000) * 1000,
           end: Math.ceil(endMs) * 1000,
+          step: "1m",
           environment,
+          ...SEPARATE_CHECKS,
         }),
         signal,
       ),

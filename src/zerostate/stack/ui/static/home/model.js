@@ -10,9 +10,13 @@ import { formatRatio, rejectedRatio } from "../services/format.js";
 
 /** The length of "now". */
 export const CURRENT_MIN = 2;
+const CURRENT_PERIOD = `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes`;
 
 /** A steady share of failed requests is no incident, but from this share on it is not fine, either. */
 const HIGH_ERROR_RATIO = 0.05;
+
+/** Failures have stopped if this many were to be expected among the newest requests, and none occurred. */
+const MIN_MISSING_FAILURES = 5;
 
 /**
  * Add up the figures of several services. Percentiles cannot be added, so `p95` is the highest.
@@ -40,7 +44,7 @@ export function totalOf(parts) {
  */
 export function figuresOf({ services, current }) {
   return current?.length
-    ? { rows: current, scope: `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes` }
+    ? { rows: current, scope: CURRENT_PERIOD }
     : { rows: services, scope: "the whole range" };
 }
 
@@ -69,6 +73,29 @@ export function stoppedServices(incidents, current) {
   );
 }
 
+/**
+ * Return the current failures of a service, at the ratio since its last recovery; 0 if they have stopped.
+ *
+ * @param {ServiceRow} row With a point for each minute.
+ * @param {Incident[]} incidents
+ */
+function continuingFailures(row, incidents) {
+  const { errors, errorRatio } = row.spans ?? row;
+  if (!row.points) return errors;
+  const recoveriesUs = incidents
+    .filter(({ status }) => status === "recovered")
+    .filter(({ operations }) =>
+      operations.some(({ service, failed }) => failed && service === row.service),
+    )
+    .map(({ endTimeUnixNano }) => Number(endTimeUnixNano) / 1000);
+  const since = row.points.filter(({ start }) => recoveriesUs.every((atUs) => start >= atUs));
+  const clean = since.slice(since.findLastIndex((point) => point.errors) + 1);
+  if (totalOf(clean).calls * errorRatio >= MIN_MISSING_FAILURES) return 0;
+  return since.length < row.points.length
+    ? totalOf(since).errorRatio * totalOf(row.points).calls
+    : errors;
+}
+
 /** @type {Record<string, string>} */
 const IMPAIRED = {
   failed: "Incident detection has failed",
@@ -94,8 +121,11 @@ export function verdictOf(
   const total = totalOf((current ?? []).map((service) => service.spans ?? service));
   const serving = (current ?? []).filter(({ background }) => !background);
   const rejections = total.rejected ? `, ${formatRatio(rejectedRatio(total))} rejected` : "";
+  const failures = serving.reduce((sum, row) => sum + continuingFailures(row, incidents), 0);
+  const failingRatio = total.calls && failures / total.calls;
+  const period = failingRatio === total.errorRatio ? "Now" : `In ${CURRENT_PERIOD}`;
   const figures = total.calls
-    ? `Now: ${rate(total.callsPerSecond)} across ${plural(serving.length, "service")}, ${formatRatio(total.errorRatio)} failed${rejections}.`
+    ? `${period}: ${rate(total.callsPerSecond)} across ${plural(serving.length, "service")}, ${formatRatio(total.errorRatio)} failed${rejections}.`
     : "";
   /** @type {(tone: Verdict["tone"], title: string, detail?: string) => Verdict} */
   const verdict = (tone, title, detail = figures) => ({ tone, title, detail, notice });
@@ -107,8 +137,9 @@ export function verdictOf(
         ongoing.every(({ minor }) => minor) ? "ongoing minor incident" : "ongoing incident",
       ),
     );
-  if (total.errorRatio >= HIGH_ERROR_RATIO)
-    return verdict("error", `${formatRatio(total.errorRatio)} of requests are failing`);
+  if (failingRatio >= HIGH_ERROR_RATIO)
+    return verdict("error", `${formatRatio(failingRatio)} of requests are failing`);
+  const checks = totalOf(serving.flatMap(({ healthChecks }) => healthChecks ?? []));
   if (IMPAIRED[state]) return verdict("warn", IMPAIRED[state]);
   if (state === "current" && complete === false) return verdict("warn", "Incidents may be missing");
   if (warnings.length)
@@ -125,6 +156,12 @@ export function verdictOf(
         : "The selected range cannot be judged",
     );
   const isIdle = state === "idle";
+  if (!isIdle && !total.calls && checks.calls)
+    return verdict(
+      checks.errorRatio >= HIGH_ERROR_RATIO ? "warn" : "quiet",
+      `Only health checks in the last ${CURRENT_MIN} minutes`,
+      `${formatRatio(checks.errorRatio)} of them failed.`,
+    );
   if (!isIdle && !total.calls && serving.length < current.length)
     return verdict("quiet", `Only background work in the last ${CURRENT_MIN} minutes`);
   if (!isIdle && !total.calls)

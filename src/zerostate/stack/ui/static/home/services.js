@@ -19,8 +19,8 @@ import {
   formatRatio,
   rejectedRatio,
 } from "../services/format.js";
-import { metricsOf, scopeOf } from "../services/graph.js";
-import { conditionsOf, requestQuery } from "../services/request_queries.js";
+import { metricsOf } from "../services/graph.js";
+import { healthCheckFigures, inexactNote, traceLink } from "../services/figure_links.js";
 import { backgroundMark } from "../services/tables.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
@@ -82,6 +82,7 @@ export function drawServices({ steps, services, current }, stopped, context) {
     ...(services.some((service) => metricsOf(service).estimated)
       ? [h("p", { class: "hint" }, ESTIMATE_HINT)]
       : []),
+    ...inexactNote(services.map(metricsOf)),
     ...(rest > 0 ? [h("p", { class: "hint" }, `${plural(rest, "more service")} not shown.`)] : []),
   ];
 }
@@ -95,14 +96,13 @@ export function drawServices({ steps, services, current }, stopped, context) {
 function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }) {
   const metrics = figures && metricsOf(figures);
   const name = service.service;
-  const scope = scopeOf(figures?.background ? figures : service, range.environment);
-  const conditions = conditionsOf(scope);
-  /** @param {"failed" | "rejected"} outcome */
-  const traces = (outcome) =>
-    buildUrl("/search", {
-      traceql: requestQuery(scope, outcome, metricsOf(service)),
-      ...rangeParams(range),
-    });
+  // Links cover the whole range, so they need its queries.
+  const linked = figures?.background ? figures : service;
+  const urlOf = (/** @type {string} */ traceql) =>
+    buildUrl("/search", { traceql, ...rangeParams(range) });
+  /** @type {(text: string, outcome: import("../services/figure_links.js").Outcome, className?: string) => HTMLElement} */
+  const traces = (text, outcome, className) =>
+    traceLink(text, metricsOf(linked), outcome, urlOf, className);
   const { points = [] } = service;
   const byTime = new Map(points.map((point) => [point.start / 1e6, point]));
   const [rates, errors, p95s] = /** @type {const} */ (["callsPerSecond", "errorRatio", "p95"]).map(
@@ -116,11 +116,13 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
     "small",
     {},
     isStopped && h("span", { class: "mark warn" }, "silent"),
-    scope.isBackground && backgroundMark(),
+    linked.background && backgroundMark(),
     !metrics && points.length > 0 && ` none since ${clockTime(lastMs)}`,
     metrics?.rejected
-      ? link(traces("rejected"), `${formatRatio(rejectedRatio(metrics))} rejected`)
+      ? traces(`${formatRatio(rejectedRatio(metrics))} rejected`, "rejected")
       : null,
+    figures?.healthChecks &&
+      h("span", {}, " health checks: ", healthCheckFigures(figures.healthChecks, range)),
   );
   return h(
     "tr",
@@ -136,23 +138,25 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
       ),
     ),
     metricCell(
-      metrics ? formatRate(metrics) : "0",
-      tracesWith(range, ...conditions),
+      traces(metrics ? formatRate(metrics) : "0", "all"),
       rates,
       `peak ${rate(top(rates))}`,
     ),
     metricCell(
-      metrics ? formatRatio(metrics.errorRatio) : "–",
-      metrics?.errors ? traces("failed") : null,
+      metrics?.errors
+        ? traces(formatRatio(metrics.errorRatio), "failed", failureClass(metrics))
+        : h("span", {}, metrics?.calls ? "0%" : "–"),
       errors,
       `peak ${formatRatio(top(errors))}`,
-      [metrics ? failureClass(metrics) : "", top(errors) >= RED_RATIO ? "bad" : "quiet"],
+      top(errors) >= RED_RATIO ? "bad" : "quiet",
     ),
     metricCell(
-      metrics ? formatMicros(metrics.p95) : "–",
-      metrics
-        ? tracesWith(range, ...conditions, `duration >= ${Math.floor(metrics.p95 * 990)}ns`)
-        : null,
+      metrics?.calls
+        ? link(
+            tracesWith(range, linked.condition, `duration >= ${Math.floor(metrics.p95 * 990)}ns`),
+            formatMicros(metrics.p95),
+          )
+        : h("span", {}, "–"),
       p95s,
       `peak ${formatMicros(top(p95s))}`,
     ),
@@ -160,16 +164,12 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
 }
 
 /**
- * @param {string} text
- * @param {string | null} href Link to the matching traces; null if there are none.
+ * @param {HTMLElement} shown
  * @param {(number | null)[]} values
  * @param {string} trend
- * @param {[string, string]} [classes] Those of an error ratio and of its trend.
+ * @param {string} [errorClass] That of the trend of an error ratio.
  */
-function metricCell(text, href, values, trend, classes) {
-  const shown = href
-    ? h("a", { href, "data-nav": true, class: classes?.[0] }, text)
-    : h("span", {}, text);
+function metricCell(shown, values, trend, errorClass) {
   return h(
     "td",
     {},
@@ -177,7 +177,7 @@ function metricCell(text, href, values, trend, classes) {
       "div",
       { class: "figure" },
       shown,
-      sparkline(values, `Trend: ${trend}`, classes?.[1], classes && 10 * RED_RATIO),
+      sparkline(values, `Trend: ${trend}`, errorClass, errorClass ? 10 * RED_RATIO : undefined),
     ),
   );
 }

@@ -3,7 +3,6 @@
 
 /** @import { ConcurrentChanges, Incident } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
-/** @import { Conditions } from "./requests.js" */
 import { ApiError, getJson, getServices } from "../base/api.js";
 import { microsUnit } from "../base/axis.js";
 import { timeChart } from "../base/chart.js";
@@ -40,7 +39,7 @@ import {
   signalOf,
 } from "./model.js";
 import { reasonList } from "./reasons.js";
-import { comparisonCard, conditionsOf, operationTable } from "./requests.js";
+import { comparisonCard, operationTable } from "./requests.js";
 import { getTransitions, hasEnding, historyCard } from "./transitions.js";
 import { waterfall } from "./waterfall.js";
 
@@ -49,10 +48,11 @@ export async function show(page) {
   setTitle("Incident");
   const id = routePath(page.url).split("/")[2];
   const url = `/api/zs/incidents/${id}`;
+  const load = () => getJson(`${url}?traces=true`, page.signal);
   /** @type {Incident} */
   let incident;
   try {
-    incident = await getJson(url, page.signal);
+    incident = await load();
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error;
     page.view.replaceChildren(missingNotice(id));
@@ -68,20 +68,13 @@ export async function show(page) {
   let history = null;
   const actions = actionBar(page, incident);
   actions.element.hidden = incident.status === "withdrawn";
-  const getConditions = () =>
-    Promise.all(incident.operations.map((each) => conditionsOf(incident, each, page.signal)));
-  const parts = (/** @type {Conditions[]} */ conditions) => [
+  const parts = () => [
     headline(incident),
     reasonCard(incident),
-    h(
-      "div",
-      { class: "cards incident-cards" },
-      signalCard(page, incident),
-      causeCard(incident, conditions),
-    ),
+    h("div", { class: "cards incident-cards" }, signalCard(page, incident), causeCard(incident)),
     historyCard(history),
   ];
-  const shown = parts([]);
+  const shown = parts();
   void getTransitions(incident.id, page.signal).then((value) => {
     const next = historyCard((history = value));
     shown[3].replaceWith(next);
@@ -89,25 +82,17 @@ export async function show(page) {
   });
   const reload = async () => {
     if (incident.status !== "ongoing" && hasEnding(history)) return null;
-    [incident, history] = await Promise.all([
-      getJson(url, page.signal),
-      getTransitions(incident.id, page.signal),
-    ]);
+    [incident, history] = await Promise.all([load(), getTransitions(incident.id, page.signal)]);
     actions.element.hidden = incident.status === "withdrawn";
     await actions.update(incident);
-    return cardUpdate(shown, parts(await getConditions()));
-  };
-  /** @param {Conditions[]} conditions */
-  const compare = (conditions) => {
-    shown[2].lastChild?.replaceWith(causeCard(incident, conditions));
-    return [comparisonCard(page, incident, conditions)];
+    return cardUpdate(shown, parts());
   };
   // Without a clipboard, the button selects this element.
   const source = h("pre", { class: "visually-hidden", "aria-hidden": "true" });
   const markdown = () =>
     (source.textContent = markdownOf(incident, loaded, location.origin + PREFIX));
   const evidence = [
-    asyncSection(page, getConditions(), compare),
+    comparisonCard(page, incident),
     traces(page, incident),
     changes && asyncSection(page, changes, (result) => changeCards(incident, result), "incident"),
   ];
@@ -269,11 +254,8 @@ function signalCard(page, incident) {
   return h("section", { class: "card" }, chart, deploymentCommits(events));
 }
 
-/**
- * @param {Incident} incident
- * @param {Conditions[]} conditions
- */
-function causeCard(incident, conditions) {
+/** @param {Incident} incident */
+function causeCard(incident) {
   const { causes, mechanism, path, operations } = incident;
   const around = rangeAround(incident);
   const services = new Set([
@@ -314,7 +296,7 @@ function causeCard(incident, conditions) {
         ),
       ),
     ),
-    operationTable(incident, conditions),
+    operationTable(incident),
   );
 }
 

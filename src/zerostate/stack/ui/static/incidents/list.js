@@ -145,20 +145,29 @@ export function minorMark({ minor }) {
 /** @param {Incident} incident */
 export function impactMark(incident) {
   const { affectedRequests, failedRequests, estimated, effect, series } = incident;
-  // Like the summary, a failure does not count the requests that it merely slowed down.
-  const others = effect === "failing" && failedRequests ? 0 : affectedRequests - failedRequests;
+  const others = affectedRequests - failedRequests;
   const state =
     series.signal === "queue_wait"
       ? "delayed"
       : ["slow", "more_calls"].includes(effect)
         ? "slow"
-        : "affected";
+        : failedRequests
+          ? "more affected"
+          : "affected";
   const parts = [
     failedRequests && `${number(failedRequests)} failed`,
     others && `${number(others)} ${state}`,
   ].filter(Boolean);
   return (
     parts.length > 0 &&
-    h("span", { class: `mark ${severityOf(incident)}` }, estimated && "≈ ", parts.join(", "))
+    h(
+      "span",
+      {
+        class: `mark ${severityOf(incident)}`,
+        title: "Each request counts once, however often it was retried.",
+      },
+      estimated && "≈ ",
+      parts.join(", "),
+    )
   );
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // Incidents as the API returns them, and their presentation as text. Pure.
 
-/** @import { ConcurrentChanges, Deployment, ErrorGroup, ExampleSpan, Hold, Incident, LogChange, MetricChange, ReasonQuery } from "../../responses.js" */
+/** @import { AffectedOperation, ConcurrentChanges, Deployment, ErrorGroup, ExampleSpan, Hold, Incident, LogChange, MetricChange, ReasonQuery } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { dateMinute, duration, number, rate } from "../base/format.js";
 import { readableName } from "../base/readable_names.js";
@@ -209,6 +209,12 @@ export function axisOf({ series }) {
   };
 }
 
+/** @param {AffectedOperation} operation */
+export function countedAs({ entry, healthCheck }) {
+  if (healthCheck) return "Health checks";
+  return entry ? "User requests" : "Internal attempts";
+}
+
 /** @param {Deployment[]} deployments */
 export function deploymentMarks(deployments, hasService = true) {
   return deployments.map(({ service, version, timeUnixNano, rollback }) => ({
@@ -319,7 +325,7 @@ export function markdownOf(incident, changes, base) {
       "Affected operations",
       operations.map((each) =>
         text(
-          `${each.service} ${readableName(each.operation)}: ${count(each.affected)} of ${count(each.requests)} affected, ${count(each.failed)} failed`,
+          `${each.service} ${readableName(each.operation)}: ${count(each.affected)} of ${count(each.requests)} ${countedAs(each).toLowerCase()} affected, ${count(each.failed)} failed`,
         ),
       ),
     ),

@@ -1,35 +1,17 @@
 // @ts-check
-// The requests that an incident affected. It stores only their counts, so these are turned into queries.
+// The requests that an incident affected.
 
 /** @import { AffectedOperation, Comparison, Incident } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedName, untrustedText } from "../base/dom.js";
-import { number } from "../base/format.js";
+import { number, plural } from "../base/format.js";
 import { asyncSection, card } from "../base/page.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
-import { link } from "../home/lists.js";
 import { differences } from "../services/differences.js";
-import {
-  conditionsOf as scopeConditions,
-  failedCondition,
-  loadConditions,
-  rejectedCondition,
-  requestQuery,
-  unionOf,
-  withoutInnerFailures,
-} from "../services/request_queries.js";
+import { inexactNote, traceLink } from "../services/figure_links.js";
 import { spansWith } from "../services/span_filters.js";
-import { rangeAround } from "./model.js";
-
-/**
- * @typedef {object} Conditions
- * @property {string} all The condition for the spans of an operation.
- * @property {string} selection The condition for the affected ones; empty if their own fields do not show it.
- * @property {string} affected A query; empty if no span can match.
- * @property {string} failed Likewise.
- * @property {boolean} isStored
- */
+import { countedAs, rangeAround } from "./model.js";
 
 /** Above this share of affected requests, the rest is a poor baseline, so those of `BASELINE_MS` earlier count as healthy too. */
 const MAX_AFFECTED_RATIO = 0.75;
@@ -41,117 +23,79 @@ const MIN_SCORE = 0.2;
 /** @param {Incident} incident A request starts shortly before the step in which it suffers. */
 const during = (incident) => rangeAround(incident, 1000);
 
-/**
- * Return the TraceQL conditions of an operation's requests. The slow ones are taken to be the longest.
- *
- * @param {Incident} incident
- * @param {AffectedOperation} counts
- * @param {AbortSignal} signal
- * @returns {Promise<Conditions>}
- */
-export async function conditionsOf(incident, { service, operation, affected, failed }, signal) {
-  /** @type {(query: string) => Promise<number>} */
-  const measure = async (q) =>
-    (
-      await getJson(
-        buildUrl("/tempo/api/metrics/query", { q, ...rangeParams(during(incident)) }),
-        signal,
-      )
-    ).series?.[0]?.value ?? 0;
-  const count = (/** @type {string} */ spans) => measure(`(${spans}) | count_over_time()`);
-  await loadConditions(signal);
-  const scope = { service, operation, environment: incident.environment };
-  // A client span may have the name of the request that it forwards, or be a job itself.
-  const all = [...scopeConditions(scope), '(kind != client || span:parentID = "")'].join(" && ");
-  const total = await count(spansWith(all));
-  const failure = failed && total ? await failuresOf(scope, all, failed, count) : null;
-  let others = spansWith(all, failure && `!(${failure.condition})`);
-  if (failure?.hasUnmarkedErrors) others = `(${withoutInnerFailures(others)})`;
-  const remaining = failure && affected > failed ? await count(others) : total;
-  // The span of a message that waited in a queue is like any other.
-  const slow = incident.series.signal === "queue_wait" ? 0 : Math.min(affected - failed, remaining);
-  const thresholdS =
-    slow &&
-    (await measure(
-      `${others} | quantile_over_time(duration, ${(1 - (slow - 0.5) / remaining).toFixed(9)})`,
-    ));
-  const slowness = thresholdS ? `duration >= ${Math.round(thresholdS * 1e9)}ns` : "";
-  const parts = [failure?.condition, slowness].filter(Boolean);
-  const shared = { all, failed: failure?.query ?? "", isStored: total > 0 };
-  if (failure?.hasUnmarkedErrors) {
-    const queries = slowness ? [failure.query, spansWith(all, slowness)] : [failure.query];
-    return { ...shared, selection: "", affected: unionOf(queries) };
-  }
-  const selection = parts.length > 1 ? `(${parts.join(" || ")})` : parts.join("");
-  return { ...shared, selection, affected: selection && spansWith(all, selection) };
-}
+/** What each part of the table counts, in the order of the parts. */
+const PARTS = {
+  "User requests": "each counted once, as in the summary",
+  "Internal attempts": "between services, including retries",
+  "Health checks": "",
+};
 
 /**
- * Find the simplest query that accounts for the failed requests of an operation.
- *
- * @param {import("../services/span_filters.js").Scope} scope
- * @param {string} all
- * @param {number} failed
- * @param {(spans: string) => Promise<number>} count
+ * @param {AffectedOperation} row
+ * @param {boolean} isEstimate
  */
-async function failuresOf(scope, all, failed, count) {
-  const rejected = await count(spansWith(all, rejectedCondition()));
-  let condition = failedCondition({ rejected });
-  const marked = await count(spansWith(all, condition));
-  if (marked < failed) {
-    const query = requestQuery(scope, "failed", { rejected, hasUnmarkedErrors: true }, [all]);
-    if ((await count(query)) > marked) return { condition, query, hasUnmarkedErrors: true };
-  }
-  // An incident about a surge of rejections counts them as its failures.
-  if (rejected && marked < failed / 2)
-    condition = `(${failedCondition({})} || ${rejectedCondition()})`;
-  return { condition, query: spansWith(all, condition), hasUnmarkedErrors: false };
-}
-
-/**
- * @param {Incident} incident
- * @param {Conditions[]} conditions Those of each operation. Without them, the counts have no links.
- */
-export function operationTable(incident, conditions) {
+function operationRow(row, isEstimate) {
+  const { service, operation, entry, affected, failed, requests, traces } = row;
   const count = (/** @type {number} */ value) =>
-    `${incident.estimated && value ? "≈ " : ""}${number(value)}`;
-  const rows = incident.operations.map(({ service, operation, affected, failed, requests }, at) => {
-    /** @type {(key: "affected" | "failed", text: string) => HTMLElement} */
-    const cell = (key, text) => {
-      const params = conditions[at]?.[key] && {
-        traceql: conditions[at][key],
-        show: "spans",
-        limit: 2 * affected,
-        ...rangeParams(during(incident)),
-      };
-      return h(
-        "td",
-        { class: `n ${key}` },
-        params ? link(buildUrl("/search", params), text) : text,
-      );
-    };
-    return h(
-      "tr",
-      {},
-      h("th", { scope: "row" }, untrustedName(operation), " ", untrustedText(service, "hint")),
-      cell("affected", `${count(affected)} of ${count(requests)}`),
-      cell("failed", count(failed)),
-    );
-  });
-  const head = h(
+    `${isEstimate && value ? "≈ " : ""}${number(value)}`;
+  const urlOf = (/** @type {string} */ traceql) =>
+    buildUrl("/search", {
+      traceql,
+      // The trace of a failed attempt may also have one that succeeded.
+      show: entry ? "spans" : undefined,
+      limit: 2 * affected,
+      ...(traces &&
+        rangeParams({
+          startMs: traces.startUnixSeconds * 1000,
+          endMs: traces.endUnixSeconds * 1000,
+          lookback: "",
+        })),
+    });
+  return h(
     "tr",
     {},
-    ...["Operation", "Affected", "Failed"].map((title, at) =>
-      h("th", { scope: "col", class: at > 0 && "n" }, title),
+    h("th", { scope: "row" }, untrustedName(operation), " ", untrustedText(service, "hint")),
+    h(
+      "td",
+      { class: "n affected" },
+      traceLink(`${count(affected)} of ${count(requests)}`, row, "all", urlOf),
     ),
+    h("td", { class: "n failed" }, traceLink(count(failed), row, "failed", urlOf)),
   );
-  return (
-    rows.length > 0 &&
+}
+
+/** @param {Incident} incident */
+export function operationTable({ operations, omittedOperations, estimated }) {
+  if (!operations.length) return null;
+  const parts = Object.entries(PARTS).map(([title, meaning]) => {
+    const rows = operations.filter((row) => countedAs(row) === title);
+    const heading = h(
+      "th",
+      { scope: "rowgroup", colspan: 3 },
+      h("strong", {}, title),
+      " ",
+      h("span", { class: "hint" }, meaning),
+    );
+    return (
+      rows.length > 0 &&
+      h("tbody", {}, h("tr", {}, heading), ...rows.map((row) => operationRow(row, estimated)))
+    );
+  });
+  const heads = ["Operation", "Affected", "Failed"].map((title, at) =>
+    h("th", { scope: "col", class: at > 0 && "n" }, title),
+  );
+  return h(
+    "div",
+    {},
     h(
       "div",
       { class: "scroll incident-operations", tabindex: 0 },
-      h("table", { class: "data" }, h("thead", {}, head), h("tbody", {}, ...rows)),
-    )
+      h("table", { class: "data" }, h("thead", {}, h("tr", {}, ...heads)), ...parts),
+    ),
+    omittedOperations
+      ? h("p", { class: "hint" }, `${plural(omittedOperations, "more operation")} not shown.`)
+      : null,
+    ...inexactNote(operations),
   );
 }
 
@@ -160,32 +104,30 @@ export function operationTable(incident, conditions) {
  *
  * @param {Page} page
  * @param {Incident} incident
- * @param {Conditions[]} conditions
  */
-export function comparisonCard(page, incident, conditions) {
+export function comparisonCard(page, incident) {
   const { operations, series } = incident;
-  if (conditions.length && !conditions.some(({ isStored }) => isStored))
+  if (incident.spansExpired)
     return h(
       "p",
       { class: "incident-notice" },
       "The spans of this incident have expired, so its requests can no longer be opened or compared.",
     );
-  const candidates = conditions
-    .map((own, at) => ({ own, ...operations[at] }))
-    .filter(({ own }) => own.selection);
+  const candidates = operations.filter(({ traces }) => traces?.selection);
   const chosen =
     candidates.find(
       ({ service, operation }) => service === series.service && operation === series.operation,
     ) ?? candidates[0];
-  if (!chosen) return "";
+  if (!chosen?.traces?.selection) return "";
+  const { condition, selection: affected } = chosen.traces;
   const times = during(incident);
   const earlierMs = chosen.affected > MAX_AFFECTED_RATIO * chosen.requests ? BASELINE_MS : 0;
   const [start, selectionStart, end] = [times.startMs - earlierMs, times.startMs, times.endMs].map(
     (ms) => new Date(ms).toISOString(),
   );
   const params = {
-    q: spansWith(chosen.own.all),
-    selection: spansWith(chosen.own.selection),
+    q: spansWith(condition),
+    selection: spansWith(affected),
     start,
     end,
     selectionStart,
@@ -206,7 +148,7 @@ export function comparisonCard(page, incident, conditions) {
       {
         titles: ["Affected", "Healthy"],
         sets: ["affected requests", "healthy ones"],
-        conditions: [chosen.own.selection],
+        conditions: [affected],
         times,
         params,
       },
@@ -219,7 +161,7 @@ export function comparisonCard(page, incident, conditions) {
         estimated,
         causes: [],
       },
-      [chosen.own.all],
+      [condition],
     ),
   ];
   return card(

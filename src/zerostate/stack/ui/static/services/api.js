@@ -5,12 +5,14 @@
 /** @import { Scope } from "./span_filters.js" */
 /** @import { Steps } from "./steps.js" */
 import { getJson } from "../base/api.js";
-import { loadConditions } from "./request_queries.js";
 import { fitSteps } from "./steps.js";
 
 /** @typedef {Edge["connection"]} Connection */
 /** @typedef {ServiceGraph & {steps: Steps}} Graph */
 /** @typedef {DurationHistory & {steps: Steps}} History */
+
+/** Frequent health checks would dilute the error ratio and the percentiles of a service. */
+export const SEPARATE_CHECKS = { separateHealthChecks: "true" };
 
 /**
  * @param {string} name Endpoint name.
@@ -34,15 +36,11 @@ function request(name, { startMs, endMs, stepMin, environment }, params, signal)
 
 /**
  * Like `request`, but fit the steps to the stored data. The result has them as `steps`.
- * The conditions for the links of its figures are loaded too.
  *
  * @type {typeof request}
  */
 export async function requestFitted(name, steps, params, signal) {
-  const [response] = await Promise.all([
-    request(name, steps, params, signal),
-    loadConditions(signal),
-  ]);
+  const response = await request(name, steps, params, signal);
   const fitted = fitSteps(steps, response.dataStart / 1000);
   // Steps are aligned with the end, so those of the same length are already in the response.
   return {
@@ -58,7 +56,7 @@ export async function requestFitted(name, steps, params, signal) {
  * @returns {Promise<Graph>}
  */
 export function getGraph(steps, signal, service) {
-  return requestFitted("service-graph", steps, { service }, signal);
+  return requestFitted("service-graph", steps, { service, ...SEPARATE_CHECKS }, signal);
 }
 
 /**
@@ -79,5 +77,10 @@ export function getOperationTrends(route, service, steps, signal) {
  * @returns {Promise<History>}
  */
 export function getHistory({ service, operation, kind }, steps, signal) {
-  return requestFitted("durations", steps, { service, operation, kind }, signal);
+  return requestFitted(
+    "durations",
+    steps,
+    { service, operation, kind, ...SEPARATE_CHECKS },
+    signal,
+  );
 }

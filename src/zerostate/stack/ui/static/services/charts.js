@@ -4,7 +4,6 @@
 /** @import { Incidents, Point } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { History } from "./api.js" */
-/** @import { Scope } from "./span_filters.js" */
 /** @import { Steps } from "./steps.js" */
 import { microsUnit, rateUnit } from "../base/axis.js";
 import { timeChart } from "../base/chart.js";
@@ -13,7 +12,6 @@ import { rate } from "../base/format.js";
 import { bandsOf, deploymentMarks } from "../incidents/model.js";
 import { deploymentCommits } from "./deployments.js";
 import { RED_RATIO, formatMicros, formatRatio, rejectedRatio } from "./format.js";
-import { conditionsOf, requestQuery } from "./request_queries.js";
 import { duration, spansWith, tracesUrl } from "./span_filters.js";
 import { fillGaps } from "./steps.js";
 
@@ -21,11 +19,10 @@ import { fillGaps } from "./steps.js";
  * @param {Page} page
  * @param {Steps} steps
  * @param {History} history
- * @param {Scope} scope
  * @param {Promise<Incidents | null>} events
  */
-export function historyCharts(page, steps, history, scope, events) {
-  const conditions = conditionsOf(scope);
+export function historyCharts(page, steps, history, events) {
+  const { condition, failedCondition, traces } = history;
   const { timesS, at } = fillGaps(steps, history.points);
   /** @type {(value: (point: Point) => number, none?: number | null) => (number | null)[]} */
   const values = (value, none = null) => at.map((point) => (point ? value(point) : none));
@@ -49,7 +46,7 @@ export function historyCharts(page, steps, history, scope, events) {
       series: [{ label: "all", values: values((point) => point.callsPerSecond, 0) }],
       format: rate,
       unit: rateUnit,
-      onSelect: open(() => spansWith(...conditions)),
+      onSelect: open(() => spansWith(condition)),
     }),
     timeChart({
       title: "Error rate",
@@ -62,8 +59,10 @@ export function historyCharts(page, steps, history, scope, events) {
       ],
       format: formatRatio,
       minTop: 10 * RED_RATIO,
-      onSelect: open((point) =>
-        requestQuery(scope, point?.rejected && !history.errors ? "rejected" : "failed", history),
+      onSelect: open(
+        (point) =>
+          traces?.[point?.rejected && !history.errors ? "rejected" : "failed"] ??
+          spansWith(condition, failedCondition),
       ),
     }),
     timeChart({
@@ -77,7 +76,7 @@ export function historyCharts(page, steps, history, scope, events) {
       format: formatMicros,
       unit: microsUnit,
       onSelect: open((point) =>
-        spansWith(...conditions, point && `duration >= ${duration(point.p95 * 0.99)}`),
+        spansWith(condition, point && `duration >= ${duration(point.p95 * 0.99)}`),
       ),
     }),
   ];

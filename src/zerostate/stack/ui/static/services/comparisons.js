@@ -6,7 +6,6 @@
 /** @import { Region } from "./heat.js" */
 import { formatMicros, formatRatio } from "./format.js";
 import { readRegion } from "./heat.js";
-import { failedCondition } from "./request_queries.js";
 import { duration, equals, spansWith } from "./span_filters.js";
 
 /** @typedef {{startMs: number, endMs: number}} Interval */
@@ -120,12 +119,13 @@ export function comparisonSpec(choice, { scope, range, maxWindowMs, history, reg
     };
   }
   if (choice === "errors") {
+    if (!history.failedCondition) return null;
     return {
       titles: ["Errors", "Baseline"],
       sets: ["error spans", "the baseline"],
-      conditions: [failedCondition(history)],
+      conditions: [history.failedCondition],
       times,
-      params: { ...among, selection: spansWith(failedCondition(history)) },
+      params: { ...among, selection: spansWith(history.failedCondition) },
     };
   }
   if (choice === "day") {

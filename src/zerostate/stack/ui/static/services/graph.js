@@ -45,19 +45,10 @@ export function databaseParts(name) {
  * Return a service's request metrics, or else those of its jobs or its background work.
  *
  * @param {ServiceRow} service
- * @returns {RedMetrics}
+ * @returns {import("../../responses.js").Figures}
  */
 export function metricsOf(service) {
   return service.background ?? service.spans ?? service;
-}
-
-/**
- * @param {ServiceRow} service
- * @param {string} [environment]
- * @returns {import("./span_filters.js").Scope} The spans that `metricsOf` measures.
- */
-export function scopeOf({ service, rootOperations, background }, environment) {
-  return { service, environment, rootOperations, isBackground: Boolean(background) };
 }
 
 /** @type {Record<Connection, [NodeType, NodeType]>} Source and target node types by connection type. */

@@ -1,7 +1,7 @@
 // @ts-check
 // Service map with request rate, errors and latency per node and edge.
 
-/** @import { Outcome } from "./request_queries.js" */
+/** @import { Outcome } from "./figure_links.js" */
 /** @import { Edge, RedMetrics } from "../../responses.js" */
 /** @import { ServiceGraph } from "./graph.js" */
 /** @import { Drawing, PlacedEdge, PlacedNode } from "./layout.js" */
@@ -10,7 +10,6 @@ import { escapeName, truncate } from "../base/format.js";
 import { RED_RATIO, formatMicros, formatRate, formatRatio, rejectedRatio } from "./format.js";
 import { databaseParts, durationsOf, nameMatches } from "./graph.js";
 import { curve, drawingOf, nameChars } from "./layout.js";
-import { callQuery } from "./request_queries.js";
 import { tracesUrl } from "./span_filters.js";
 import { centreOn, enablePanZoom, fitView } from "./zoom.js";
 
@@ -249,12 +248,12 @@ function edgeOf({ call, points, x, y }, { isDense, isHorizontal }, maxRate, rang
     "a",
     {
       class: className,
-      href: tracesUrl(callQuery(call, outcome, range.environment), range),
+      href: tracesUrl(call.traces?.[outcome] ?? call.traces?.all ?? "", range),
       "data-nav": true,
       tabindex: -1,
       "aria-hidden": "true",
     },
-    svg("title", {}, description),
+    svg("title", {}, [description, call.traces?.inexact?.[outcome]].filter(Boolean).join(". ")),
     svg("path", { class: "map-hit", d: curve(points, isHorizontal) }),
     line,
     !isDense && label(x, y, figures, notes[outcome], isFailing),

@@ -3,7 +3,6 @@
 
 /** @import { Page } from "../base/page.js" */
 /** @import { Interval } from "./comparisons.js" */
-/** @import { Scope } from "./span_filters.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { number, plural } from "../base/format.js";
@@ -11,7 +10,6 @@ import { asyncSection } from "../base/page.js";
 import { scanWindow } from "./comparisons.js";
 import { formatMicros, formatRatio, formatTimestamp } from "./format.js";
 import { serviceUrl } from "./urls.js";
-import { conditionsOf } from "./request_queries.js";
 import { spansWith } from "./span_filters.js";
 import { sortedTable } from "./table.js";
 import { maxScanWindow } from "./root_cause.js";
@@ -104,11 +102,11 @@ async function selfTime(spans, times, signal) {
 
 /**
  * @param {Page} page
- * @param {Scope} scope
+ * @param {string} condition Selects the spans of the operation.
  * @param {import("../base/timerange.js").TimeRange} range
  */
-export function relatedOperations(page, scope, range) {
-  const own = spansWith(...conditionsOf(scope));
+export function relatedOperations(page, condition, range) {
+  const own = spansWith(condition);
   const { callers, callees } = relatives(own);
   const times = maxScanWindow(page.signal).then((maxWindowMs) =>
     scanWindow(range, maxWindowMs / STRUCTURAL_QUERY_COST),

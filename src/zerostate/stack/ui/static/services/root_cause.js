@@ -6,7 +6,6 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Choice, Interval } from "./comparisons.js" */
 /** @import { History } from "./api.js" */
-/** @import { Scope } from "./span_filters.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { asyncSection } from "../base/page.js";
@@ -15,14 +14,7 @@ import { differences } from "./differences.js";
 import { formatTimestamp } from "./format.js";
 import { readRegion } from "./heat.js";
 import { withParams } from "./urls.js";
-import { conditionsOf } from "./request_queries.js";
-import {
-  chosenVersions,
-  versionFigures,
-  versionPicker,
-  versionTable,
-  versionsOf,
-} from "./versions.js";
+import { chosenVersions, versionPicker, versionTable, versionsOf } from "./versions.js";
 
 /** Number of spans that can be scanned in about a second. */
 const MAX_SCANNED_SPANS = 1_500_000;
@@ -83,17 +75,16 @@ function causeHint({ name, evidence, example }) {
 /**
  * @param {Page} page
  * @param {object} options
- * @param {Scope} options.scope
  * @param {TimeRange} options.range
  * @param {History} options.history
  * @param {(url: string) => void} options.choose Switches to another comparison.
  * @returns {HTMLElement}
  */
-export function comparison(page, { scope, range, history, choose }) {
+export function comparison(page, { range, history, choose }) {
   const url = new URL(location.href);
   const region = readRegion(url.searchParams);
   const choice = choiceOf(url.searchParams, history);
-  const conditions = conditionsOf(scope);
+  const conditions = [history.condition ?? ""];
   const tabs = [
     ...(region ? [/** @type {[Choice, string]} */ (["region", "Selection vs. baseline"])] : []),
     ...CHOICES.filter(([key]) => key !== "errors" || !history.hasUnmarkedErrors),
@@ -108,14 +99,9 @@ export function comparison(page, { scope, range, history, choose }) {
     return h("a", { href, onclick, "aria-current": key === choice ? "true" : null }, title);
   });
   const load = async () => {
-    const maxWindowMs = await maxScanWindow(
-      page.signal,
-      choice === "versions" ? 1 : COMPARISON_COST,
-    );
+    const maxWindowMs = await maxScanWindow(page.signal, COMPARISON_COST);
     const versions =
-      choice === "versions"
-        ? await versionsOf(url.searchParams, conditions, range, page.signal)
-        : [];
+      choice === "versions" ? await versionsOf(url.searchParams, history, range, page.signal) : [];
     const pair = chosenVersions(url.searchParams, versions);
     const spec = comparisonSpec(choice, {
       scope: conditions,
@@ -127,13 +113,11 @@ export function comparison(page, { scope, range, history, choose }) {
     });
     const result =
       spec && (await getJson(`/api/zs/compare?${new URLSearchParams(spec.params)}`, page.signal));
-    const figures = pair && spec ? await versionFigures(spec, page.signal) : [];
     const cause = choice === "slow" || choice === "region" ? result?.causes?.[0] : undefined;
     return {
       cause,
       versions,
       pair,
-      figures,
       spec,
       result: /** @type {Comparison | null} */ (result),
       isTruncated: maxWindowMs < range.endMs - range.startMs,
@@ -143,7 +127,7 @@ export function comparison(page, { scope, range, history, choose }) {
     "div",
     { class: "why" },
     h("nav", { class: "tabs", "aria-label": "Comparison" }, ...tabs),
-    asyncSection(page, load(), ({ cause, versions, pair, figures, spec, result, isTruncated }) => [
+    asyncSection(page, load(), ({ cause, versions, pair, spec, result, isTruncated }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
       cause && !result?.summary ? causeHint(cause) : "",
       spec && result
@@ -153,7 +137,7 @@ export function comparison(page, { scope, range, history, choose }) {
             { class: "service-hint" },
             "Fewer than two versions in this time range. Versions come from the service.version resource attribute.",
           ),
-      pair ? versionTable(pair, figures) : "",
+      pair && history.versions ? versionTable(pair, history.versions, range) : "",
       isTruncated && spec ? truncationHint(spec.times) : "",
     ]),
   );

@@ -5,7 +5,6 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { History } from "./api.js" */
-/** @import { Outcome } from "./request_queries.js" */
 /** @import { Scope } from "./span_filters.js" */
 import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
@@ -34,8 +33,7 @@ import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
 import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
-import { operationName, requestQuery } from "./request_queries.js";
-import { tracesUrl } from "./span_filters.js";
+import { figureLink, healthCheckFigures, inexactNote } from "./figure_links.js";
 import { relatedOperations } from "./related.js";
 import { queriesCard } from "../statements/statements.js";
 import { stepsOf } from "./steps.js";
@@ -92,7 +90,7 @@ export function show(page) {
     filters.prepend(...environmentPicker(page, metrics.environments ?? []));
     const { charts, analysis } = drawDetails(page, scope, range, metrics, events);
     details.replaceChildren(...analysis);
-    if (isOperation) details.after(relatedOperations(page, scope, range));
+    if (isOperation) details.after(relatedOperations(page, metrics.condition ?? "", range));
     return metrics.incomplete ? [hint(INCOMPLETE_HINT), ...charts] : charts;
   };
   page.view.replaceChildren(
@@ -159,7 +157,7 @@ function drawDetails(page, scope, range, metrics, events) {
     return {
       charts: [
         h("h2", {}, "Background work"),
-        summaryStats({ ...scope, isBackground: true }, range, {
+        summaryStats(scope, range, {
           ...metrics,
           ...metrics.background,
         }),
@@ -167,18 +165,29 @@ function drawDetails(page, scope, range, metrics, events) {
       ],
       analysis: [runtimeMetrics(page, scope.service, range, metrics.steps)],
     };
+  const checks = metrics.healthChecks
+    ? [
+        h(
+          "p",
+          { class: "service-hint", "data-testid": "health-checks" },
+          "Health checks are counted separately: ",
+          healthCheckFigures(metrics.healthChecks, range),
+          ".",
+        ),
+      ]
+    : [];
   if (!metrics.calls)
     return {
       charts: [
         notice("empty", "No requests or jobs in this time range", h("p", {}, "Try a wider range.")),
+        ...checks,
       ],
-      analysis: [],
+      analysis: metrics.healthChecks
+        ? [runtimeMetrics(page, scope.service, range, metrics.steps)]
+        : [],
     };
-  // Without an operation, the server counts incoming requests, or jobs if there are none.
-  scope = { ...scope, rootOperations: metrics.rootOperations };
   const why = h("div");
-  const drawWhy = () =>
-    why.replaceChildren(comparison(page, { scope, range, history: metrics, choose }));
+  const drawWhy = () => why.replaceChildren(comparison(page, { range, history: metrics, choose }));
   /** @param {string} url */
   const choose = (url) => {
     history.pushState(null, "", withPrefix(url));
@@ -195,9 +204,11 @@ function drawDetails(page, scope, range, metrics, events) {
   drawWhy();
   const charts = [
     summaryStats(scope, range, metrics),
+    ...checks,
+    ...inexactNote([metrics]),
     ...(metrics.estimated ? [hint(ESTIMATE_HINT)] : []),
     samplingNotice(page.signal),
-    historyCharts(page, metrics.steps, metrics, scope, events),
+    historyCharts(page, metrics.steps, metrics, events),
   ];
   const analysis = [
     runtimeMetrics(page, scope.service, range, metrics.steps),
@@ -212,32 +223,23 @@ function drawDetails(page, scope, range, metrics, events) {
  * @param {History} metrics
  */
 function summaryStats(scope, range, metrics) {
-  /** @type {(name: string, value: string, href?: string, className?: string) => HTMLElement} */
-  const stat = (name, value, href, className = "") =>
-    h(
-      "div",
-      {},
-      h("dt", {}, name),
-      h(
-        "dd",
-        { class: className },
-        href ? h("a", { class: "service-figure", href, "data-nav": true }, value) : value,
-      ),
-    );
-  const traces = (/** @type {Outcome} */ outcome) =>
-    tracesUrl(requestQuery(scope, outcome, metrics), range);
+  /** @type {(name: string, value: string | HTMLElement, className?: string) => HTMLElement} */
+  const stat = (name, value, className = "") =>
+    h("div", {}, h("dt", {}, name), h("dd", { class: className }, value));
   return h(
     "dl",
     { class: "service-figures" },
-    stat("Rate", formatRate(metrics), traces("all")),
+    stat("Rate", figureLink(formatRate(metrics), metrics, "all", range)),
     stat(
       "Errors",
-      formatRatio(metrics.errorRatio),
-      metrics.errors ? traces("failed") : undefined,
+      figureLink(formatRatio(metrics.errorRatio), metrics, "failed", range),
       failureClass(metrics),
     ),
     metrics.rejected
-      ? stat("Rejected", formatRatio(rejectedRatio(metrics)), traces("rejected"))
+      ? stat(
+          "Rejected",
+          figureLink(formatRatio(rejectedRatio(metrics)), metrics, "rejected", range),
+        )
       : null,
     stat("p50", formatMicros(metrics.p50)),
     stat("p95", formatMicros(metrics.p95)),
@@ -245,8 +247,15 @@ function summaryStats(scope, range, metrics) {
     metrics.slowest
       ? stat(
           "Max",
-          formatMicros(metrics.slowest.duration),
-          `/trace/${metrics.slowest.traceID}?span=${metrics.slowest.spanID}`,
+          h(
+            "a",
+            {
+              class: "service-figure",
+              href: `/trace/${metrics.slowest.traceID}?span=${metrics.slowest.spanID}`,
+              "data-nav": true,
+            },
+            formatMicros(metrics.slowest.duration),
+          ),
         )
       : null,
     scope.operation === undefined &&
@@ -317,7 +326,7 @@ function diagnosis(page, { service }, range, found) {
  * @param {Scope} scope
  * @param {TimeRange} range
  */
-function operations(page, { service, environment }, range) {
+function operations(page, { service }, range) {
   const trendSteps = stepsOf(range, TREND_POINTS);
   const endpoints = getOperationTrends("endpoints", service, trendSteps, page.signal);
   const spans = getOperationTrends("operations", service, trendSteps, page.signal);
@@ -346,12 +355,7 @@ function operations(page, { service, environment }, range) {
               ),
           },
           { key: "kind", title: "Kind", by: ({ kind }) => kind, cell: ({ kind }) => kind },
-          ...metricColumns(
-            rows,
-            (row) => row,
-            (row, outcome) =>
-              tracesUrl(requestQuery({ ...row, service, environment }, outcome, row), range),
-          ),
+          ...metricColumns(rows, (row) => row, range),
           {
             key: "total",
             title: "Total time",
@@ -362,14 +366,22 @@ function operations(page, { service, environment }, range) {
           .../** @type {import("./table.js").Column<OperationRow>[]} */ (trendColumns(steps)),
         ],
       }),
+      ...inexactNote(rows),
     );
-  const keyOf = (/** @type {OperationRow} */ row) => `${row.kind} ${operationName(row.operation)}`;
+  const keyOf = (/** @type {OperationRow} */ row) =>
+    `${row.kind} ${row.foldedName ?? row.operation}`;
   return [
     asyncSection(
       page,
       endpoints,
-      ({ operations: rows, steps }) =>
-        rows.length ? [table("Endpoints", "sort", rows, steps)] : [],
+      ({ operations: rows, steps }) => {
+        const requests = rows.filter(({ healthCheck }) => !healthCheck);
+        const checks = rows.filter(({ healthCheck }) => healthCheck);
+        return [
+          ...(requests.length ? [table("Endpoints", "sort", requests, steps)] : []),
+          ...(checks.length ? [table("Health checks", "checks", checks, steps)] : []),
+        ];
+      },
       "service-part",
     ),
     asyncSection(

@@ -15,6 +15,7 @@ import { getGraph } from "./api.js";
 import { environmentPicker } from "./environment.js";
 import { samplingNotice } from "./sampling.js";
 import { ESTIMATE_HINT, INCOMPLETE_HINT } from "./format.js";
+import { inexactNote } from "./figure_links.js";
 import { graphOf, metricsOf, nameMatches, neighbourhood, nodeId } from "./graph.js";
 import { lineStyle, serviceMap } from "./map.js";
 import { readView, serviceUrl, withParams } from "./urls.js";
@@ -129,7 +130,12 @@ function drawServices(page, range, response) {
       samplingNotice(page.signal),
     ),
     focus?.type === "database" && queriesCard(page, range, { database: focus.name }),
-    h("section", { class: "card", "aria-label": "Tables" }, tables),
+    h(
+      "section",
+      { class: "card", "aria-label": "Tables" },
+      tables,
+      ...inexactNote([...response.services.map(metricsOf), ...response.calls]),
+    ),
   );
 }
 

@@ -15,8 +15,6 @@ const ENUM_FIELDS = new Set(["status", "kind", "span:status", "span:kind"]);
  * @property {string} [operation]
  * @property {string} [kind] In lower case: "server".
  * @property {string} [environment]
- * @property {string[]} [rootOperations] The operations that measure a service without incoming calls.
- * @property {boolean} [isBackground] Whether the service has neither requests nor jobs.
  */
 
 /**

@@ -1,26 +1,17 @@
 // @ts-check
 // Service and connection tables.
 
-/** @import { Edge, Point, RedMetrics, ServiceRow } from "../../responses.js" */
+/** @import { Edge, Figures, Point, ServiceRow } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
-/** @import { Outcome } from "./request_queries.js" */
 /** @import { Steps } from "./steps.js" */
 /** @import { Column } from "./table.js" */
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { rate } from "../base/format.js";
-import {
-  BACKGROUND_HINT,
-  failureClass,
-  formatMicros,
-  formatRate,
-  formatRatio,
-  rejectedRatio,
-} from "./format.js";
-import { ENDS, durationsOf, metricsOf, scopeOf } from "./graph.js";
+import { BACKGROUND_HINT, formatMicros, formatRate, formatRatio, rejectedRatio } from "./format.js";
+import { ENDS, durationsOf, metricsOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
-import { callQuery, requestQuery } from "./request_queries.js";
-import { tracesUrl } from "./span_filters.js";
+import { figureLink, healthCheckFigures } from "./figure_links.js";
 import { fillGaps } from "./steps.js";
 import { sortedTable } from "./table.js";
 
@@ -43,11 +34,11 @@ export const backgroundMark = () =>
  *
  * @template T
  * @param {T[]} rows
- * @param {(row: T) => RedMetrics} metrics
- * @param {(row: T, outcome: Outcome) => string} traces Builds the search URL.
+ * @param {(row: T) => Figures} metrics
+ * @param {TimeRange} range
  * @returns {Column<T>[]}
  */
-export function metricColumns(rows, metrics, traces) {
+export function metricColumns(rows, metrics, range) {
   /** @type {Column<T>} */
   const rejections = {
     key: "rejected",
@@ -55,13 +46,7 @@ export function metricColumns(rows, metrics, traces) {
     isNumber: true,
     by: (row) => rejectedRatio(metrics(row)),
     cell: (row) =>
-      metrics(row).rejected
-        ? h(
-            "a",
-            { class: "service-figure", href: traces(row, "rejected"), "data-nav": true },
-            formatRatio(rejectedRatio(metrics(row))),
-          )
-        : "0%",
+      figureLink(formatRatio(rejectedRatio(metrics(row))), metrics(row), "rejected", range),
   };
   /** @type {(key: "p50" | "p95" | "p99") => Column<T>} */
   const percentile = (key) => ({
@@ -77,12 +62,7 @@ export function metricColumns(rows, metrics, traces) {
       title: "Rate",
       isNumber: true,
       by: (row) => metrics(row).callsPerSecond,
-      cell: (row) =>
-        h(
-          "a",
-          { class: "service-figure", href: traces(row, "all"), "data-nav": true },
-          formatRate(metrics(row)),
-        ),
+      cell: (row) => figureLink(formatRate(metrics(row)), metrics(row), "all", range),
     },
     {
       key: "errors",
@@ -90,17 +70,7 @@ export function metricColumns(rows, metrics, traces) {
       isNumber: true,
       by: (row) => metrics(row).errorRatio,
       cell: (row) =>
-        metrics(row).errors
-          ? h(
-              "a",
-              {
-                class: `service-figure ${failureClass(metrics(row))}`,
-                href: traces(row, "failed"),
-                "data-nav": true,
-              },
-              formatRatio(metrics(row).errorRatio),
-            )
-          : "0%",
+        figureLink(formatRatio(metrics(row).errorRatio), metrics(row), "failed", range),
     },
     ...(rows.some((row) => metrics(row).rejected) ? [rejections] : []),
     percentile("p50"),
@@ -164,6 +134,14 @@ export function trend(values, metric, format) {
  * @param {Steps} steps
  */
 export function servicesTable(services, range, steps) {
+  /** @type {Column<ServiceRow>} */
+  const checks = {
+    key: "health-checks",
+    title: "Health checks",
+    isNumber: true,
+    by: ({ healthChecks }) => healthChecks?.errorRatio ?? -1,
+    cell: ({ healthChecks }) => (healthChecks ? healthCheckFigures(healthChecks, range) : "–"),
+  };
   return sortedTable({
     label: "Services",
     param: "sort",
@@ -187,9 +165,8 @@ export function servicesTable(services, range, steps) {
             ...(background ? [" ", backgroundMark()] : []),
           ),
       },
-      ...metricColumns(services, metricsOf, (row, outcome) =>
-        tracesUrl(requestQuery(scopeOf(row, range.environment), outcome, metricsOf(row)), range),
-      ),
+      ...metricColumns(services, metricsOf, range),
+      ...(services.some(({ healthChecks }) => healthChecks) ? [checks] : []),
       .../** @type {Column<ServiceRow>[]} */ (trendColumns(steps)),
     ],
   });
@@ -234,11 +211,7 @@ export function callsTable(calls, range) {
         by: ({ connection }) => connection,
         cell: ({ connection }) => CONNECTIONS[connection],
       },
-      ...metricColumns(
-        calls,
-        (call) => ({ ...call, ...durationsOf(call) }),
-        (call, outcome) => tracesUrl(callQuery(call, outcome, range.environment), range),
-      ),
+      ...metricColumns(calls, (call) => ({ ...call, ...durationsOf(call) }), range),
     ],
   });
 }

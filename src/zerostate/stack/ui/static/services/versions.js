@@ -1,28 +1,28 @@
 // @ts-check
 // Side-by-side comparison of two service versions.
 
-/** @import { ComparisonSpec, Interval } from "./comparisons.js" */
+/** @import { VersionRow } from "../../responses.js" */
+/** @import { History } from "./api.js" */
+/** @import { Interval } from "./comparisons.js" */
 import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { escapeName, number, truncate } from "../base/format.js";
+import { figureLink, inexactNote } from "./figure_links.js";
 import { formatMicros, formatRatio } from "./format.js";
 import { withParams } from "./urls.js";
 import { spansWith } from "./span_filters.js";
 
-const VERSION = "resource.service.version";
-
-/** @typedef {{version: string, spans: number, errors: number, p50: number, p95: number}} VersionFigures */
-
 /**
- * @param {URLSearchParams} params
- * @param {string[]} conditions
+ * Search the versions of spans that are no requests, and so have no figures by version.
+ *
+ * @param {History} history
  * @param {Interval} range
  * @param {AbortSignal} signal
- * @returns {Promise<string[]>} In descending natural order.
+ * @returns {Promise<string[]>}
  */
-export async function versionsOf(params, conditions, range, signal) {
+async function spanVersions({ condition }, range, signal) {
   const query = new URLSearchParams({
-    q: spansWith(...conditions),
+    q: spansWith(condition),
     start: String(Math.floor(range.startMs / 1000)),
     end: String(Math.ceil(range.endMs / 1000)),
   });
@@ -30,7 +30,19 @@ export async function versionsOf(params, conditions, range, signal) {
     `/tempo/api/v2/search/tag/resource.service.version/values?${query}`,
     signal,
   );
-  const known = (tagValues ?? []).map((/** @type {{value: unknown}} */ item) => String(item.value));
+  return (tagValues ?? []).map((/** @type {{value: unknown}} */ item) => String(item.value));
+}
+
+/**
+ * @param {URLSearchParams} params
+ * @param {History} history
+ * @param {Interval} range
+ * @param {AbortSignal} signal
+ * @returns {Promise<string[]>} In descending natural order.
+ */
+export async function versionsOf(params, history, range, signal) {
+  const known =
+    history.versions?.map(({ version }) => version) ?? (await spanVersions(history, range, signal));
   const requested = ["version", "with"]
     .map((name) => params.get(name))
     .filter((item) => item !== null);
@@ -78,57 +90,20 @@ export function versionPicker(url, versions, pair, choose) {
 }
 
 /**
- * @param {ComparisonSpec} spec
- * @param {AbortSignal} signal
- * @returns {Promise<VersionFigures[]>}
- */
-export async function versionFigures({ params }, signal) {
-  /** @type {(sum: string) => Promise<{labels: {value: Record<string, string | number>}[], value: number}[]>} */
-  const queryMetric = async (sum) => {
-    const query = new URLSearchParams({
-      q: `${params.q} | ${sum}`,
-      start: params.start,
-      end: params.end,
-    });
-    return (await getJson(`/tempo/api/metrics/query?${query}`, signal)).series ?? [];
-  };
-  const [counts, durations] = await Promise.all([
-    queryMetric(`count_over_time() by (${VERSION}, status)`),
-    queryMetric(`quantile_over_time(duration, .5, .95) by (${VERSION})`),
-  ]);
-  /** @type {Map<string, VersionFigures>} */
-  const byVersion = new Map();
-  const of = (/** @type {string} */ version) => {
-    const known = byVersion.get(version) ?? { version, spans: 0, errors: 0, p50: 0, p95: 0 };
-    byVersion.set(version, known);
-    return known;
-  };
-  for (const { labels, value } of counts) {
-    const figures = of(String(labels[0].value.stringValue));
-    figures.spans += value;
-    if (labels[1].value.stringValue === "error") figures.errors += value;
-  }
-  for (const { labels, value } of durations) {
-    of(String(labels[0].value.stringValue))[labels[1].value.doubleValue === 0.5 ? "p50" : "p95"] =
-      value * 1e6;
-  }
-  return [...byVersion.values()];
-}
-
-/**
  * @param {[string, string]} pair
- * @param {VersionFigures[]} figures
+ * @param {VersionRow[]} figures
+ * @param {Interval} range
  */
-export function versionTable(pair, figures) {
-  const heads = ["Version", "Spans", "Errors", "p50", "p95"].map((title, index) =>
+export function versionTable(pair, figures, range) {
+  const heads = ["Version", "Requests", "Errors", "p50", "p95"].map((title, index) =>
     h("th", { scope: "col", class: index ? "n" : "" }, title),
   );
   const rows = pair.map((version) => {
     const known = figures.find((item) => item.version === version);
     const cells = known
       ? [
-          number(known.spans),
-          formatRatio(known.errors / known.spans),
+          figureLink(`${known.estimated ? "~" : ""}${number(known.calls)}`, known, "all", range),
+          figureLink(formatRatio(known.errorRatio), known, "failed", range),
           formatMicros(known.p50),
           formatMicros(known.p95),
         ]
@@ -149,5 +124,6 @@ export function versionTable(pair, figures) {
       h("thead", {}, h("tr", {}, ...heads)),
       h("tbody", {}, ...rows),
     ),
+    ...inexactNote(figures.filter(({ version }) => pair.includes(version))),
   );
 }

@@ -1,0 +1,188 @@
+"""TraceQL queries for the requests behind a figure."""
+
+import re
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple, Self
+
+from zerostate.stack.otlp.model import kind_name
+from zerostate.stack.selection import request_conditions
+from zerostate.stack.selection.schemas import TraceQueries
+from zerostate.stack.selection.trace_sample import quoted
+from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
+from zerostate.stack.store.aggregates.span_metrics import OTHER_OPERATIONS
+from zerostate.trace_analysis.conventions import PROBE_NAMES
+from zerostate.trace_analysis.requests.roles import ID_IN_NAME, MAX_NAME_CHARS
+from zerostate.trace_analysis.service_names import (
+    environment_condition,
+    service_condition,
+    spelling_condition,
+)
+
+MARKED: Final = "status = error"
+SERVED: Final = request_conditions.served()
+REJECTED: Final = request_conditions.rejected()
+_INNER_FAILURES: Final = request_conditions.inner_failures()
+
+_MAX_NAMES: Final = 30
+"""Keeps a query within the length limit of a URL."""
+
+_TOO_MANY_NAMES: Final = "The query cannot list all operations, so it may find others."
+_UNMARKED: Final = (
+    "Some of these failures have no error status. The query may miss abandoned"
+    " requests, and include handled failures."
+)
+
+
+class Contents(NamedTuple):
+    """What a figure counts. A query omits the long or costly terms that it does not need."""
+
+    has_failures: bool = False
+    has_rejections: bool = False
+    has_unmarked_failures: bool = False
+
+
+class Scope(NamedTuple):
+    """The spans that a figure counts, whatever their outcome.
+
+    Attributes:
+        service: The condition for their service and environment.
+        terms: The further conditions.
+        may_be_carried: Whether the response may be on a server span above them, as for GraphQL.
+        caveat: How the conditions differ from what is counted, if they do.
+    """
+
+    service: str
+    terms: tuple[str, ...] = ()
+    is_operation: bool = False
+    may_be_carried: bool = False
+    caveat: str = ""
+
+    @classmethod
+    def of_service(cls, name: str, environment: str | None = None) -> Self:
+        named = (
+            spelling_condition(name) if "/" in name else service_condition(name, None)
+        )
+        return cls(_all_of([named, environment_condition(environment or "")]))
+
+    @property
+    def condition(self) -> str:
+        return _all_of([self.service, *self.terms])
+
+    def spans(self, *terms: str) -> str:
+        return span_filter(self.condition, *terms)
+
+    def where(self, *terms: str, caveat: str = "") -> Self:
+        return self._replace(terms=(*self.terms, *terms), caveat=caveat or self.caveat)
+
+    def of_kind(self, kind: int | None) -> Self:
+        return self.where(f"kind = {kind_name(kind)}") if kind else self
+
+    def of_version(self, version: str) -> Self:
+        return self.where(f"resource.service.version = {quoted(version)}")
+
+    def of_span_name(self, name: str) -> Self:
+        if name == OTHER_OPERATIONS:
+            return self.where(caveat=_TOO_MANY_NAMES)
+        return self.where(f"name = {quoted(name)}")
+
+    def of_endpoint(self, operation: str, kind: int | None = None) -> Self:
+        scope = self._of_operations([operation], otherwise="").of_kind(kind)
+        return scope._replace(is_operation=True, may_be_carried=kind not in RECEIVERS)
+
+    def of_jobs(self, operations: Collection[str]) -> Self:
+        return self._of_operations(operations, otherwise='span:parentID = ""')
+
+    def split_health_checks(self, operations: Collection[str]) -> tuple[Self, Self]:
+        """Return the scope of the other requests, and that of the health checks."""
+        pattern = quoted(f".*(?:{PROBE_NAMES}).*")
+        checks = self._of_operations(operations, otherwise=f"name =~ {pattern}")
+        return self.where(f"!({checks.terms[-1]})", caveat=checks.caveat), checks
+
+    def _of_operations(self, operations: Collection[str], *, otherwise: str) -> Self:
+        if len(operations) > _MAX_NAMES or OTHER_OPERATIONS in operations:
+            return self.where(otherwise, caveat=_TOO_MANY_NAMES)
+        return self.where(any_of(map(_operation_condition, sorted(operations))))
+
+
+def request_queries(scope: Scope, contents: Contents) -> TraceQueries:
+    """Return the queries for all requests of a scope, and for each outcome that occurs."""
+    queries = TraceQueries(all=scope.spans())
+    if contents.has_failures:
+        queries["failed"] = failed_query(scope, contents)
+    if contents.has_rejections:
+        queries["rejected"] = _rejected_query(scope)
+    return with_caveats(queries, contents, scope.caveat)
+
+
+def with_caveats(
+    queries: TraceQueries, contents: Contents, caveat: str
+) -> TraceQueries:
+    """Mark the queries that may not select what is counted. `caveat` applies to all."""
+    inexact = dict.fromkeys(queries, caveat) if caveat else {}
+    if contents.has_failures and contents.has_unmarked_failures:
+        inexact["failed"] = f"{caveat} {_UNMARKED}".lstrip()
+    return queries | {"inexact": inexact} if inexact else queries
+
+
+def failed_condition(contents: Contents) -> str:
+    """Return the condition for the failed requests whose own span shows the failure."""
+    return f"({MARKED} && !{REJECTED})" if contents.has_rejections else MARKED
+
+
+def failed_query(scope: Scope, contents: Contents) -> str:
+    queries = [scope.spans(failed_condition(contents))]
+    if contents.has_unmarked_failures:
+        accepted = scope.spans(f"!{REJECTED}" if contents.has_rejections else "")
+        queries.append(f"{_INNER_FAILURES} << {accepted}")
+        if not scope.is_operation:
+            # An aborted request may lack a span between its server span and its operation.
+            queries.append(
+                f"({span_filter(SERVED)} !>> {_INNER_FAILURES}) && {accepted}"
+            )
+        if scope.may_be_carried:
+            carriers = span_filter(scope.service, SERVED, MARKED)
+            queries.append(f"{carriers} >> {scope.spans()}")
+    if scope.may_be_carried and contents.has_rejections:
+        return f"{span_filter(scope.service, REJECTED)} !>> ({union_of(queries)})"
+    return union_of(queries)
+
+
+def _rejected_query(scope: Scope) -> str:
+    # The rejection may be on an operation below the span that starts the request.
+    terms = (each for each in scope.terms if each != SERVED)
+    queries = [span_filter(scope.service, *terms, REJECTED)]
+    if scope.may_be_carried:
+        queries.append(f"{span_filter(scope.service, REJECTED)} >> {scope.spans()}")
+    return union_of(queries)
+
+
+def _operation_condition(operation: str) -> str:
+    """Invert `operation_name`."""
+    literals = re.split(r"[/ ]\?", operation)
+    is_truncated = len(operation) == MAX_NAME_CHARS
+    if len(literals) == 1 and not is_truncated:
+        return f"name = {quoted(operation)}"
+    pattern = rf"(?:{ID_IN_NAME}|[/ ]\?)".join(map(escaped, literals))
+    return f"name =~ {quoted(pattern + '.*' if is_truncated else pattern)}"
+
+
+def escaped(text: str) -> str:
+    """Return an RE2 pattern for a literal text."""
+    return re.sub(r"[\\^$.*+?()\[\]{}|]", r"\\\g<0>", text)
+
+
+def span_filter(*conditions: str) -> str:
+    return f"{{ {_all_of(conditions)} }}"
+
+
+def union_of(queries: list[str]) -> str:
+    return " || ".join(f"({each})" for each in queries) if queries[1:] else queries[0]
+
+
+def any_of(conditions: Iterable[str]) -> str:
+    terms = list(conditions)
+    return f"({' || '.join(terms)})" if len(terms) > 1 else "".join(terms)
+
+
+def _all_of(conditions: Iterable[str]) -> str:
+    return " && ".join(filter(None, conditions))

@@ -1,0 +1,76 @@
+// @ts-check
+// Links from figures to their traces, with the queries that the API returns.
+
+/** @import { Figures, TraceQueries } from "../../responses.js" */
+import { h } from "../base/dom.js";
+import { failureClass, formatRate, formatRatio } from "./format.js";
+import { tracesUrl } from "./span_filters.js";
+
+/** @typedef {"all" | "failed" | "rejected"} Outcome */
+/** @typedef {{startMs: number, endMs: number}} Interval */
+
+/**
+ * Render a figure, as a link if it has a query. The style marks an inexact one with an asterisk.
+ *
+ * @param {string} text
+ * @param {{traces?: TraceQueries}} figures
+ * @param {Outcome} outcome
+ * @param {(traceql: string) => string} urlOf
+ */
+export function traceLink(text, { traces }, outcome, urlOf, className = "") {
+  const query = traces?.[outcome];
+  if (!query) return h("span", {}, text);
+  const caveat = traces.inexact?.[outcome];
+  return h(
+    "a",
+    {
+      class: className,
+      href: urlOf(query),
+      title: caveat,
+      "data-inexact": Boolean(caveat),
+      "data-nav": true,
+    },
+    text,
+  );
+}
+
+/**
+ * Like `traceLink`, in the style of the service views.
+ *
+ * @param {string} text
+ * @param {Figures} figures
+ * @param {Outcome} outcome
+ * @param {Interval} range
+ */
+export function figureLink(text, figures, outcome, range) {
+  const className = `service-figure ${outcome === "failed" ? failureClass(figures) : ""}`;
+  return traceLink(text, figures, outcome, (query) => tracesUrl(query, range), className.trim());
+}
+
+/**
+ * Render the footnote of the inexact links among some figures, if there are any.
+ *
+ * @param {{traces?: TraceQueries}[]} figures
+ */
+export function inexactNote(figures) {
+  const caveats = new Set(figures.flatMap(({ traces }) => Object.values(traces?.inexact ?? {})));
+  if (!caveats.size) return [];
+  const reason = caveats.size === 1 ? [...caveats][0] : "Its tooltip has the reason.";
+  return [h("p", { class: "hint" }, `* The link may not find exactly what is counted. ${reason}`)];
+}
+
+/**
+ * Render the rate of a service's health checks, and their failures.
+ *
+ * @param {Figures} checks
+ * @param {Interval} range
+ */
+export function healthCheckFigures(checks, range) {
+  const failed = figureLink(`${formatRatio(checks.errorRatio)} failed`, checks, "failed", range);
+  return h(
+    "span",
+    {},
+    figureLink(formatRate(checks), checks, "all", range),
+    ...(checks.errors ? [", ", failed] : []),
+  );
+}
