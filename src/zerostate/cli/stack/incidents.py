@@ -18,6 +18,7 @@ from zerostate.stack.comparison.reason_text import describe_query, describe_reas
 from zerostate.stack.comparison.schemas import Reason
 from zerostate.stack.incidents.schemas import Incident, Incidents
 from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.requests.roles import is_health_check
 
 _MAX_OPERATIONS: Final = 3
 _MAX_EPISODES: Final = 5
@@ -183,13 +184,29 @@ def _details(incident: Incident) -> Iterator[str]:
     yield f"causes, most likely first: {', '.join(c['name'] for c in incident['causes'])}"
     if mechanism := incident["mechanism"]:
         yield mechanism["evidence"]
-    for each in incident["operations"][:_MAX_OPERATIONS]:
-        yield (
-            f"{each['service']} {readable_name(each['operation'])}: {each['affected']:,} of"
-            f" {each['requests']:,} requests affected, {each['failed']:,} failed"
-        )
+    yield from _operation_lines(incident)
     example, healthy = incident["example"], incident["healthyExample"]
     beside = f"; healthy trace {healthy['traceId']}" if healthy else ""
     if example["traceId"]:
         span = example["spanId"] and f", span {example['spanId']}"
         yield f"trace {example['traceId']}{span}{beside}"
+
+
+def _operation_lines(incident: Incident) -> Iterator[str]:
+    """Yield the user requests, which add up to the summary, and then the other operations."""
+    entries = [each for each in incident["operations"] if each["entry"]]
+    others = [each for each in incident["operations"] if not each["entry"]]
+    about = "about " if incident["estimated"] else ""
+    shown = entries[:_MAX_OPERATIONS] + others[:_MAX_OPERATIONS]
+    for each in shown:
+        if is_health_check(each["operation"]):
+            noun = "health checks"
+        else:
+            noun = "user requests" if each["entry"] else "internal attempts"
+        yield (
+            f"{each['service']} {readable_name(each['operation'])}: {about}{each['affected']:,} of"
+            f" {each['requests']:,} {noun} affected, {each['failed']:,} failed"
+        )
+    total = len(incident["operations"]) + incident.get("omittedOperations", 0)
+    if total > len(shown):
+        yield f"… and {total - len(shown):,} more"

@@ -17,7 +17,7 @@ from zerostate.cli.text import columns, display_name, number
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Operations, RedMetrics, ServiceGraph
 from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.requests.roles import is_health_check, operation_name
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20
@@ -50,6 +50,10 @@ class Operation:
     p95_us: float = 0.0
     estimated: bool = False
     rejected: int = 0
+
+    @property
+    def is_health_check(self) -> bool:
+        return self.kind in {"server", "consumer"} and is_health_check(self.name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +98,7 @@ async def fetch_listing(
 
 
 def listing_lines(listing: Listing) -> Iterator[str]:
-    """Yield the tables of endpoints, of background work and of the remaining spans."""
+    """Yield the tables of endpoints, health checks, background work and the remaining spans."""
     if listing.endpoints is None:
         yield from lines_of(listing.operations)
         return
@@ -110,7 +114,8 @@ def listing_lines(listing: Listing) -> Iterator[str]:
         elif (each.service, operation_name(each.name), each.kind) not in listed:
             others.append(each)
     tables = {
-        "Endpoints:": listing.endpoints,
+        "Endpoints:": [e for e in listing.endpoints if not e.is_health_check],
+        "Health checks:": [e for e in listing.endpoints if e.is_health_check],
         "Background work (spans of services without requests):": background,
         "Other operations (spans, not requests):": others,
     }

@@ -10,6 +10,7 @@ from kit.stack.spans import batch, of_service, span
 from zerostate.cli.stack.queries import fetch_queries, query_lines
 from zerostate.cli.stack.services import (
     MAX_SHOWN,
+    Listing,
     Operation,
     fetch_listing,
     lines_of,
@@ -162,3 +163,18 @@ def test_queries_of_background_work_have_no_calls_per_request():
 
     assert "outside requests (1 ms, 1 call)" in text
     assert "per request" not in text
+
+
+def test_health_checks_have_their_own_table():
+    rows = [
+        Operation(service="shop", name=name, kind="server", calls=1)
+        for name in ("GET /healthz", "GET /items")
+    ]
+
+    requests, checks = "\n".join(listing_lines(Listing(rows, rows))).split(
+        "Health checks:"
+    )
+
+    assert "/items" in requests
+    assert "/healthz" not in requests
+    assert "/healthz" in checks
