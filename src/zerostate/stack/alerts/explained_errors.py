@@ -1,5 +1,6 @@
 """The error groups that an incident explains, which need no notification of their own."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from zerostate.stack.error_groups.schemas import ErrorGroup
@@ -32,9 +33,15 @@ def covers(incident: Incident, environment: str, service: str, at_ns: int) -> bo
 
 
 async def explained_errors(
-    incident: Incident, reader: Reader, errors: ErrorTriage, now_ns: int
+    incident: Incident,
+    others: Sequence[Incident],
+    reader: Reader,
+    errors: ErrorTriage,
+    now_ns: int,
 ) -> list[str]:
     """Return a line for each of the groups that began with an incident, worst first.
+
+    A group that one of the `others` explains better is omitted.
 
     Raises:
         ZeroStateError: A query failed.
@@ -51,14 +58,30 @@ async def explained_errors(
     lines = [
         describe(group)
         for group in (await errors.groups(window, waits=False)).body["groups"]
-        if group["status"] != "ignored"
-        and covers(
-            incident, environment, group["service"], int(group["firstInRangeUnixNano"])
-        )
+        if group["status"] != "ignored" and _belongs_to(group, incident, others)
     ]
     if len(lines) > _MAX_LISTED:
         lines[_MAX_LISTED:] = [f"… and {len(lines) - _MAX_LISTED:,} more"]
     return lines
+
+
+def _belongs_to(
+    group: ErrorGroup, incident: Incident, others: Sequence[Incident]
+) -> bool:
+    """Prefer the incident whose cause has the error, and then the one that began with it."""
+    service = group["service"]
+    first_ns = int(group["firstInRangeUnixNano"])
+
+    def distance(each: Incident) -> tuple[bool, int]:
+        lag_ns = abs(first_ns - int(each["startTimeUnixNano"]))
+        return each["causes"][0]["name"] != service, max(lag_ns, _MARGIN_NS)
+
+    candidates = (
+        e
+        for e in (incident, *others)
+        if covers(e, incident["environment"], service, first_ns)
+    )
+    return min(candidates, key=distance, default=None) is incident
 
 
 def describe(group: ErrorGroup) -> str:

@@ -230,7 +230,11 @@ class IncidentNews:
         with suppress(ZeroStateError, TimeoutError):
             async with asyncio.timeout(_ERRORS_TIMEOUT_S):
                 lines = await explained_errors(
-                    incident, self._reader, self._errors, now_ns
+                    incident,
+                    self._finder.overlapping(incident),
+                    self._reader,
+                    self._errors,
+                    now_ns,
                 )
             text = {**alert.annotations, **error_annotations(lines)}
             return replace(alert, annotations=text)
