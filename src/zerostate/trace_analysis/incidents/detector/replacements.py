@@ -73,7 +73,7 @@ def _attempts_and_responses(change: Change, summary: Summary) -> tuple[Array, Ar
     address = change.track.series.subsystem
     callers = {(each.environment, each.service) for each in change.traced_calls}
     callees = {each.server for each in change.traced_calls}
-    old, new = [], []
+    old, new = list[int](), list[int]()
     for code, each in enumerate(summary.series):
         if (each.environment, each.service) not in callers:
             continue
