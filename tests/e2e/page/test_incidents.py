@@ -47,9 +47,10 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             headers={"content-type": "application/x-protobuf"},
         ).raise_for_status()
         # Unlike the page, this waits for a round. Until then, no incident explains a finding.
-        httpx.get(
-            f"{stack.ready['ui']}/api/zs/incidents", timeout=60
-        ).raise_for_status()
+        for view in ("incidents", "errors"):
+            httpx.get(
+                f"{stack.ready['ui']}/api/zs/{view}", timeout=60
+            ).raise_for_status()
         yield stack.ready["ui"]
 
 
