@@ -68,7 +68,7 @@ def affected_traces(incident: Incident, impact: Impact, end_s: float) -> Affecte
     if failed:
         queries["failed"] = scope.spans(_in_traces(failed))
     elif impact.failed and incident.main.effect is Effect.REJECTING:
-        queries["failed"] = scope.spans(_failure(incident))
+        queries["failed"] = scope.spans(_failure(incident, _ANY_OUTCOME))
     elif impact.failed:
         queries["failed"] = failed_query(scope, _ANY_OUTCOME)
     if impact.failed and impact.failed == impact.affected:
@@ -78,7 +78,10 @@ def affected_traces(incident: Incident, impact: Impact, end_s: float) -> Affecte
     if inexact:
         queries["inexact"] = inexact
     # With only some of the ids, a comparison would take the other requests for healthy.
-    selection = _symptoms(incident, parts) if "all" in inexact else _in_traces(affected)
+    traces = "" if "all" in inexact else _in_traces(affected)
+    # The symptoms exclude the retry that succeeded in the same trace.
+    symptoms = _symptoms(incident, parts, Contents(has_rejections=not traces))
+    selection = " && ".join(filter(None, [symptoms, traces]))
     if selection:
         queries["selection"] = selection
     return queries
@@ -98,16 +101,16 @@ def _caveat(ids: Sequence[int]) -> str:
     )
 
 
-def _failure(incident: Incident) -> str:
+def _failure(incident: Incident, contents: Contents) -> str:
     if incident.main.effect is Effect.REJECTING:
         return any_of([MARKED, REJECTED])
-    return failed_condition(_ANY_OUTCOME)
+    return failed_condition(contents)
 
 
-def _symptoms(incident: Incident, parts: Sequence[Impact]) -> str:
+def _symptoms(incident: Incident, parts: Sequence[Impact], contents: Contents) -> str:
     """Return a condition for the requests whose own span shows harm, or nothing."""
     main = incident.main
-    terms = [_failure(incident)] if any(each.failed for each in parts) else []
+    terms = [_failure(incident, contents)] if any(each.failed for each in parts) else []
     times_s = [each.shortest_s for each in parts if each.shortest_s]
     # The span of a message that waited in a queue is like any other.
     if (

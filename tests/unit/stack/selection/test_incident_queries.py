@@ -1,11 +1,13 @@
 """Tests of the traces and errors of two incidents that overlap on one route."""
 
 import asyncio
+from random import Random
 
 import pytest
 
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording
+from kit.stack.simulated_clients import Fault, Simulation
 from kit.stack.temp_store import query_client
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.stack.alerts.explained_errors import explained_errors
@@ -83,3 +85,23 @@ def test_each_incident_reports_only_its_own_requests_and_errors(recording):
                 assert f"{name} is broken" in line
 
     asyncio.run(scenario())
+
+
+def test_comparison_selects_no_retry_that_succeeded():
+    spans = Simulation(
+        Random(1), {"orders": Fault("errors", 300, 380, 0.7)}
+    ).spans.batch()
+    [incident] = asyncio.run(_linked(spans))
+    [row] = (each for each in incident["operations"] if not each["entry"])
+    queries = row["traces"]
+    params = {
+        "q": f"{{ {queries['condition']} }}",
+        "selection": f"{{ {queries['selection']} }}",
+        "start": queries["startUnixSeconds"],
+        "end": queries["endUnixSeconds"],
+    }
+
+    body = query_client(spans).get("/api/zs/compare", params=params).json()
+
+    assert body["selection"]["spans"] == row["failed"]
+    assert body["attributes"][0]["restatesSelection"]

@@ -25,7 +25,7 @@ const during = (incident) => rangeAround(incident, 1000);
 
 /** What each part of the table counts, in the order of the parts. */
 const PARTS = {
-  "User requests": "each counted once, as in the summary",
+  "User requests": "each counted once; unaffected operations are omitted",
   "Internal attempts": "between services, including retries",
   "Health checks": "",
 };
@@ -164,9 +164,8 @@ export function comparisonCard(page, incident) {
       [condition],
     ),
   ];
-  return card(
-    "Affected and healthy requests",
-    null,
-    asyncSection(page, getJson(buildUrl("/api/zs/compare", params), page.signal), draw),
+  // A comparison selects spans by their own fields, which do not show every failure.
+  return asyncSection(page, getJson(buildUrl("/api/zs/compare", params), page.signal), (result) =>
+    result.selection.spans ? [card("Affected and healthy requests", null, ...draw(result))] : [],
   );
 }
