@@ -91,7 +91,7 @@ def render_tree(
     """Render the tree as ``(line, is_error)`` pairs, with a column for `path_shares` if set."""
     rows = list(tree_rows(trace))
     visible = rows[:MAX_ROWS]
-    lines = _aligned(visible, shares)
+    lines = _aligned(visible, shares, trace.trace_id)
     if len(rows) > len(visible):
         lines.append(
             (f"… {len(rows) - len(visible)} more spans; see the web UI", False)
@@ -104,7 +104,9 @@ def lines_with_ids(trace: Trace, shares: Mapping[str, float]) -> list[str]:
     rows = list(tree_rows(trace))
     return [
         f"{line}  {row.span.span_id}" if row.span else line
-        for row, (line, _) in zip(rows, _aligned(rows, shares), strict=True)
+        for row, (line, _) in zip(
+            rows, _aligned(rows, shares, trace.trace_id), strict=True
+        )
     ] + token_lines(trace)
 
 
@@ -136,7 +138,7 @@ def token_lines(trace: Trace) -> list[str]:
 
 
 def _aligned(
-    visible: list[TreeRow], shares: Mapping[str, float] | None
+    visible: list[TreeRow], shares: Mapping[str, float] | None, trace_id: str
 ) -> list[tuple[str, bool]]:
     width = max(
         (cell_len(row.branch + _name(row)) for row in visible if row.span), default=0
@@ -144,7 +146,7 @@ def _aligned(
     services = max(
         (cell_len(_service(row.span)) for row in visible if row.span), default=0
     )
-    return [_line(row, width, services, shares) for row in visible]
+    return [_line(row, width, services, shares, trace_id) for row in visible]
 
 
 def path_shares(trace: Trace) -> dict[str, float]:
@@ -213,7 +215,11 @@ def _service(span: TraceSpan) -> str:
 
 
 def _line(
-    row: TreeRow, width: int, services: int, shares: Mapping[str, float] | None
+    row: TreeRow,
+    width: int,
+    services: int,
+    shares: Mapping[str, float] | None,
+    trace_id: str,
 ) -> tuple[str, bool]:
     span = row.span
     if span is None:
@@ -236,7 +242,8 @@ def _line(
         parts.append("ABANDONED (no further report; its process may have died)")
     if span.status == "ERROR":
         parts.append(_error(span))
-    parts += [f"→ trace {one_line(link.trace_id)[:32]}" for link in span.links[:3]]
+    linked = [link.trace_id for link in span.links if link.trace_id != trace_id]
+    parts += [f"→ trace {one_line(other)[:32]}" for other in linked[:3]]
     return "  ".join(parts).rstrip(), span.status == "ERROR"
 
 

@@ -84,6 +84,12 @@ def test_orphans_are_grouped_under_missing_parent_row():
     ]
 
 
+def test_link_within_the_trace_is_not_shown_as_another_trace():
+    link = SpanLink("ab" * 16, "ef" * 8, {})
+
+    assert "→" not in text_of(span("01", None, "execution.task", links=(link,)))
+
+
 def test_link_shows_target_trace_id():
     link = SpanLink("cd" * 16, "ef" * 8, {})
 
