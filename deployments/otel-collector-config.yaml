@@ -43,6 +43,9 @@ exporters:
 
 connectors:
   span_metrics:
+    # A peer's resource varies with its clock correction. Without this, each variant has its
+    # own counters, which overwrite each other in Prometheus.
+    resource_metrics_key_attributes: [service.namespace, service.name, service.instance.id]
     exemplars:
       enabled: true
   service_graph:
