@@ -126,7 +126,8 @@ def ui_routes() -> list[BaseRoute]:
         response = document.respond(request)
         response.headers["Link"] = preloads
         trace_id = request.path_params.get("trace_id", "").lower()
-        if _FULL_TRACE_ID.fullmatch(trace_id) and "/trace/" in request.url.path:
+        is_trace = "/trace/" in request.url.path and "job" not in request.query_params
+        if _FULL_TRACE_ID.fullmatch(trace_id) and is_trace:
             # Fetch the outline in parallel with the assets, which take about as long.
             outline = f"</api/zs/traces/{trace_id}/outline>"
             response.headers["Link"] = (
