@@ -172,6 +172,12 @@ def test_jaeger_shows_each_span_of_a_task_once(storage, ahead_s, tmp_path):
     # asynchronous child for clock skew.
     assert status == 200
     assert "@jaeger@warnings" not in adjusted.text
+    for warning in (
+        text for each in (trace, *spans) for text in each["warnings"] or ()
+    ):
+        assert re.fullmatch(
+            r"clock skew adjustment disabled; .* -?[\d.]+[mµn]s", warning
+        )
     assert {each["serviceName"] for each in trace["processes"].values()} == set(
         CAPABILITIES
     )
