@@ -40,6 +40,8 @@ from zerostate.trace_analysis.incidents.wording.facts import shorten, shorten_er
         ("{Password:a.b(1)c}", "{Password:REDACTED}"),
         ("{Password:a.b(1) Port:1}", "{Password:REDACTED) Port:1}"),
         ("db/password: 'a'", "db/password: REDACTED"),
+        ("pg://admin:p@ss,word…", "pg://REDACTED…"),
+        ("pg://admin:1234,abcd…", "pg://REDACTED…"),
         ("pg://shop:a,b…", "pg://REDACTED…"),
         ("pg://shop:a@b…", "pg://REDACTED…"),
         ("http://shop:8080/@alice/…", "http://shop:8080/@alice/…"),

@@ -17,6 +17,9 @@ _USER_INFO: Final = re.compile(r"(?<=://)[^\s/]+(?=([@…]))")
 
 _HOST: Final = r"(?:[\w.-]++|\[[0-9a-fA-F:.]*+\]?)"
 _TRUNCATED_ADDRESSES: Final = re.compile(
+    # The first address has a dot or a port. With a plain name, it could be a user and the
+    # start of a password, so a second port must follow.
+    r"(?=[\w-]*+[.\[]|[A-Za-z_]*+[0-9-][\w-]*+:|[^,:]*+:[^,]*+,[^,:]*+:)"
     rf"(?:{_HOST}(?::[0-9]{{2,5}})?,)+(?:{_HOST}(?::[0-9]{{0,5}})?)?"
 )
 
