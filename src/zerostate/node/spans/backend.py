@@ -65,7 +65,7 @@ class Backend:
         self._is_failing = False
 
     def is_failing(self) -> bool:
-        """Return whether the latest exports have all failed."""
+        """Return whether an export has failed, and no later one is known to have succeeded."""
         successes = failures = 0
         for destination in self._stats().destinations.values():
             for error_type, durations in destination.durations.items():
@@ -74,7 +74,7 @@ class Backend:
                 else:
                     successes += durations.count
         if (successes, failures) != (self._successes, self._failures):
-            self._is_failing = successes == self._successes
+            self._is_failing = failures > self._failures
             self._successes, self._failures = successes, failures
         return self._is_failing
 

@@ -98,6 +98,8 @@ def test_backend_is_failing_until_an_export_succeeds():
         states.append(backend.is_failing())
 
     assert states == [False, True, True, False]
+    durations[""] = durations["refused"] = SimpleNamespace(count=2)
+    assert backend.is_failing()
 
 
 @pytest.mark.parametrize(
