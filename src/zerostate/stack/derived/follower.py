@@ -229,6 +229,10 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
                 pending.pop(minute, None)
             elif minute in removed or entry.arrived > known:
                 pending.setdefault(minute, known)
+        if self._epoch != state.epoch:
+            # A restart has lost the offers of the minutes whose requests reach into changed ones.
+            near = {minute + offset for minute in pending for offset in (-1, 1)}
+            pending = dict.fromkeys(near & state.counts.keys(), 0) | pending
         self._drop_obsolete_offers(state)
         # These include the minutes whose requests have gained spans in a later one.
         pending = dict.fromkeys(list(self._offers), cursor) | pending

@@ -414,3 +414,23 @@ def test_partly_expired_minute_is_read_once_for_all_digests():
             assert count.call_count == 1
 
     asyncio.run(run())
+
+
+def test_request_across_two_minutes_is_counted_once_despite_a_restart():
+    spans = Recording()
+    server = spans.add("api POST /graphql", 59.9, 2)
+    facts = {"graphql.operation.type": "query"}
+    spans.add(
+        "api query Cart", 60.1, parent=server, kind=SpanKind.INTERNAL, facts=facts
+    )
+
+    async def run():
+        async with watched(spans.batch(end_s=61)) as stack:
+            await _settle(stack)
+            await stack.store.write(spans.batch(first_s=61))
+            await stack.analyses.evaluator.catch_up(inf)
+            stack.restart()
+            await _settle(stack)
+            assert await _totals(stack) == (1, 0)
+
+    asyncio.run(run())
