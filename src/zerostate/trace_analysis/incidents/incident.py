@@ -253,7 +253,7 @@ class Incident:
 
     @cached_property
     def _open(self) -> list[Change]:
-        """The open changes, without those that lack only the calls to prove a recovery."""
+        """The open changes, without those of rare series that merely lack proof of recovery."""
         return [
             each
             for each in self.changes
@@ -264,7 +264,6 @@ class Incident:
                 or _is_sole(each, self.changes)
             )
             and not _is_outweighed(each, self.changes)
-            and not (self.is_bypassed and each.track.series.signal in _CALLS)
         ]
 
     @property
@@ -288,7 +287,10 @@ class Incident:
     def status(self, now_s: float) -> Status:
         if now_s <= self.ongoing_until_s:
             return Status.ONGOING
-        if self._open:
+        is_unconfirmed = not self.is_bypassed or any(
+            each.track.series.signal not in _CALLS for each in self._open
+        )
+        if self._open and is_unconfirmed:
             return Status.NO_DATA
         is_adopted = any(
             each.progress.status is Status.ADOPTED for each in self.changes

@@ -27,6 +27,9 @@ MAX_TRACES: Final = 200
 
 _MAX_DEPTH: Final = 32
 
+_MAX_OMITTED_SHARE: Final = 0.05
+"""A route that omits a call more often, as with a cache, does not depend on it."""
+
 _BACKGROUND_FAILURE_RATIO: Final = 0.2
 """Fewer failures among slow requests are ascribed to the incident only if they are new."""
 
@@ -174,7 +177,7 @@ class ImpactCounter:
         return np.concatenate([*keys, calls["request"][is_repaired]])
 
     def _bypassing(self, fault: Fault, is_affected: Array) -> Array:
-        """Return the requests that omitted a call to the failing subsystem which they always made.
+        """Return the requests that omitted a call to the failing subsystem which they nearly always made.
 
         An open circuit breaker answers these from its fallback, and no span shows an error.
         """
@@ -190,9 +193,11 @@ class ImpactCounter:
         is_answered = ~(rows["request_failed"] | rows["request_rejected"])
         has_omitted = is_answered & ~has_called
         is_earlier = rows["start_s"] < fault.start_s
+        omitted = np.bincount(rows["series"], has_omitted & is_earlier)
+        earlier = np.bincount(rows["series"], is_earlier)
         with_fallback = np.setdiff1d(
             rows["series"][is_affected & is_answered & has_called],
-            rows["series"][has_omitted & is_earlier],
+            np.flatnonzero(omitted > _MAX_OMITTED_SHARE * earlier),
         )
         return np.flatnonzero(
             has_omitted

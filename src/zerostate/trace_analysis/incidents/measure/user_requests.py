@@ -109,8 +109,11 @@ class UserRequests:
         )
         # An untraced client may send requests to several services in one trace.
         is_enclosed &= (called[at] > 0) | is_fragment[at] | ~is_cut[hosts]
-        # A callee may serve a request long after its caller gave up.
-        is_attached = is_inner[at] & ~is_fragment[at]
+        # An operation that the entry point usually calls may be late, or have a skewed clock.
+        routes = series.astype(np.int64) * len(self._timeline.series)
+        recorded = (routes[roots(self.callers)] + series)[has_caller]
+        is_usual = np.isin(routes[hosts] + series[at], recorded)
+        is_attached = is_inner[at] & ~is_fragment[at] & (is_usual | is_inner[hosts])
         is_attached |= is_cut[at] & is_enclosed & (services[at] != services[hosts])
         # Without its entry point, the last attempt is the best evidence of what the user saw.
         hosts = np.where(is_inner[hosts], lasts, hosts)

@@ -124,14 +124,22 @@ def test_healthy_replica_does_not_end_the_outage_of_one_that_is_still_called():
     assert [each["status"] for each in spans.incidents(300)] == ["ongoing"]
 
 
-def test_outage_of_a_database_ends_within_a_minute_of_its_failover():
+def test_circuit_that_opens_after_failed_requests_does_not_end_the_outage():
+    spans = Recording().serve("web GET", range(_FAULT_S.stop, 260))
+    for at in range(_FAULT_S.stop):
+        spans.query("web GET", at, error="refused" if at in _FAULT_S else None)
+
+    assert [each["status"] for each in spans.incidents(260)] == ["ongoing"]
+
+
+def test_outage_of_a_database_ends_once_its_former_address_is_idle():
     spans = Recording()
-    for at in range(200):
+    for at in range(500):
         facts = MYSQL | {"server.address": "db-2" if at >= _FAULT_S.stop else "db-1"}
         error = "refused" if at in _FAULT_S else None
         spans.query("web GET", at, facts=facts, error=error)
 
-    assert [each["status"] for each in spans.incidents(200)] == ["recovered"]
+    assert [each["status"] for each in spans.incidents(500)] == ["recovered"]
 
 
 def test_caller_that_fails_without_calling_does_not_end_the_outage():

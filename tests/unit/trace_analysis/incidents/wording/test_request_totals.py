@@ -56,7 +56,7 @@ def test_requests_that_an_open_circuit_breaker_answers_are_affected(
     spans = Recording()
     for at in range(600):
         request = spans.add("web GET /", at, 0.02)
-        if not (320 <= at < 340 or (has_cache and at < 300 and at % 2)):
+        if not (at == 250 or 320 <= at < 340 or (has_cache and at < 300 and at % 2)):
             error = "refused" if 300 <= at < 360 else None
             spans.add(
                 "web call",
@@ -70,3 +70,19 @@ def test_requests_that_an_open_circuit_breaker_answers_are_affected(
     [incident] = spans.incidents(600)
 
     assert (incident["affectedRequests"], incident["failedRequests"]) == (affected, 0)
+
+
+def test_direct_call_of_a_browser_is_no_part_of_its_earlier_request():
+    spans = Recording()
+    for at in range(300):
+        error = "boom" if 150 <= at < 200 else None
+        page = spans.add("browser load", at, is_exported=False)
+        spans.add("web GET /page", at, parent=page)
+        spans.add("api GET /item", at + 0.5, parent=page, error=error)
+        for _ in range(2):
+            call = spans.query("web GET /a", at, facts={}, error=error)
+            spans.add("api GET /item", at + 0.002, 0.005, parent=call, error=error)
+
+    [incident] = spans.incidents(300)
+
+    assert incident["failedRequests"] == 150
