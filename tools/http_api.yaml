@@ -404,10 +404,10 @@ sections:
       query: start end since service environment step wait
       returns: Operations
     /api/zs/request-conditions:
-      summary: The TraceQL that [finds the requests behind a figure](requests.md#from-a-figure-to-its-traces).
+      summary: TraceQL conditions for [your own queries of requests](requests.md#from-a-figure-to-its-traces).
       returns: RequestConditions
     /api/zs/services:
-      summary: Metrics of each service's incoming calls.
+      summary: Metrics of each service's requests.
       query: start end since service environment step separateHealthChecks maxAge wait
       returns: Services
     /api/zs/service-graph:
@@ -416,7 +416,7 @@ sections:
       returns: ServiceGraph
     /api/zs/durations:
       returns: DurationHistory
-      summary: Latency histograms of a service's incoming calls, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
+      summary: Latency histograms of a service's requests, or of one operation or kind. In each of `points`, `counts[i]` covers `bounds[i]` to `bounds[i + 1]` µs.
       query: service! start end since environment step operation kind separateHealthChecks wait
     /api/zs/compare:
       summary: The `attributes` that distinguish selected spans from a baseline. With a baseline range or a selection by version, also the changes of up to 100 `operations` and their `summary`. For failed spans, `summary` describes their error origins. `causes` ranks the services, dependencies and queues in which the selected requests lose time or fail. A side that has `sampledSpans` was estimated from a sample of that size.
