@@ -73,6 +73,7 @@ SECRETS = {
         ),
         (f"https://host/blob?sv=1&sig={BODY}&se=2", BODY),
         (f"https://host/?X-Amz-Signature={BODY}", BODY),
+        (f"/data.json?auth={BODY}", BODY),
         (f"/maps?key={BODY}", BODY),
         (f"session_key={BODY}", BODY),
     ],

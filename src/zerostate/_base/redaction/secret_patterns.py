@@ -120,7 +120,7 @@ the I of ``AKIA``, ``ASIA`` and ``AIza``, the J of ``eyJ``, Slack's ``/B`` or th
 """
 
 _SECRET_WORDS: Final = (
-    *("pass", "key", "token", "secret", "authorization", "cookie", "pwd"),
+    *("pass", "key", "token", "secret", "auth", "cookie", "pwd"),
     *("credential", "mnemonic", "phrase", "sig", "jwt", "string"),
 )
 _MARKS: Final = (
@@ -277,10 +277,11 @@ SECRET_PATTERNS: Final = (
     ),
     _secret_pattern(
         "token",
-        "token|sig|key|string",
+        "token|sig|key|string|auth",
         # "unexpected token: x" is prose; "token=x" and '"token": x' are not.
         assignment_pattern(
-            f"token|(?<=[?&])(?:sig|key)|{PARAMETER_NAMES}", needs_quote_for_colon=True
+            f"token|(?<=[?&])(?:sig|key|auth)|{PARAMETER_NAMES}",
+            needs_quote_for_colon=True,
         ),
         None,
     ),
