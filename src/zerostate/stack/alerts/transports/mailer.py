@@ -82,7 +82,10 @@ class Account:
         offered = client.esmtp_features.get("auth", "").upper().split()
         usable = [each for each in ("PLAIN", "LOGIN", "CRAM-MD5") if each in offered]
         if not usable:
-            raise smtplib.SMTPNotSupportedError("it offers no login with a password")
+            raise smtplib.SMTPNotSupportedError(
+                f"it offers {', '.join(offered) or 'no mechanism'} instead of PLAIN, LOGIN or CRAM-MD5;"
+                " omit the credentials if it needs none"
+            )
         if self._refusals:
             # Otherwise smtplib would repeat a wrong password with every mechanism.
             usable = [usable[(self._refusals - 1) % len(usable)]]
