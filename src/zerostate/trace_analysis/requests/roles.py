@@ -36,6 +36,9 @@ _PROBE: Final = re.compile(PROBE_NAMES)
 _PARAMETER: Final = re.compile(r"[{<:]\w|\(\?P<")
 """A route such as ``/ping/{code}`` belongs to the application, despite its name."""
 
+_OWNER: Final = re.compile(rf"/(?:\?|{_PARAMETER.pattern})")
+"""So does a route below a parameter or an id, such as ``/patients/{id}/health``."""
+
 
 class Role(IntEnum):
     NONE = 0
@@ -109,7 +112,9 @@ def operation_name(span_name: str) -> str:
 
 def is_health_check(operation: str) -> bool:
     match = _PROBE.search(operation)
-    return bool(match and not _PARAMETER.match(operation, match.end()))
+    if match is None or _PARAMETER.match(operation, match.end()):
+        return False
+    return not _OWNER.search(operation, 0, match.start())
 
 
 def may_forward(caller: str, callee: str) -> bool:
