@@ -28,6 +28,9 @@ from zerostate.trace_analysis.requests.model import Outcome, Work
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.units import NS_PER_S
 
+UNKNOWN_CALLER: Final = ""
+"""The name in `View.CALL` of the requests whose client span is missing."""
+
 _MAX_OPERATIONS: Final = 1_000
 """A service with more operations has values in their names, so the rare ones are merged."""
 
@@ -376,6 +379,21 @@ def _of_requests(
     return np.array([at, *(each[at] for each in columns)], int)
 
 
+def _lack_their_call(spans: Spans, requests: RequestColumns) -> Array:
+    """Return a mask of the server spans without a parent whose trace began in another service."""
+    is_cut = np.asarray(requests.lacks_parent & (spans.column("kind") == Kind.SERVER))
+    if is_cut.any():
+        # Rows are in time order.
+        _, firsts, traces = np.unique(
+            spans.rows["trace_low"], return_index=True, return_inverse=True
+        )
+        services = encode((each.service for each in spans.origins), {})[
+            spans.rows["origin"]
+        ]
+        is_cut &= services != services[firsts[traces]]
+    return is_cut
+
+
 def _of_calls(spans: Spans, requests: RequestColumns, names: dict[str, int]) -> Array:
     """Like `_of_requests`, for the calls whose status may not show their outcome."""
     kind = spans.column("recorded_kind")
@@ -387,11 +405,14 @@ def _of_calls(spans: Spans, requests: RequestColumns, names: dict[str, int]) -> 
         requests.outcome == Outcome.REJECTED,
         (requests.outcome != Outcome.SUCCEEDED) | (spans.rows["weight"] != 1),
     )
-    at = np.flatnonzero(is_called & is_unclear & (requests.work != Work.BACKGROUND))
+    is_cut = _lack_their_call(spans, requests)
+    is_counted = (is_called & is_unclear) | is_cut
+    at = np.flatnonzero(is_counted & (requests.work != Work.BACKGROUND))
     callers = encode(
         (qualified_name(e.name, e.namespace) for e in spans.origins), names
     )
     name = callers[spans.rows["origin"][requests.parents]]
+    name[is_cut] = names.setdefault(UNKNOWN_CALLER, len(names))
     views = np.full(len(kind), View.CALL)
     columns = name, kind, has_error_status, views, requests.work, requests.outcome
     return np.array([at, *(each[at] for each in columns)], int)

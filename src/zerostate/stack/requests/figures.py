@@ -5,7 +5,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, final
 
-from zerostate.stack.derived.request_counts import Histogram, Key, RequestCounts, View
+from zerostate.stack.derived.request_counts import (
+    UNKNOWN_CALLER,
+    Histogram,
+    Key,
+    RequestCounts,
+    View,
+)
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, Connection
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
@@ -131,6 +137,11 @@ class RequestFigures:
         is_estimate = not self.is_complete or any(
             each.key.is_estimate for each in counted
         )
+        is_estimate |= (
+            UNKNOWN_CALLER,
+            edge.server,
+            edge.server_namespace,
+        ) in self._calls
         return Outcomes(failed, min(rejected, total - failed), is_estimate)
 
 

@@ -434,3 +434,29 @@ def test_request_across_two_minutes_is_counted_once_despite_a_restart():
             assert await _totals(stack) == (1, 0)
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_calls_are_an_estimate_if_a_client_span_is_lost(is_lost):
+    spans = Recording()
+    spans.add("api GET /", 0, parent=spans.add("browser GET", 0, is_exported=False))
+    request = spans.add("web GET /", 1, 3)
+    for at_s, is_exported in ((2, not is_lost), (3, True)):
+        call = spans.add(
+            "web GET",
+            at_s,
+            parent=request,
+            kind=SpanKind.CLIENT,
+            is_exported=is_exported,
+        )
+        spans.add("api GET /", at_s, parent=call)
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            figures = await stack.analyses.requests.figures(
+                _QUERY, View.CALL, waits=True
+            )
+            [edge] = await stack.store.reader.call_metrics(_QUERY)
+            assert figures.of_call(edge).is_estimate == is_lost
+
+    asyncio.run(run())
