@@ -38,6 +38,7 @@ NETWORK_KEYS: Final = {
     "fuel": "wasm.fuel.used",
     "close_reason": "connection.close_reason",
     "peer_name": "peer.name",
+    "attempt": "task.attempt",
 }
 """The fields of `PeerFacts`, in spans whose scope starts with `NETWORK_SCOPE`."""
 

@@ -90,7 +90,12 @@ ALWAYS_READ_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS, *ROLE_
 
 _NUMERIC_KEYS: Final = frozenset(
     (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
-) | {ORIGIN_KEYS["process"][-1], keys.NETWORK_KEYS["fuel"], *keys.CODE_LINE}
+) | {
+    ORIGIN_KEYS["process"][-1],
+    keys.NETWORK_KEYS["fuel"],
+    keys.NETWORK_KEYS["attempt"],
+    *keys.CODE_LINE,
+}
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
 
 _MASKS: Final = {

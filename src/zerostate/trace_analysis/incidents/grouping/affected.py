@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import groupby
 from typing import Final, NamedTuple, final
 
 import numpy as np
@@ -336,4 +337,5 @@ def path_to_entry(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:
         [(code, _)] = Counter(np.sort(rows["series"]).tolist()).most_common(1)
         path.append(timeline.series[code][1:3])
         keys = rows["caller"][rows["series"] == code]
-    return path
+    # The attempts of a task are one step.
+    return [step for step, _ in groupby(path)]

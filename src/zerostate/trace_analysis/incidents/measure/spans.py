@@ -138,6 +138,7 @@ class PeerFacts(NamedTuple):
     fuel: str
     close_reason: str
     peer_name: str
+    attempt: str
 
 
 class Shape(NamedTuple):

@@ -7,6 +7,7 @@ they have overtaken.
 """
 
 import math
+from collections import defaultdict
 from typing import Final
 
 import numpy as np
@@ -38,6 +39,7 @@ CHAIN_PREFIX: Final = "payment.chain."
 REQUEST: Final = "p2p.message.task_request"
 PUBLISH: Final = "p2p.gossip.publish"
 PAYMENT: Final = "p2p.message.payment_update"
+PAYMENT_FLOW: Final = "payment.flow"
 
 CHECKS: Final = (CHECK, QUEUE_CHECK)
 
@@ -106,7 +108,48 @@ def charges_with_tasks(spans: Spans) -> Charges:
     )
     at = find(rows["key"][executions], charges.rows["request"])
     charges.rows["time_s"][at >= 0] = times_s[at[at >= 0]]
+    _apply_job_outcomes(charges, spans, names, is_kept & rows["failed"])
     return _without_upkeep(charges, rows["key"][is_network & is_kept])
+
+
+def _apply_job_outcomes(
+    charges: Charges, spans: Spans, names: Array, is_fault: Array
+) -> None:
+    """Give the failed tasks of jobs the outcome that their user saw."""
+    keys = spans.rows["key"]
+    texts = (each.network.attempt if each.network else "" for each in spans.shapes)
+    numbers = np.array([float(e) if e.isdecimal() else 0 for e in texts])[
+        spans.rows["shape"]
+    ]
+    numbers[names != TASK] = 0
+    is_fault = is_fault & (numbers > 0)
+    # A job has the output of a task that has reached its payment, which is retried later.
+    is_unpaid = is_fault & np.isin(keys, spans.rows["parent"][names == PAYMENT_FLOW])
+    charges.rows["request_failed"] &= ~np.isin(charges.rows["request"], keys[is_unpaid])
+    # Like a gateway that retries, the last attempt stands for the earlier ones.
+    failures, retries = _retries(spans.rows, numbers, is_fault & ~is_unpaid)
+    at = find(keys[failures], charges.rows["request"])
+    charges.rows["caller"][at >= 0] = keys[retries][at[at >= 0]]
+
+
+def _retries(
+    rows: Array, numbers: Array, is_fault: Array
+) -> tuple[list[int], list[int]]:
+    """Pair each further attempt in a job with the latest failure of the preceding number."""
+    ends_s = rows["start_s"] + rows["time_s"]
+    events = [(ends_s[at], False, at) for at in np.flatnonzero(is_fault).tolist()]
+    events += [
+        (rows["start_s"][at], True, at) for at in np.flatnonzero(numbers > 1).tolist()
+    ]
+    waiting = defaultdict[tuple[int, float], list[int]](list)
+    pairs = {}
+    for _, is_retry, at in sorted(events):
+        job = int(rows["parent"][at])
+        if not is_retry:
+            waiting[job, numbers[at] + 1].append(at)
+        elif failures := waiting[job, numbers[at]]:
+            pairs[failures.pop()] = at
+    return list(pairs), list(pairs.values())
 
 
 def _causal_parents(spans: Spans, names: Array) -> Array:
