@@ -19,7 +19,9 @@ _RANGE = {"start": T0_NS, "end": T0_NS + 900 * 10**9}
 
 
 def _pipelines(store):
-    [text] = re.findall(r"```yaml\n(.*?)```", _PAGE.read_text("utf-8"), re.DOTALL)
+    [text] = re.findall(
+        r"```yaml\n(receivers:.*?)```", _PAGE.read_text("utf-8"), re.DOTALL
+    )
     return Pipelines(parse_configuration(text, Path("c.yaml")).pipelines, store)
 
 

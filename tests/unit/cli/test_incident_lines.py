@@ -27,6 +27,7 @@ _INCIDENT = {
     "endTimeUnixNano": None,
     "causes": [{"name": "api"}],
     "mechanism": None,
+    "estimated": False,
     "operations": [],
     "example": {"traceId": "", "spanId": ""},
     "healthyExample": None,

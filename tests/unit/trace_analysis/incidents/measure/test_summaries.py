@@ -1,6 +1,7 @@
 """Tests of the merging of summaries, and of the bookkeeping of changes."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from kit.stack.recording import Recording
 from kit.stack.traffic import START_S, stored_spans
 from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.trace_analysis.incidents.detector.period import Period
 from zerostate.trace_analysis.incidents.detector.progress import acceptance_s, follow
 from zerostate.trace_analysis.incidents.detector.records import (
     Change,
@@ -113,8 +115,12 @@ def test_only_slowdowns_are_adopted_after_a_day(signal, effect, status):
     change = replace(_change(signal, effect), level=30, odds=(1, -1), recovery=3)
     cells = np.zeros(1, CELL)
     cells["start_s"], cells["level"], cells["weight"] = 86_500, 30, 1
+    history = SimpleNamespace(summary=lambda *_: Summary())
+    period = Period(
+        step_s=change.step_s, since_s=0, until_s=90_000, history=history, accepted={}
+    )
 
-    [followed] = follow(change, cells, [], np.inf, 90_000)
+    [followed] = follow(change, cells, period)
 
     assert followed.progress.status == status
 

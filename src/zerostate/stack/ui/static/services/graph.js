@@ -1,7 +1,7 @@
 // @ts-check
 // Service dependency graph model. Pure.
 
-/** @import { Edge, RedMetrics, ServiceRow } from "../../responses.js" */
+/** @import { Edge, Figures, RedMetrics, ServiceRow } from "../../responses.js" */
 /** @import { Connection, Graph } from "./api.js" */
 
 /**
@@ -45,7 +45,7 @@ export function databaseParts(name) {
  * Return a service's request metrics, or else those of its jobs or its background work.
  *
  * @param {ServiceRow} service
- * @returns {import("../../responses.js").Figures}
+ * @returns {Figures}
  */
 export function metricsOf(service) {
   return service.background ?? service.spans ?? service;
