@@ -7,6 +7,7 @@ of each shape are loaded, so a burst neither hides other errors nor takes longer
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from http import HTTPMethod
 from typing import Final, NamedTuple, final
 
 import numpy as np
@@ -41,7 +42,7 @@ from zerostate.stack.selection.trace_sample import (
     within_budget,
 )
 from zerostate.stack.selection.unmarked_failures import unmarked_failures
-from zerostate.stack.store import LogReader, Reader, Trace
+from zerostate.stack.store import LogReader, OperationMetrics, Reader, Trace
 from zerostate.stack.store.aggregates.failure_shapes import (
     SCHEMA,
     merge_failed_traces,
@@ -167,10 +168,7 @@ class FailureSearch:
         self, window: Window, marked: pa.Table
     ) -> tuple[pa.Table, bool]:
         """Add the traces whose requests failed without an error status, and say if any may be missing."""
-        if not any(
-            row.kind != SpanKind.CLIENT and row.slowest.duration_ns >= MIN_ABANDONED_NS
-            for row in window.rows
-        ):
+        if not any(map(_may_be_slow_operation, window.rows)):
             return marked, False
         table, is_cut = await self._analysis.failed_traces(
             window.spans(_MAY_BE_ABANDONED), MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
@@ -389,6 +387,16 @@ class _Draft:
         return attributed(
             self._table, self._rows, by_row, self._chosen, is_truncated=is_truncated
         )
+
+
+def _may_be_slow_operation(row: OperationMetrics) -> bool:
+    """Rule out most traffic by its rollups, because a search of attributes costs a query."""
+    is_http = (
+        row.kind == SpanKind.SERVER
+        and row.operation.partition(" ")[0] in HTTPMethod.__members__
+    )
+    is_other = is_http or row.kind in (SpanKind.CLIENT, SpanKind.CONSUMER)
+    return not is_other and row.slowest.duration_ns >= MIN_ABANDONED_NS
 
 
 def _records_in(part: Part, records: pa.Table) -> pa.Table:
