@@ -23,7 +23,7 @@ def test_example_keeps_token_types_apart_and_adds_up_masked_series(tmp_path):
         for value, kind, token in [(1, "in", "a"), (2, "in", "b"), (4, "out", "a")]
     ]
     with Receiver() as receiver:
-        file["exporters"]["otlphttp/prometheus"] = {
+        file["exporters"]["otlp_http/prometheus"] = {
             "endpoint": f"http://127.0.0.1:{receiver.port}",
             "sending_queue": {"enabled": False},
         }
