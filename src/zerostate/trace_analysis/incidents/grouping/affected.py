@@ -168,6 +168,15 @@ class ImpactCounter:
                 keys.append(
                     receipts["request"][np.isin(receipts["span"], each.rows["span"])]
                 )
+            elif (
+                each.effect is Effect.SLOW
+                and each.series.signal is Signal.OWN
+                and each.series.server != fault.subsystem
+            ):
+                # The time of a failed attempt without a client span looks like own work.
+                keys.append(
+                    np.setdiff1d(each.rows["request"], self._hit_by_others(fault))
+                )
             elif each.effect is not Effect.SILENT:
                 keys.append(each.rows["request"])
         # A call that a retry has repaired is no symptom, but its request did suffer.
@@ -176,6 +185,19 @@ class ImpactCounter:
         is_repaired = ~calls["request_failed"] & np.isin(calls["series"], failing)
         is_repaired &= fault.is_during(calls)
         return np.concatenate([*keys, calls["request"][is_repaired]])
+
+    def _hit_by_others(self, fault: Fault) -> Array:
+        """Return the keys of the requests whose user request had a failure of another fault."""
+        keys = [
+            each.rows["request"]
+            for other in self._faults
+            for each in other.symptoms
+            if other is not fault and each.effect is Effect.FAILING
+        ]
+        requests = self._rows["request"]
+        at = self._users.find(np.concatenate([requests[:0], *keys]))
+        entries = self._users.entries
+        return np.asarray(requests[np.isin(entries, entries[at])])
 
     def _bypassing(self, fault: Fault, is_affected: Array) -> Array:
         """Return the requests that omitted a call to the failing subsystem which they nearly always made.
