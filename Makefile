@@ -19,7 +19,7 @@ RUNTIME := $(VENV)/.installed-runtime
 FULL := $(VENV)/.installed
 SETUP_SCRIPTS := tools/setup_venv.sh tools/check_prerequisites.sh
 
-.PHONY: help setup demo test test-expensive test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt accuracy bench docs docs-site proto lock tasks release
+.PHONY: help setup demo test test-expensive test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt accuracy conformance bench docs docs-site proto lock tasks release
 
 help: ## Show these targets
 	@echo "ZeroState: one task across real processes, one trace."
@@ -116,6 +116,9 @@ fmt: $(FULL) ## Format the code and fix what can be fixed safely
 
 accuracy: $(FULL) ## Score the diagnosis of labelled recordings (RECORDINGS=directory)
 	@$(VENV)/bin/python -m benchmarks.accuracy.score $(RECORDINGS) $(ARGS)
+
+conformance: $(FULL) ## Record the conformance suite's applications (SETUPS="flask express")
+	@PYTHONPATH=tests $(VENV)/bin/python -m conformance.record $(SETUPS) $(ARGS)
 
 bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks
 	@for bench in stack.{ingest,query_latency,many_clients,trace_store,web_ui} library.stack_sampling \

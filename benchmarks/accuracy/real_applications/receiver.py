@@ -71,9 +71,9 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def receiving() -> Iterator[list[Export]]:
+def receiving(port: int = OTLP_PORT) -> Iterator[list[Export]]:
     """Collect exports in memory; decoding them now would delay the load generator."""
-    with ThreadingHTTPServer((HOST, OTLP_PORT), _Handler) as server:
+    with ThreadingHTTPServer((HOST, port), _Handler) as server:
         server.exports = []
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
@@ -92,7 +92,7 @@ def write_exports(exports: list[Export], prefix: Path) -> dict:
         path = Path(f"{prefix}-{signal}.jsonl.gz")
         with gzip.open(path, "wt", compresslevel=6) as file:
             for export in requests:
-                print(_json_line(export), file=file)
+                print(json_line(export), file=file)
         names[signal] = [path.name]
         arrivals_s[path.name] = [export.arrival_s for export in requests]
     arrivals_path = Path(f"{prefix}-arrivals.json")
@@ -100,7 +100,7 @@ def write_exports(exports: list[Export], prefix: Path) -> dict:
     return names | {"arrivals": arrivals_path.name}
 
 
-def _json_line(export: Export) -> str:
+def json_line(export: Export) -> str:
     message = MESSAGES[export.signal].FromString(export.body)
     document = MessageToDict(message, use_integers_for_enums=True)
     return json.dumps(_with_hex_ids(document), separators=(",", ":"))
