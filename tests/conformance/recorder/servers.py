@@ -56,8 +56,9 @@ def _database(directory: Path) -> Database:
     (directory / "pg_hba.conf").write_text(
         f"local all all trust\nhost all all {HOST}/32 trust\n"
     )
+    # With another time zone, Django sends an extra statement on each connection.
     (directory / "postgresql.auto.conf").write_text(
-        f"max_connections = {MAX_CONNECTIONS}\n"
+        f"max_connections = {MAX_CONNECTIONS}\ntimezone = 'UTC'\n"
     )
     return database
 

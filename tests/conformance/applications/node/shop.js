@@ -53,4 +53,13 @@ async function startConsumer() {
   return channel;
 }
 
-module.exports = { ReportError, getItem, getRates, getReport, listOrders, logger, pay, startConsumer };
+module.exports = {
+  ReportError,
+  getItem,
+  getRates,
+  getReport,
+  listOrders,
+  logger,
+  pay,
+  startConsumer,
+};

@@ -1,0 +1,3 @@
+export function POST(request) {
+  throw new Error(`card declined for order ${request.nextUrl.searchParams.get("order")}`);
+}

@@ -1,0 +1,5 @@
+import emails
+from django.core.wsgi import get_wsgi_application
+
+application = get_wsgi_application()
+emails.start_consumer()
