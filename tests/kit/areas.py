@@ -26,7 +26,7 @@ PATTERNS: Final = {
     "stack": """
         unit/stack/* unit/trace_analysis/* unit/cli/* unit/examples/* unit/accuracy/*
         property/* contract/* integration/* e2e/* interop/*
-        processes/test_collector_*
+        processes/test_collector_* conformance/*
     """,
     "network": """
         unit/evidence/* unit/execution/* unit/guild/* unit/jobs/* unit/node/* unit/p2p/*

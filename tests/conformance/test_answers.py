@@ -1,0 +1,33 @@
+"""Every view agrees with what the client saw, or reports the gap that prevents it."""
+
+import asyncio
+
+import pytest
+
+from conformance.answers import examine
+from conformance.recorded import Recorded
+from conformance.scenario import OPERATIONS, PAY, RATES, REPORT, SLOW, UNKNOWN
+from conformance.setups import load_setups
+
+SETUPS = load_setups()
+OUTCOMES = {
+    **dict.fromkeys((PAY, REPORT, RATES), "failed"),
+    **dict.fromkeys((UNKNOWN, SLOW), "rejected"),
+}
+
+pytestmark = pytest.mark.parametrize("setup", SETUPS.values(), ids=list(SETUPS))
+
+
+def test_answers_are_right_or_explained_by_a_gap(setup):
+    wrong = asyncio.run(examine(setup)).wrong
+
+    assert not wrong, "\n".join(map(str, wrong))
+
+
+def test_recording_follows_the_specification(setup):
+    recorded = Recorded(setup)
+
+    for operation in OPERATIONS:
+        outcome = OUTCOMES.get(operation, "succeeded")
+        assert recorded.count(operation, outcome) == operation.count, operation.route
+    assert setup.remedies or "outage" in recorded.phases, "recorded with --quick"
