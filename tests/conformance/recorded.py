@@ -5,8 +5,8 @@ import lzma
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from conformance.scenario import DISCONNECTED, Operation
-from conformance.setups import SERVICE, Setup
+from conformance.scenario import DISCONNECTED, SLOW, Operation
+from conformance.setups import Setup
 from zerostate.units import NS_PER_S
 
 _OUTCOMES = {
@@ -62,24 +62,24 @@ class Recorded:
             if not outcome or request.outcome == outcome
         )
 
-    def hides_disconnects(self) -> bool:
-        """Tell whether the application reports abandoned requests as plain successes.
+    def hides_disconnects(self, service: str) -> bool:
+        """Tell whether a service reports abandoned requests as plain successes.
 
         Many servers do not notice that a client has left, so no reader of their spans can.
         """
         statuses = [
             _attributes(span).get(key)
-            for span in self._application_spans()
-            if span["name"].lower().endswith("slow")
+            for span in self._spans(service)
+            if any(value.endswith(SLOW.target) for value in _attributes(span).values())
             and span.get("status", {}).get("code") != _ERROR
             for key in _STATUS_KEYS
         ]
         return "200" in statuses
 
-    def _application_spans(self) -> Iterator[dict]:
+    def _spans(self, service: str) -> Iterator[dict]:
         for export in self.exports(self.phases["scenario"]):
             for resource in export.get("resourceSpans", ()):
-                if _attributes(resource["resource"])["service.name"] == SERVICE:
+                if _attributes(resource["resource"])["service.name"] == service:
                     for scope in resource["scopeSpans"]:
                         yield from scope["spans"]
 

@@ -54,7 +54,9 @@ async def service_graph(recorded: Recorded, views: Views) -> AsyncIterator[Answe
     yield Answer(
         "graph/rates", figures(SERVICE, "external"), [(timeouts, timeouts)], ("calls",)
     )
-    published = [calls for calls, _ in figures(SERVICE, "publish", "messaging")]
+    # Without the queue's name, the edge leads directly to the consumer.
+    to_queue = figures(SERVICE, "publish") or figures(SERVICE, "messaging")
+    published = [calls for calls, _ in to_queue]
     yield Answer(
         "graph/queue", published, [recorded.count(EMAIL)], ("consumers", "calls")
     )

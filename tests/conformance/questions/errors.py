@@ -39,7 +39,10 @@ async def error_groups(recorded: Recorded, views: Views) -> AsyncIterator[Answer
     unreadable = [each for each in messages if re.match(r"\s|\d+:", each)]
     yield Answer("errors/blank or numeric start", unreadable, [])
 
-    linked = [group for group in groups if group["traceql"]]
+    # An exception that was logged outside any span has no trace.
+    linked = [
+        group for group in groups if group["impact"] != "logged" or group["endpoints"]
+    ]
     found = [await views.count_traces(group["traceql"]) for group in linked]
     yield Answer("traces/error groups", found, [group["count"] for group in linked])
 

@@ -39,10 +39,7 @@ async def services(recorded: Recorded, views: Views) -> AsyncIterator[Answer]:
         "services/failed", failed, recorded.count(outcome="failed"), NO_REQUESTS
     )
     yield Answer("services/health checks", checks, recorded.count(HEALTH), NO_ROUTES)
-
-    truth = recorded.count(outcome="rejected")
-    if rejected != truth and recorded.hides_disconnects():
-        truth -= recorded.count(SLOW)
+    truth = _rejections(recorded, SERVICE, rejected)
     yield Answer("services/rejected", rejected, truth, NO_REQUESTS)
 
 
@@ -50,9 +47,12 @@ async def proxy(recorded: Recorded, views: Views) -> AsyncIterator[Answer]:
     if recorded.setup.proxy:
         service = await _service(views, recorded.setup.name)
         yield Answer("proxy/requests", service.get("calls"), recorded.count())
-        for outcome in ("failed", "rejected"):
-            seen = service.get(FIGURES[outcome], 0)
-            yield Answer(f"proxy/{outcome}", seen, recorded.count(outcome=outcome))
+        yield Answer(
+            "proxy/failed", service.get("errors"), recorded.count(outcome="failed")
+        )
+        rejected = service.get("rejected", 0)
+        truth = _rejections(recorded, recorded.setup.name, rejected)
+        yield Answer("proxy/rejected", rejected, truth)
 
 
 async def endpoints(recorded: Recorded, views: Views) -> AsyncIterator[Answer]:
@@ -90,6 +90,14 @@ async def traces(recorded: Recorded, views: Views) -> AsyncIterator[Answer]:
                 name = row.get("operation", SERVICE)
                 seen[name], truth[name] = found, row[figure]
         yield Answer(f"traces/{query}", seen, truth)
+
+
+def _rejections(recorded: Recorded, service: str, seen: int) -> int:
+    """Return the right count, which may omit disconnects that the service does not report."""
+    rejected = recorded.count(outcome="rejected")
+    if seen != rejected and recorded.hides_disconnects(service):
+        return rejected - recorded.count(SLOW)
+    return rejected
 
 
 def _endpoint(
