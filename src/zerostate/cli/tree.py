@@ -7,6 +7,7 @@ from typing import Final
 
 from zerostate.cli.cells import cell_len
 from zerostate.cli.failures import one_line
+from zerostate.cli.repeated_calls import fold, repeated_calls
 from zerostate.cli.text import display_name, fill, format_count
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 from zerostate.trace_analysis.critical_path import (
@@ -89,7 +90,13 @@ def render_tree(
     trace: Trace, shares: Mapping[str, float] | None = None
 ) -> list[tuple[str, bool]]:
     """Render the tree as ``(line, is_error)`` pairs, with a column for `path_shares` if set."""
-    rows = list(tree_rows(trace))
+    groups = repeated_calls(trace)
+    rows = list(tree_rows(fold(trace, groups)))
+    if shares is not None:
+        shares = dict(shares)
+        for group in groups:
+            if total := sum(shares.get(span.span_id, 0) for span in group):
+                shares[group[0].span_id] = total
     visible = rows[:MAX_ROWS]
     lines = _aligned(visible, shares, trace.trace_id)
     if len(rows) > len(visible):

@@ -205,3 +205,25 @@ def test_title_names_operation_that_failed_with_http_200():
     assert title_lines(Trace("ab" * 16, spans)) == [
         "Request: mutation Pay (200, failed)"
     ]
+
+
+def test_interleaved_queries_are_folded_except_for_a_failed_one():
+    queries = [
+        span(
+            f"{table}{number}",
+            "root",
+            "SELECT",
+            kind="CLIENT",
+            status="ERROR" if (table, number) == ("tags", 3) else "UNSET",
+            duration_ns=10 * MS,
+            attributes={"db.statement": f"SELECT * FROM {table} WHERE id = {number}"},
+        )
+        for number in range(6)
+        for table in ("items", "tags")
+    ]
+
+    _, items, tags, failed = text_of(span("root", None, "GET"), *queries).splitlines()
+
+    assert re.search(r"6 . SELECT +60(\.0)? ms .* FROM items", items)
+    assert re.search(r"5 . SELECT +50(\.0)? ms .* FROM tags", tags)
+    assert failed.endswith("id = 3  ERROR")
