@@ -101,14 +101,14 @@ class LogValueNormaliser:
             return cleaned
         return "[removed]" if cleaned is None else str(cleaned)
 
-    def describe(self, value: object) -> str:
-        """Return `value` or its repr as a truncated, unsanitised string."""
+    def describe(self, value: object, convert: Callable[[object], str] = repr) -> str:
+        """Return `value`, converted if necessary, as a truncated, unsanitised string."""
         if isinstance(value, str):
             return shortened(str.__str__(value))
         if isinstance(value, bytes | bytearray):
             return _hex(bytes(value[:MAX_BYTES_SHOWN]), len(value))
         try:
-            return shortened(str.__str__(repr(value)))
+            return shortened(str.__str__(convert(value)))
         except Exception as exc:  # noqa: BLE001  # user code; counted
             return self._unreadable(value, exc)
 
@@ -310,7 +310,7 @@ class JsonLineFormatter(logging.Formatter):
                 return self._cleaner.text("message", own)
         message = record.msg if event is None else event.get("event", "")
         args = record.args if event is None else event.get("positional_args")
-        text = self._cleaner.describe(message)
+        text = self._cleaner.describe(message, str)
         if args:
             text = self._interpolated(text, args)
         return self._cleaner.text("message", text)

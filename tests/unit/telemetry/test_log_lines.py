@@ -292,3 +292,7 @@ def test_colour_codes_hide_no_secret_in_fields_or_exceptions():
     logged = record(text, exc=ValueError(text), output={"lines": [text]})
 
     assert "hunter2" not in str(entry(logged, sanitise=sanitise))
+
+
+def test_message_that_is_an_object_is_converted_as_logging_does():
+    assert entry(record(ValueError("no %s"), "card"))["message"] == "no card"
