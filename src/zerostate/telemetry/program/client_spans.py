@@ -6,8 +6,9 @@ for the program. The program's span then encloses ours, which is omitted.
 
 import functools
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from importlib import import_module
+from types import TracebackType
 from typing import Any, Final, final
 
 from opentelemetry import trace
@@ -89,7 +90,10 @@ class _YieldingTracer(trace.Tracer):
             return _NO_SPAN
         if span := self._substitute(name):
             return nullcontext(span)
-        return self._tracer.start_as_current_span(name, *args, **kwargs)
+        opened = self._tracer.start_as_current_span(name, *args, **kwargs)
+        if self._scope == _REDIS and str(name).startswith("EVALSHA"):
+            return _ScriptCall(opened)
+        return opened
 
     def _substitute(self, name: str) -> Span | None:
         """Return a span that records nothing, if the current one describes this call."""
@@ -103,3 +107,27 @@ class _YieldingTracer(trace.Tracer):
         ):
             return NonRecordingSpan(current.get_span_context())
         return None
+
+
+@final
+class _ScriptCall:
+    """The span of ``EVALSHA``, for which an unknown script is a cache miss, not a failure.
+
+    The client then loads the script. If it does not, the exception fails the caller's span.
+    """
+
+    def __init__(self, opened: AbstractContextManager[Span]) -> None:
+        self._opened = opened
+
+    def __enter__(self) -> Span:
+        return self._opened.__enter__()
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        if kind is not None and kind.__name__ == "NoScriptError":
+            kind = error = traceback = None
+        self._opened.__exit__(kind, error, traceback)
