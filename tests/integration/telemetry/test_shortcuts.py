@@ -204,11 +204,8 @@ def test_recorded_django_spans_are_unchanged(variables, resolves_unsampled):
 @pytest.mark.parametrize(
     "adapt",
     [
-        shortcuts._defer_django_names,
-        shortcuts._set_django_attributes_once,
         shortcuts._read_variables_quickly,
         fastapi_telemetry._cache_hosts,
-        fastapi_telemetry._skip_unsampled_operations,
     ],
 )
 def test_shortcut_is_omitted_without_the_name_that_it_replaces(adapt):

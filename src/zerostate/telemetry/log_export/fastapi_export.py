@@ -5,7 +5,7 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
-from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import patch_when_imported
 
 _callback: Callable[[], None] | None = None
 
@@ -22,13 +22,11 @@ def before_auto_configure(callback: Callable[[], None]) -> None:
 
 @functools.cache
 def _register() -> None:
-    when_imported("fastapi.telemetry._runtime", _patch)
+    patch_when_imported("fastapi.telemetry._runtime", _patch)
 
 
 def _patch(module: ModuleType) -> None:
-    original = getattr(module, "_configure_from_environment", None)
-    if original is None:
-        return
+    original = vars(module)["_configure_from_environment"]
 
     @functools.wraps(original)
     def configure(*args: Any, **kwargs: Any) -> object:  # noqa: ANN401  # passed on

@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from zerostate.telemetry.log_export import log_libraries
-from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import patch_when_imported
 from zerostate.units import NS_PER_S
 
 MAX_BRIDGE_FRAMES: Final = 16
@@ -47,7 +47,7 @@ def _adapt_libraries() -> None:
         ("loguru._handler", log_libraries.adapt_loguru),
         ("structlog._base", log_libraries.adapt_structlog),
     ):
-        when_imported(module, functools.partial(adapt, _emit_unless_forwarded))
+        patch_when_imported(module, functools.partial(adapt, _emit_unless_forwarded))
 
 
 def _emit_unless_forwarded(record: logging.LogRecord) -> None:

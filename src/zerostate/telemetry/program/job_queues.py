@@ -33,6 +33,7 @@ from zerostate.telemetry.program.job_spans import (
 )
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import PATCHES, patch_when_imported
 
 _WORKER_LOOPS: Final = (
     ("celery.beat", "Service", "start"),
@@ -82,7 +83,8 @@ def trace_job_queues(on_worker_start: Callable[[], None]) -> None:
         ("rq", _adapt_rq),
     ):
         if disabled.isdisjoint({"*", module.partition(".")[0]}):
-            when_imported(module, adapt)
+            register = patch_when_imported if module in PATCHES else when_imported
+            register(module, adapt)
 
 
 def _definer(kind: type, method: str) -> type:

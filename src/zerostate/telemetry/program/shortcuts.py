@@ -20,6 +20,7 @@ from typing_extensions import override
 from zerostate.telemetry.provider import delegate_of
 from zerostate.telemetry.recorder.tracer import RecorderTracer
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import patch_when_imported
 
 DJANGO_MIDDLEWARE: Final = (
     "opentelemetry.instrumentation.django.middleware.otel_middleware"
@@ -38,21 +39,21 @@ _CAPTURED_HEADERS: Final = {
 
 def install_shortcuts() -> None:
     """Adapt the instrumentations when they are imported."""
-    when_imported("opentelemetry.instrumentation._semconv", _tabulate_conventions)
+    patch_when_imported("opentelemetry.instrumentation._semconv", _tabulate_conventions)
     when_imported("opentelemetry.util.http", _read_variables_quickly)
     # FastAPI asks for the meter provider, which is unset, twice in each request.
-    when_imported("opentelemetry.metrics._internal", _read_variables_quickly)
-    when_imported(DJANGO_MIDDLEWARE, _defer_django_names)
-    when_imported(DJANGO_MIDDLEWARE, _set_django_attributes_once)
+    patch_when_imported("opentelemetry.metrics._internal", _read_variables_quickly)
+    patch_when_imported(
+        DJANGO_MIDDLEWARE, _defer_django_names, _set_django_attributes_once
+    )
     when_imported("opentelemetry.instrumentation.wsgi", _skip_uncaptured_headers)
-    when_imported("opentelemetry.instrumentation.flask", _skip_flask_url)
-    when_imported("opentelemetry.instrumentation.flask", _bypass_flask_proxy)
+    patch_when_imported(
+        "opentelemetry.instrumentation.flask", _skip_flask_url, _bypass_flask_proxy
+    )
 
 
 def _tabulate_conventions(module: Any) -> None:
     """Replace the tests for old and new conventions, which run twice for each attribute."""
-    if not hasattr(module, "_StabilityMode"):
-        return
     # An instrumentor has no mode until it is applied.
     modes = (*module._StabilityMode, None)
     for name in ("_report_old", "_report_new"):
@@ -131,10 +132,8 @@ class _DeferredName:
 
 def _defer_django_names(module: Any) -> None:
     """Do not resolve the URL a second time for the name of an unsampled span."""
-    middleware: Any = getattr(module, "_DjangoMiddleware", None)
-    name_of = getattr(middleware, "_get_span_name", None)
-    if name_of is None or not hasattr(middleware, "_tracer"):
-        return
+    middleware = module._DjangoMiddleware
+    name_of = middleware._get_span_name
     if not isinstance(vars(middleware).get("_get_span_name"), staticmethod):
         return
     namespace = vars(module)
@@ -153,9 +152,9 @@ def _defer_django_names(module: Any) -> None:
 
 def _set_django_attributes_once(module: Any) -> None:
     """Do not set each attribute again that the request's span has had from its start."""
-    middleware: Any = getattr(module, "_DjangoMiddleware", None)
+    middleware = module._DjangoMiddleware
     extend = getattr(module, "extract_attributes_from_object", None)
-    if extend is None or not hasattr(middleware, "_tracer"):
+    if extend is None:
         return
 
     def extend_if_needed(

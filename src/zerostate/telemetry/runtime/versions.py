@@ -18,6 +18,10 @@ class VersionRange(NamedTuple):
     oldest: str
     below: str | None = None
 
+    def includes(self, version: str) -> bool:
+        is_too_new = self.below is not None and _parts(version) >= _parts(self.below)
+        return not is_too_new and _parts(version) >= _parts(self.oldest)
+
     @override
     def __str__(self) -> str:
         """Return the range as a pip requirement."""
@@ -40,8 +44,7 @@ def check_opentelemetry() -> None:
 
 def check_version(module: str, installed: str) -> None:
     wanted = SUPPORTED[module]
-    is_too_new = wanted.below is not None and _parts(installed) >= _parts(wanted.below)
-    if is_too_new or _parts(installed) < _parts(wanted.oldest):
+    if not wanted.includes(installed):
         raise ConfigError(
             f"{wanted.package} {installed} is incompatible with zerostate: pip "
             f"install '{wanted}'"
