@@ -156,3 +156,26 @@ def test_rejected_metrics_are_reported_only_if_the_program_has_some(
 
     assert reports(receiver)
     assert ("failed to export metrics" in done.stderr) is has_instrument
+
+
+def test_meter_keeps_its_schema_url_and_redacted_attributes(tmp_path):
+    source = """
+from opentelemetry import metrics
+for region in ("north", "south"):
+    attributes = {"region": region, "password": "hunter2"}
+    meter = metrics.get_meter("shop", schema_url="urn:shop", attributes=attributes)
+    meter.create_counter("orders").add(1)
+"""
+    with Receiver() as receiver:
+        run(tmp_path, source, receiver)
+
+    payload = b"".join(r.payload for r in receiver.requests if r.path == "/v1/metrics")
+    scopes = {
+        (each.schema_url, pair.value.string_value)
+        for block in ExportMetricsServiceRequest.FromString(payload).resource_metrics
+        for each in block.scope_metrics
+        for pair in each.scope.attributes
+        if pair.key == "region"
+    }
+    assert scopes == {("urn:shop", "north"), ("urn:shop", "south")}
+    assert b"hunter2" not in payload

@@ -3,10 +3,12 @@
 import functools
 import itertools
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from logging import Logger
 from math import isfinite
 from typing import Final, NamedTuple, final
+
+from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.metering.instruments import (
     Aggregation,
@@ -17,6 +19,7 @@ from zerostate.telemetry.metering.instruments import (
 from zerostate.telemetry.metering.series import (
     Buckets,
     LastValue,
+    MeterScope,
     Series,
     gauge_field,
     histogram_field,
@@ -25,6 +28,7 @@ from zerostate.telemetry.metering.series import (
     sum_field,
 )
 from zerostate.telemetry.recorder.warn_once import OnceLogger
+from zerostate.telemetry.recorder.wire import key_values
 
 _DEFAULT_BOUNDS: Final = (
     *(0, 5, 10, 25, 50, 75, 100, 250, 500, 750),
@@ -51,8 +55,7 @@ _AGGREGATIONS: Final = {
 class _Identity(NamedTuple):
     """The fields that distinguish instruments. Equal instruments share their series."""
 
-    scope: tuple[str, str]
-    schema_url: str
+    scope: MeterScope
     kind: str
     name: str
     unit: str
@@ -68,11 +71,18 @@ class Meters:
         self.instruments: Final[dict[_Identity, Instrument]] = {}
 
     def get_meter(
-        self, name: str, version: str | None = None, schema_url: str | None = None
+        self,
+        name: str,
+        version: str | None = None,
+        schema_url: str | None = None,
+        attributes: Mapping[str, AnyValue] | None = None,
     ) -> "Meter":
+        """Return a meter; `attributes` must already be redacted."""
         if not name:
             raise ValueError("the name of a meter must not be empty")
-        return Meter(self, (str(name), str(version or "")), schema_url or "")
+        encoded = key_values(b"\x1a", dict(sorted((attributes or {}).items())))
+        scope = MeterScope(str(name), str(version or ""), schema_url or "", encoded)
+        return Meter(self, scope)
 
     @property
     def has_callbacks(self) -> bool:
@@ -97,8 +107,8 @@ class Meters:
 class Meter:
     """A meter, whose methods raise `ValueError` for an invalid name, unit or bound."""
 
-    def __init__(self, meters: Meters, scope: tuple[str, str], schema_url: str) -> None:
-        self._meters, self._scope, self._schema_url = meters, scope, schema_url
+    def __init__(self, meters: Meters, scope: MeterScope) -> None:
+        self._meters, self._scope = meters, scope
 
     def _create(
         self,
@@ -116,7 +126,6 @@ class Meter:
         _validate(name, unit)
         identity = _Identity(
             self._scope,
-            self._schema_url,
             kind,
             name.lower(),
             unit,

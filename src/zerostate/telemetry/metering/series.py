@@ -12,7 +12,7 @@ from contextlib import nullcontext
 from math import inf
 from struct import pack
 from time import time_ns
-from typing import Final, TypeVar, cast, final
+from typing import Final, NamedTuple, TypeVar, cast, final
 
 from opentelemetry.util.types import AnyValue
 from typing_extensions import override
@@ -146,18 +146,24 @@ def histogram_field(points: bytes) -> bytes:
     return delimited(b"\x4a", points + _CUMULATIVE)
 
 
-def metric_field(
-    scope: tuple[str, str], name: str, unit: str, description: str, data: bytes
-) -> bytes:
-    """Return one metric as a ``ResourceMetrics.scope_metrics`` field.
+class MeterScope(NamedTuple):
+    name: str
+    version: str = ""
+    schema_url: str = ""
+    attributes: bytes = b""
+    """The encoded ``InstrumentationScope.attributes``."""
 
-    Args:
-        scope: Name and version of the meter.
-    """
-    meter = _text(b"\x0a", scope[0]) + _text(b"\x12", scope[1])
+
+def metric_field(
+    scope: MeterScope, name: str, unit: str, description: str, data: bytes
+) -> bytes:
+    """Return one metric as a ``ResourceMetrics.scope_metrics`` field."""
+    meter = (
+        _text(b"\x0a", scope.name) + _text(b"\x12", scope.version) + scope.attributes
+    )
     metric = _text(b"\x0a", name) + _text(b"\x12", description) + _text(b"\x1a", unit)
     body = delimited(b"\x0a", meter) + delimited(b"\x12", metric + data)
-    return delimited(b"\x12", body)
+    return delimited(b"\x12", body + _text(b"\x1a", scope.schema_url))
 
 
 def _text(tag: bytes, text: str) -> bytes:

@@ -22,6 +22,7 @@ from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
 from zerostate.telemetry.metering.meters import Meters
 from zerostate.telemetry.metering.series import (
+    MeterScope,
     metric_field,
     monotonic_sum_field,
     number_point,
@@ -29,15 +30,19 @@ from zerostate.telemetry.metering.series import (
 )
 from zerostate.telemetry.program.process_metrics import SCOPE, process_metrics
 from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.attributes import clean_mapping
 from zerostate.telemetry.recorder.wire import delimited, key_values
 from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import can_patch
 
 DEFAULT_INTERVAL_MS: Final = 60_000
 """The default of OTEL_METRIC_EXPORT_INTERVAL in the specification."""
 
 PROCESS_EXIT_TIMEOUT_S: Final = 1.0
 """Maximum time that the exit waits if there are only process metrics."""
+
+_ATTRIBUTES: Final = "_zerostate_attributes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +117,8 @@ class MetricExport:
             return create_and_bind
 
         internal = api.get_meter.__globals__
+        if not can_patch(sys.modules[internal["__name__"]]):
+            return
         meter_class = internal["_ProxyMeter"]
         for name, method in list(vars(meter_class).items()):
             if name.startswith("create_"):
@@ -119,11 +126,17 @@ class MetricExport:
         # For programs that expect the SDK's provider, as under opentelemetry-instrument.
         proxy = vars(internal["_PROXY_METER_PROVIDER"])
         proxy["force_flush"] = proxy["shutdown"] = self._flush
+        proxy["get_meter"] = _keeping_attributes(
+            internal["_PROXY_METER_PROVIDER"].get_meter
+        )
 
     def _add(self, meter: Any, instrument: Any) -> None:  # noqa: ANN401  # private classes
         try:
             scope = meter.name, meter.version, meter.schema_url
-            instrument.on_meter_set(self._meters.get_meter(*scope))
+            given, _ = clean_mapping(
+                getattr(meter, _ATTRIBUTES, None), sys.maxsize, None
+            )
+            instrument.on_meter_set(self._meters.get_meter(*scope, self._redact(given)))
             self._pipeline._exit_timeout_s = DEFAULT_EXIT_TIMEOUT_S  # noqa: SLF001  # these are worth the wait
             self._start_thread()
         except Exception as error:  # noqa: BLE001  # such as an invalid name, which the proxy accepts
@@ -202,9 +215,29 @@ class MetricExport:
             if points:
                 field = monotonic_sum_field if metric.is_monotonic else sum_field
                 data = field(points)
-                yield metric_field((SCOPE, ""), metric.name, metric.unit, "", data)
+                yield metric_field(
+                    MeterScope(SCOPE), metric.name, metric.unit, "", data
+                )
 
     def _encode(self, metrics: Sequence[bytes]) -> Encoded:
         attributes = self._redact(self._recorder.resource_attributes)
         resource = delimited(b"\x0a", key_values(b"\x0a", attributes))
         return Encoded(delimited(b"\x0a", resource + b"".join(metrics)))
+
+
+def _keeping_attributes(get_meter: Callable[..., object]) -> Callable[..., object]:
+    """Wrap the method of the proxy provider, which drops the attributes of a scope."""
+
+    @functools.wraps(get_meter)
+    def get_and_keep(
+        name: str,
+        version: object = None,
+        schema_url: object = None,
+        attributes: object = None,
+    ) -> object:
+        meter = get_meter(name, version, schema_url, attributes)
+        if attributes:
+            setattr(meter, _ATTRIBUTES, attributes)
+        return meter
+
+    return get_and_keep
