@@ -8,7 +8,7 @@ import pytest
 
 from kit.systems import needs_module
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.program import cursors
+from zerostate.telemetry.program import cursors, fetching
 from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
 from zerostate.telemetry.sampling import AlwaysOff, AlwaysOn, ParentBased
 
@@ -107,3 +107,55 @@ def test_failed_query_has_no_frame_of_the_cursor():
     assert "cursors.py" not in event.attributes["exception.stacktrace"].replace(
         __file__, ""
     )
+
+
+@pytest.fixture
+def scan(monkeypatch):
+    """Yield the spans, a lazy cursor, and a clock that each of its rows advances by 1."""
+    database, clock = Database(), [0]
+    monkeypatch.setattr(fetching, "time_ns", lambda: sum(clock))
+    with closing(sqlite3.connect(":memory:", factory=Connection)) as connection:
+        connection.create_function("slow", 1, lambda n: clock.append(1) or 1 / n)
+        connection.execute("CREATE TABLE t AS VALUES (1), (2), (3), (4), (5)")
+        setattr(connection, cursors.TRACER, database.tracer)
+        kind = cursors.traced_class(sqlite3.Cursor, is_lazy=True)
+        yield database, connection.cursor(kind), clock
+
+
+@pytest.mark.parametrize(
+    "fetch",
+    [
+        list,
+        lambda cursor: cursor.fetchall(),
+        lambda cursor: list(iter(cursor.fetchone, None)),
+        lambda cursor: (cursor.fetchmany(9), cursor.close()),
+    ],
+)
+def test_span_of_a_lazy_cursor_includes_fetching_but_not_the_program(fetch, scan):
+    spans, cursor, clock = scan
+    cursor.execute("SELECT slow(column1) FROM t")
+    clock.append(100)
+
+    fetch(cursor)
+
+    assert [span.end_time for span in spans] == [5]
+
+
+def test_span_of_an_idle_cursor_is_not_running_and_ends_with_its_parent(scan):
+    spans, cursor, _ = scan
+    with spans.provider.get_tracer("tests").start_as_current_span("request") as request:
+        cursor.execute("SELECT * FROM t").fetchone()
+        assert spans.provider.open_spans.spans() == [request]
+    assert [span.name for span in spans] == ["SELECT", "request"]
+
+    assert (len(cursor.fetchall()), len(spans)) == (4, 2)
+
+
+def test_error_while_fetching_fails_the_statement(scan):
+    spans, cursor, _ = scan
+    cursor.execute("SELECT slow(column1 - 4) FROM t")
+
+    with pytest.raises(sqlite3.OperationalError):
+        cursor.fetchall()
+
+    assert [span.status.is_ok for span in spans] == [False]

@@ -122,3 +122,34 @@ def test_program_that_applies_the_instrumentation_gets_no_duplicates(
 
     assert cases(traced) == cases(logged)
     assert "traceparent" in logged[-1]
+
+
+SERVER_CURSORS = """
+import asyncio, psycopg, psycopg2
+SLOW = "SELECT pg_sleep(0.1) FROM generate_series(1, 2)"
+for driver in (psycopg, psycopg2):
+    for fetch in (list, lambda cursor: cursor.fetchall()):
+        with driver.connect("") as connection, connection.cursor("rows") as cursor:
+            cursor.execute(SLOW)
+            assert len(fetch(cursor)) == 2
+async def main():
+    async with await psycopg.AsyncConnection.connect("") as db, db.cursor("rows") as cursor:
+        await cursor.execute(SLOW)
+        assert len([row async for row in cursor]) == 2
+asyncio.run(main())
+"""
+
+
+def test_span_of_a_server_side_cursor_includes_fetching(environment, server, tmp_path):
+    record(environment, server, tmp_path, SERVER_CURSORS)
+
+    durations_ns = [
+        int(span["endTimeUnixNano"]) - int(span["startTimeUnixNano"])
+        for line in (tmp_path / "run.jsonl").read_text().splitlines()
+        for block in json.loads(line)["resourceSpans"]
+        for scope in block["scopeSpans"]
+        for span in scope["spans"]
+        if span["name"] == "SELECT"
+    ]
+    assert len(durations_ns) == 5
+    assert min(durations_ns) >= 200_000_000

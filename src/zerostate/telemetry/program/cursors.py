@@ -12,6 +12,7 @@ from typing import Any, Final, cast, final
 from opentelemetry.trace import SpanKind
 from opentelemetry.util.types import AnyValue
 
+from zerostate.telemetry.program.fetching import FETCHES, await_rows, timed_fetch
 from zerostate.telemetry.recorder.attributes import plain_attributes
 from zerostate.telemetry.recorder.unrecorded import skip_child
 from zerostate.telemetry.runtime.hidden_frame import hide_frame
@@ -148,26 +149,46 @@ def subclass(*bases: type, metaclass: Method = type, **members: object) -> Any:
 
 
 @functools.lru_cache(MAX_CLASSES)
-def traced_class(kind: Any, metaclass: Method = type) -> Any:
-    """Return a subclass of a cursor class whose statements have spans; or else `kind`."""
+def traced_class(kind: Any, metaclass: Method = type, *, is_lazy: bool = False) -> Any:
+    """Return a subclass of a cursor class whose statements have spans; or else `kind`.
+
+    Args:
+        is_lazy: Whether the database still works on a statement while rows are fetched.
+    """
     if not isinstance(kind, type) or hasattr(kind, TRACER):
         return kind
 
     def inherited(name: str) -> Method:
         # Looked up at each call, because a test may patch the program's class.
         def call(self: Any, /, *args: Any, **kwargs: Any) -> Any:
-            with query_span(self, name, args, kwargs):
-                try:
-                    return getattr(super(traced, self), name)(*args, **kwargs)
-                except BaseException as error:
-                    hide_frame(error)
-                    raise
+            self._zerostate_rows = None
+            span = query_span(self, name, args, kwargs)
+            span.__enter__()
+            try:
+                result = getattr(super(traced, self), name)(*args, **kwargs)
+            except BaseException as error:
+                hide_frame(error)
+                span.__exit__(type(error), error, error.__traceback__)
+                raise
+            # A named cursor of psycopg2 has no description before its first fetch.
+            if is_lazy and (self.description or hasattr(self, "itersize")):
+                self._zerostate_rows = await_rows(span)
+            else:
+                span.__exit__(None, None, None)
+            return result
 
+        return call
+
+    methods = {n: inherited(n) for n in (*_METHODS, *_COPIES) if hasattr(kind, n)}
+    if is_lazy:
+        methods |= {
+            n: timed_fetch(kind, n) for n in (*FETCHES, "close") if hasattr(kind, n)
+        }
+    for name, method in methods.items():
         # Tracebacks and stack samples show the names of the code.
         qualified = f"{kind.__name__}.{name}"
-        call.__code__ = call.__code__.replace(co_name=name, co_qualname=qualified)
-        return functools.update_wrapper(call, getattr(kind, name))
-
-    members = {n: inherited(n) for n in (*_METHODS, *_COPIES) if hasattr(kind, n)}
-    traced = subclass(kind, metaclass=metaclass, **members, **{TRACER: None})
+        method.__code__ = method.__code__.replace(co_name=name, co_qualname=qualified)
+        functools.update_wrapper(method, getattr(kind, name))
+    members = {**methods, TRACER: None, "_zerostate_rows": None}
+    traced = subclass(kind, metaclass=metaclass, **members)
     return traced

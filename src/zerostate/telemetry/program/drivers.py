@@ -16,6 +16,7 @@ from typing import Any
 
 from typing_extensions import override
 
+from zerostate.telemetry.program import server_cursors
 from zerostate.telemetry.program.cursors import (
     MAX_CLASSES,
     TRACER,
@@ -25,6 +26,7 @@ from zerostate.telemetry.program.cursors import (
     traced_class,
 )
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, hide_frame
+from zerostate.telemetry.runtime.private_patches import can_patch
 
 _IsWanted = Callable[[], bool]
 _Factory = tuple[int, str, type, Callable[[type], type]]
@@ -38,6 +40,9 @@ def adapt_driver(name: str, instrumentor: Any, is_wanted: _IsWanted) -> None:
         is_wanted: Whether the program still leaves the instrumentation to ZeroState.
     """
     module = import_module(type(instrumentor).__module__)
+    patched = (module, import_module(name)) if name == "asyncpg" else (module.dbapi,)
+    if not all(map(can_patch, patched)):
+        return
     if name == "asyncpg":
         _adapt_asyncpg(instrumentor, is_wanted)
     elif name in {"mysql", "pymysql"}:
@@ -122,7 +127,10 @@ def _psycopg2_factory(extensions: Any) -> _Factory:
         *args: Any,
         **kwargs: Any,
     ) -> Any:
-        kind = traced_class(cursor_factory or self.cursor_factory or extensions.cursor)
+        kind = traced_class(
+            cursor_factory or self.cursor_factory or extensions.cursor,
+            is_lazy=name is not None,
+        )
         with HIDDEN_FRAME:
             return base.cursor(self, name, kind, *args, **kwargs)
 
@@ -146,12 +154,14 @@ def _sqlite_factory(sqlite3: Any) -> _Factory:
 
     # For `sqlite3.Cursor(connection)`, and the subclasses that the program defines.
     default = sqlite3.Cursor = sqlite3.dbapi2.Cursor = traced_class(
-        untraced, CursorType
+        untraced, CursorType, is_lazy=True
     )
 
     def cursor(self: Any, factory: Any = untraced) -> Any:
         try:
-            kind = default if factory is untraced else traced_class(factory)
+            kind = (
+                default if factory is untraced else traced_class(factory, is_lazy=True)
+            )
             return base.cursor(self, kind)
         except BaseException as error:
             hide_frame(error)
@@ -163,6 +173,8 @@ def _sqlite_factory(sqlite3: Any) -> _Factory:
             with HIDDEN_FRAME:
                 return getattr(cursor(self), name)(*args, **kwargs)
 
+        # Stack samples show the name of the code.
+        execute.__code__ = execute.__code__.replace(co_qualname=f"Connection.{name}")
         return execute
 
     members = {n: shortcut(n) for n in ("execute", "executemany", "executescript")}
@@ -208,7 +220,7 @@ def _adapt_psycopg(psycopg: Any) -> None:
     _wrap(
         psycopg.Cursor, execute=execute, executemany=execute, stream=stream, copy=copy
     )
-    _wrap(psycopg.ServerCursor, execute=execute)
+    _wrap(psycopg.ServerCursor, **server_cursors.WRAPPERS)
     _wrap(
         psycopg.AsyncCursor,
         execute=aexecute,
@@ -216,7 +228,7 @@ def _adapt_psycopg(psycopg: Any) -> None:
         stream=astream,
         copy=acopy,
     )
-    _wrap(psycopg.AsyncServerCursor, execute=aexecute)
+    _wrap(psycopg.AsyncServerCursor, **server_cursors.ASYNC_WRAPPERS)
 
 
 def _adapt_asyncpg(instrumentor: Any, is_wanted: _IsWanted) -> None:

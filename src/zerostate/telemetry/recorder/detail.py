@@ -1,8 +1,9 @@
 """Optional span data: events, links, status and dropped counts."""
 
+from contextlib import suppress
 from typing import NamedTuple, final
 
-from opentelemetry.trace import SpanContext, StatusCode
+from opentelemetry.trace import Span, SpanContext, StatusCode
 from opentelemetry.util.types import AnyValue
 
 
@@ -30,7 +31,9 @@ class SpanDetail:
         "dropped_events",
         "dropped_links",
         "events",
+        "handled",
         "links",
+        "unfinished",
     )
 
     def __init__(self) -> None:
@@ -41,3 +44,14 @@ class SpanDetail:
         self.dropped_attributes = 0
         self.dropped_events = 0
         self.dropped_links = 0
+        self.handled: BaseException | None = None
+        """The latest exception that the program has handled; dropped at the span's end."""
+        self.unfinished: dict[Span, int] | None = None
+
+
+def end_all(ends_ns: dict[Span, int]) -> None:
+    """End and remove each span. Other threads may remove some meanwhile."""
+    with suppress(KeyError):
+        while True:
+            span, end_ns = ends_ns.popitem()
+            span.end(end_ns)

@@ -29,7 +29,7 @@ from zerostate.telemetry.recorder.bits import (
     SETS_STATUS,
 )
 from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
-from zerostate.telemetry.recorder.detail import SpanEvent, SpanLink
+from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent, SpanLink, end_all
 from zerostate.telemetry.recorder.rewriting import RewritableView
 from zerostate.telemetry.recorder.stacktrace import (
     format_exception,
@@ -229,8 +229,34 @@ class RecordedSpan(RewritableView, Span):
             described = f"{type(failure).__name__}: {message_of(failure)}"
             self.set_status(StatusCode.ERROR, described)
 
+    def note_handled(self, error: BaseException | None) -> None:
+        """Keep `error`, to record it if the span fails without an exception."""
+        if self.end_time is None:
+            self._ensure_detail().handled = error
+
+    def unfinished_children(self) -> dict[Span, int]:
+        """Return the children to end with this span at the latest, with their end times."""
+        detail = self._ensure_detail()
+        if detail.unfinished is None:
+            detail.unfinished = {}
+        return detail.unfinished
+
+    def _before_end(self, detail: SpanDetail) -> None:
+        if detail.unfinished:
+            end_all(detail.unfinished)
+        error, detail.handled = detail.handled, None
+        if (
+            error is not None
+            and detail.code is StatusCode.ERROR
+            and all(event.name != EXCEPTION_EVENT for event in detail.events)
+        ):
+            self.record_exception(error)
+            detail.handled = None  # formatting it may have noted an exception again
+
     @override
     def end(self, end_time: int | None = None) -> None:
+        if self.detail is not None:
+            self._before_end(self.detail)
         ended = time_ns() if end_time is None else as_time_ns(end_time)
         if self.end_time is not None:
             self._warn_if_ended("end")

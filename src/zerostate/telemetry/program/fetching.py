@@ -1,0 +1,118 @@
+"""The time that a lazy cursor spends on its rows, as part of its statement's span.
+
+SQLite and server-side cursors do most of their work after ``execute`` has returned. The
+span grows by the duration of each fetch, but not by the program's time between them.
+"""
+
+# ruff: noqa: ANN401  # the cursors of any driver
+
+import atexit
+import os
+from collections.abc import Callable
+from time import time_ns
+from typing import Any, Final, final
+
+from opentelemetry.trace import Span
+
+from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.recorder.detail import end_all
+from zerostate.telemetry.runtime.hidden_frame import hide_frame
+from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
+
+FETCHES: Final = ("fetchone", "fetchmany", "fetchall", "__next__")
+
+_WITHOUT_PARENT: Final[dict[Span, int]] = {}
+_pid = os.getpid()
+
+
+@final
+class Rows:
+    """The open span of a statement, which ends when the cursor drops this object.
+
+    A program may keep a cursor that it has not exhausted, so the end of the parent span,
+    or of the process, ends it too.
+    """
+
+    __slots__ = ("_ends_ns", "_pid", "_span")
+
+    def __init__(self, span: RecordedSpan) -> None:
+        parent = get_context().get(SPAN_KEY)
+        if type(parent) is RecordedSpan and parent.end_time is None:
+            self._ends_ns = parent.unfinished_children()
+        else:
+            self._ends_ns = _WITHOUT_PARENT
+        self._span, self._pid = span, _pid
+        self._ends_ns[span] = time_ns()
+        # An idle cursor must not be reported as a statement that hangs.
+        span.origin.open_spans.pop(span, None)
+
+    def add_time_since(self, start_ns: int) -> None:
+        elapsed_ns = time_ns() - start_ns
+        if self._span in self._ends_ns:
+            self._ends_ns[self._span] += elapsed_ns
+
+    def fail(self, error: BaseException) -> None:
+        is_end = isinstance(error, StopIteration | StopAsyncIteration)
+        if isinstance(error, Exception) and not is_end:
+            self._span.record_failure(
+                error, records=True, sets_status=True, escaped=True
+            )
+        self.end()  # the traceback may keep this object alive
+
+    def end(self) -> None:
+        end_ns = self._ends_ns.pop(self._span, None)
+        if end_ns is not None and self._pid == _pid:
+            self._span.end(end_ns)
+
+    __del__ = end
+
+
+def await_rows(span: Any) -> Rows | None:
+    """Keep the span of a successful statement open, or end it if that is unsafe."""
+    # A finalizer must not call a span processor, whose lock its thread may hold.
+    if type(span) is RecordedSpan and not span.origin.core.processors:
+        return Rows(span)
+    span.__exit__(None, None, None)
+    return None
+
+
+def timed_fetch(kind: type, name: str) -> Callable[..., Any]:
+    """Return the method `name` for a subclass of `kind` that has ``_zerostate_rows``."""
+    is_last = name in {"fetchall", "close"}
+
+    def fetch(self: Any, /, *args: Any, **kwargs: Any) -> Any:
+        # Taken from the cursor, so that a fetch that calls another counts once.
+        rows, self._zerostate_rows = self._zerostate_rows, None
+        start_ns = time_ns()
+        try:
+            result = getattr(kind, name)(self, *args, **kwargs)
+        except BaseException as error:
+            hide_frame(error)
+            if rows is not None:
+                rows.add_time_since(start_ns)
+                rows.fail(error)
+            raise
+        if rows is not None:
+            rows.add_time_since(start_ns)
+            if not is_last and result is not None:
+                self._zerostate_rows = rows
+        return result
+
+    return fetch
+
+
+def end_statements() -> None:
+    """End the spans that no parent will end."""
+    end_all(_WITHOUT_PARENT)
+
+
+def _after_fork_in_child() -> None:
+    # The inherited spans are the parent's to report.
+    global _pid  # noqa: PLW0603  # process-wide state
+    _pid = os.getpid()
+    _WITHOUT_PARENT.clear()
+
+
+atexit.register(end_statements)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork_in_child)
