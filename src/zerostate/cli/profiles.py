@@ -27,6 +27,11 @@ MAX_FLAME_ROWS: Final = 12
 _MIN_SHARE: Final = 0.03
 """Lines and functions with less of the sampled time are omitted."""
 
+_MIN_EXPLAINED: Final = 0.75
+"""If the listed lines have less of the time, the largest branches follow them."""
+
+MAX_BRANCHES: Final = 8
+
 _BAR_CELLS: Final = 20
 
 
@@ -64,19 +69,38 @@ def span_profile_lines(span: TraceSpan, profile: Profile) -> Iterator[str]:
     )
     for number, frame in enumerate(profile.position()[:MAX_LINES]):
         yield f"  {'called from' if number else 'last seen at':>12}  {_line(frame)}"
+    explained = 0.0
     for frame, times, callee in profile.hot_lines()[:MAX_LINES]:
         share = times.wall_ns / total_ns
         if share >= _MIN_SHARE:
+            explained += share
             cpu = (
                 f"  {times.cpu_ns / times.wall_ns:4.0%} CPU" if profile.has_cpu else ""
             )
             duration = format_duration(times.wall_ns).rjust(8)
             yield f"  {share:4.0%}  {duration}{cpu}  {_line(frame, callee)}"
+    if explained < _MIN_EXPLAINED:
+        yield from _branch_rows(profile)
     rows = list(_flame_rows(profile.flame_graph(), total_ns, 0, 0))
     if len(rows) > 1:
         yield from rows[:MAX_FLAME_ROWS]
         if len(rows) > MAX_FLAME_ROWS:
             yield f"  … {format_count(len(rows) - MAX_FLAME_ROWS, 'more function')}"
+
+
+def _branch_rows(profile: Profile) -> Iterator[str]:
+    total_ns = profile.total.wall_ns
+    branches = [
+        branch
+        for branch in profile.branches()[:MAX_BRANCHES]
+        if branch.wall_ns / total_ns >= _MIN_SHARE
+    ]
+    if branches:
+        yield "  No line dominates. The largest branches:"
+    for name, wall_ns, line in branches:
+        duration = format_duration(wall_ns).rjust(8)
+        text = one_line(f"{name}, most at {line.frame.location}")
+        yield f"  {wall_ns / total_ns:4.0%}  {duration}  {text}"
 
 
 def _line(frame: Frame, callee: str = "") -> str:

@@ -2,7 +2,8 @@
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from zerostate.units import NS_PER_S
@@ -29,6 +30,9 @@ MAX_STACKS: Final = 128
 """Stacks per event. With `MAX_FRAMES`, keeps a typical event within a heartbeat."""
 
 MAX_FRAMES: Final = 256
+
+MODULE_CODE: Final = "<module>"
+"""The function name of the code that an import runs."""
 
 _MAX_DIGITS: Final = 15
 
@@ -65,6 +69,14 @@ class HotLine(NamedTuple):
     frame: Frame
     times: Times
     callee: str
+
+
+class Branch(NamedTuple):
+    """The time of imports, a library or an application file, and its heaviest line."""
+
+    name: str
+    wall_ns: int
+    line: HotLine
 
 
 class GrownLine(NamedTuple):
@@ -120,7 +132,7 @@ class Profile:
         for stack, times in self.stacks.items():
             if stack:
                 frame = own_line(stack)
-                name = "" if frame == stack[-1] else _callee(stack, frame)
+                name = "" if frame == stack[-1] else _callee(stack, frame).function
                 by_name = callees.setdefault(frame, {})
                 by_name[name] = times.plus(by_name.get(name, Times()))
         lines = [
@@ -130,6 +142,19 @@ class Profile:
             for frame, by_name in callees.items()
         ]
         return sorted(lines, key=lambda line: (-line.times.wall_ns, line.frame))
+
+    def branches(self) -> list[Branch]:
+        """Divide the time more coarsely than `hot_lines` does, longest first."""
+        groups: dict[str, dict[Stack, Times]] = {}
+        for stack, times in self.stacks.items():
+            if stack:
+                groups.setdefault(_branch_name(stack), {})[stack] = times
+        parts = {name: replace(self, stacks=stacks) for name, stacks in groups.items()}
+        branches = [
+            Branch(name, part.total.wall_ns, part.hot_lines()[0])
+            for name, part in parts.items()
+        ]
+        return sorted(branches, key=lambda branch: (-branch.wall_ns, branch.name))
 
     def flame_graph(self) -> FlameNode:
         root = FlameNode(None, self.total)
@@ -197,8 +222,55 @@ def _mean_lines(
     return means
 
 
-def _callee(stack: Stack, caller: Frame) -> str:
-    return stack[len(stack) - stack[::-1].index(caller)].function
+def _callee(stack: Stack, caller: Frame) -> Frame:
+    return stack[len(stack) - stack[::-1].index(caller)]
+
+
+def _branch_name(stack: Stack) -> str:
+    # The outermost module, like one that ``runpy`` executes, is the program itself.
+    if any(
+        frame.function == MODULE_CODE and "runpy" not in caller.file
+        for caller, frame in pairwise(stack)
+    ):
+        return "imports"
+    line = own_line(stack)
+    frame = line if line == stack[-1] else _callee(stack, line)
+    package = frame.file.partition("/")[0].removesuffix(".py")
+    return frame.file if frame.is_application or not package else package
+
+
+def outline(frames: Sequence[tuple[bool, str]]) -> list[int]:
+    """Return the positions in a stack that determine its line and its branch.
+
+    These are the application's frames, the function that the last one calls, and an import.
+
+    Args:
+        frames: Whether each frame is the application's, and its function.
+    """
+    kept = [index for index, (is_own, _) in enumerate(frames) if is_own]
+    if not kept:
+        return list(range(len(frames)))
+    below = range(kept[-1] + 1, len(frames))
+    imports = [index for index in below if frames[index][1] == MODULE_CODE]
+    return sorted({*kept, *below[:1], *imports[:1]})
+
+
+def _outlined(stacks: Mapping[Stack, Times]) -> Mapping[Stack, Times]:
+    """Reduce the light stacks to their `outline`, if there are too many frames."""
+    if len({frame for stack in stacks for frame in stack}) <= MAX_FRAMES:
+        return stacks
+    reduced: dict[Stack, Times] = {}
+    seen: set[Frame] = set()
+    for stack, times in sorted(stacks.items(), key=lambda row: -row[1].wall_ns):
+        seen.update(stack)
+        kept = stack
+        if len(seen) > MAX_DEPTH:
+            positions = outline(
+                [(each.is_application, each.function) for each in stack]
+            )
+            kept = tuple(stack[index] for index in positions)
+        reduced[kept] = times.plus(reduced.get(kept, Times()))
+    return reduced
 
 
 def _sum(times: Iterable[Times]) -> Times:
@@ -218,7 +290,8 @@ def encode_profile(profile: Profile) -> dict[str, int | str | tuple[str, ...]]:
     current = numbered(profile.current)
     rows: list[tuple[Times, list[int]]] = []
     rest = Times()
-    for stack, times in sorted(profile.stacks.items(), key=lambda row: -row[1].wall_ns):
+    stacks = _outlined(profile.stacks)
+    for stack, times in sorted(stacks.items(), key=lambda row: -row[1].wall_ns):
         frame_count = len(indices) + len({*stack} - indices.keys())
         if stack and len(rows) < MAX_STACKS - 1 and frame_count <= MAX_FRAMES:
             rows.append((times, numbered(stack)))

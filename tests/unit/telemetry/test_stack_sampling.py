@@ -3,6 +3,7 @@ import asyncio
 import contextvars
 import logging
 import queue
+import sys
 import threading
 from contextlib import contextmanager
 from functools import partial
@@ -15,6 +16,8 @@ from zerostate import TelemetryConfig, init_tracer
 from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.profiling import StackSampler, sampler, stacks
 from zerostate.telemetry.profiling.skid import GilWait
+from zerostate.telemetry.profiling.stacks import capture
+from zerostate.telemetry.program import cursors
 from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
 from zerostate.telemetry.recorder.open_span_copy import copy_open_span
 from zerostate.telemetry.sampling import AlwaysOn
@@ -336,3 +339,13 @@ def test_sampler_rests_longer_the_longer_the_program_only_waits(process):
         assert rest_after(3600) == 1
         assert rest_after(1, is_idle=False) == 0
     assert rest_after(1) is None
+
+
+def test_stack_without_the_application_omits_the_frames_of_the_tracer():
+    library = "/env/site-packages/orm.py"
+    frames = [
+        eval(compile("sys._getframe()", file, "eval"), {"sys": sys})
+        for file in (library, cursors.__file__)
+    ]
+
+    assert [site.code.co_filename for site in capture(frames)] == [library]

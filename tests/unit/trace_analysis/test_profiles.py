@@ -108,3 +108,19 @@ def test_grown_line_compares_an_edited_line_with_its_earlier_text():
 )
 def test_grown_line_is_none_without_growth_or_requests(now, before):
     assert grown_line(now, before) is None
+
+
+def test_branches_explain_a_profile_with_more_frames_than_an_event_holds():
+    stacks = {}
+    for number in range(100):
+        inner = tuple(Frame("f", f"lib{number}.py", line, False) for line in range(9))
+        module = Frame("<module>", "idna/core.py", 1, False)
+        stacks[MAIN, LOAD, GET, module, *inner] = Times(2000)
+        stacks[MAIN, LOAD, GET, *inner] = Times(1000)
+
+    profile = decode_profile(encode_profile(Profile(stacks, 200, has_cpu=False)))
+
+    branches = [
+        (each.name, each.wall_ns, each.line.frame) for each in profile.branches()
+    ]
+    assert branches == [("imports", 200_000, LOAD), ("requests", 100_000, LOAD)]

@@ -5,7 +5,7 @@ import inspect
 import itertools
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import FrameType, ModuleType
@@ -16,6 +16,7 @@ from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.profiling.frame_search import first_frame_outside
 from zerostate.telemetry.profiling.stacks import (
+    LAUNCHED,
     MAX_SITES,
     Site,
     is_application_file,
@@ -184,7 +185,7 @@ def _application_frames(
             greenlet = greenlet.parent
             frame = getattr(greenlet, "gr_frame", None)
         if frame is None:
-            return frames
+            return frames or _launched_frames(only_innermost=only_innermost)
         file = frame.f_code.co_filename
         try:
             reader = _readers[file]
@@ -195,6 +196,36 @@ def _application_frames(
             if is_complete or (only_innermost and frames):
                 return frames
         frame = frame.f_back
+
+
+def _launched_frames(*, only_innermost: bool) -> list[_Frame]:
+    """Return the frames of the launched package, for a stack without others."""
+    frames: list[_Frame] = []
+    if not (paths := tuple(LAUNCHED)):
+        return frames
+    for frame in _callers():
+        code = frame.f_code
+        if code.co_filename.startswith(paths):
+            line = site_of(frame).line
+            frames.append(
+                _Frame(code.co_filename, line, code.co_qualname, _invocation(frame))
+            )
+            if only_innermost:
+                break
+    return frames
+
+
+def _callers() -> Iterator[FrameType]:
+    """Yield the frames of the current greenlet and of its ancestors, innermost first."""
+    current = getattr(sys.modules.get("greenlet"), "getcurrent", None)
+    greenlet = current and current()
+    frame: FrameType | None = sys._getframe(2)  # noqa: SLF001  # documented
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+        if frame is None and greenlet is not None:
+            greenlet = greenlet.parent
+            frame = getattr(greenlet, "gr_frame", None)
 
 
 def _choose_reader(file: str) -> _Reader | None:

@@ -16,6 +16,7 @@ from zerostate.trace_analysis.profiles import (
     Profile,
     Stack,
     Times,
+    outline,
 )
 
 MAX_SITES: Final = 20_000
@@ -39,16 +40,42 @@ _LIBRARY_PREFIXES: Final = (
     __file__.rpartition("telemetry")[0],
     "<frozen ",
 )
+_TRACER_PATHS: Final = (
+    __file__.rpartition("profiling")[0],
+    f"{__file__.rpartition('telemetry')[0]}cli{os.sep}run{os.sep}",
+    _PACKAGE_DIRS[-1],
+)
+
+LAUNCHED: Final[list[str]] = []
+"""The path of the installed package that ``zerostate run`` has launched, if any.
+
+It is the application in each stack that has no other, so a tool such as Streamlit does not
+take the place of the code that it runs.
+"""
 
 
 @final
 class Site:
     """An instruction of a code object. Compared by identity, which is fast."""
 
-    __slots__ = ("code", "is_application", "is_hidden", "line", "offset")
+    __slots__ = (
+        "code",
+        "is_application",
+        "is_hidden",
+        "is_tracer",
+        "launched",
+        "line",
+        "offset",
+    )
 
     def __init__(
-        self, code: CodeType, offset: int, line: int, *, is_called: bool
+        self,
+        code: CodeType,
+        offset: int,
+        line: int,
+        *,
+        is_called: bool,
+        is_launched: bool = False,
     ) -> None:
         self.code: Final = code
         self.offset: Final = offset
@@ -57,7 +84,14 @@ class Site:
         self.is_hidden: Final = file.startswith("<frozen importlib")
         # Generated code, such as the methods of a dataclass, belongs to its caller.
         is_generated = file.startswith("<") and is_called
-        self.is_application: Final = not is_generated and is_application_file(file)
+        self.is_application: Final = is_launched or (
+            not is_generated and is_application_file(file)
+        )
+        self.is_tracer: Final = any(path in file for path in _TRACER_PATHS)
+        self.launched: Site | None = None
+        """The same instruction as part of the application, if it is in `LAUNCHED`."""
+        if not self.is_application and file.startswith(tuple(LAUNCHED)):
+            self.launched = Site(code, offset, line, is_called=True, is_launched=True)
 
 
 def is_application_file(file: str) -> bool:
@@ -97,10 +131,13 @@ def capture(frames: Iterable[FrameType]) -> Sites:
     The frames of the server or runner above the first application frame are omitted,
     and direct recursion is reduced to its innermost call.
     """
+    found = [site_of(frame) for frame in frames]
+    if not any(site.is_application for site in found):
+        # The innermost frame may then be shown as the slow line, so it must not be ours.
+        found = [site.launched or site for site in found if not site.is_tracer]
     sites: list[Site] = []
     first = -1
-    for frame in frames:
-        site = site_of(frame)
+    for site in found:
         if first < 0 and site.is_application:
             first = len(sites)
         if sites and sites[-1].code is site.code and site.is_application:
@@ -185,8 +222,8 @@ def _add(
 def _reduce(
     stacks: dict[Sites, tuple[int, int]], limit: int
 ) -> dict[Sites, tuple[int, int]]:
-    """Merge light stacks into their application frames, then into the empty stack."""
-    for kept, shorten in ((limit // 4, _application_part), (limit, lambda _: ())):
+    """Merge light stacks into their outlines, then into the empty stack."""
+    for kept, shorten in ((limit // 4, _outline), (limit, lambda _: ())):
         if len(stacks) <= limit:
             break
         rows = sorted(stacks.items(), key=lambda row: -row[1][0])
@@ -194,6 +231,11 @@ def _reduce(
         for sites, times in rows[kept:]:
             _add(stacks, shorten(sites), *times)
     return stacks
+
+
+def _outline(sites: Sites) -> Sites:
+    positions = outline([(site.is_application, site.code.co_name) for site in sites])
+    return tuple(sites[index] for index in positions)
 
 
 def _describe(site: Site) -> Frame:

@@ -36,6 +36,18 @@ _SERVER_SUBCOMMANDS: Final = {
     "rq": {"worker"},
 }
 
+RUNNERS: Final = frozenset(
+    {
+        "_pytest",
+        "coverage",
+        "pytest",
+        "zerostate",
+        *_SERVER_COMMANDS,
+        *_SERVER_SUBCOMMANDS,
+    }
+)
+"""Packages whose commands run an application that is not their own."""
+
 _GENERIC_NAMES: Final = frozenset(
     {"__main__", "api", "app", "application", "asgi", "config", "core", "main"}
     | {"manage", "pytest", "run", "server", "src", "unittest", "wsgi"}
@@ -59,6 +71,7 @@ class Program(NamedTuple):
         service: The default service name.
         is_worker: Whether a process pool started it.
         is_internal: Whether it runs no application code.
+        package: The top-level package of ``-m``, or of the application of a server.
     """
 
     name: str
@@ -66,6 +79,7 @@ class Program(NamedTuple):
     is_server: bool = False
     is_worker: bool = False
     is_internal: bool = False
+    package: str = ""
 
 
 def describe_program(interpreter_arguments: Sequence[str]) -> Program:
@@ -84,7 +98,8 @@ def describe_program(interpreter_arguments: Sequence[str]) -> Program:
             module = option.partition("m")[2] or "".join(words[:1])
             if ".loky.backend." in f".{module}":  # the pool of joblib
                 return Program(module, "python", is_worker=True)
-            return _program(module, module.partition(".")[0], words)
+            package = module.partition(".")[0]
+            return _program(module, package, words, package)
         elif "c" in option:
             code = "".join(words[:1])
             return Program(
@@ -101,13 +116,15 @@ def describe_program(interpreter_arguments: Sequence[str]) -> Program:
     return _program(name, Path(name).stem, words[1:])
 
 
-def _program(name: str, command: str, arguments: Sequence[str]) -> Program:
+def _program(
+    name: str, command: str, arguments: Sequence[str], package: str = ""
+) -> Program:
     is_server = command in _SERVER_COMMANDS or not _SERVER_SUBCOMMANDS.get(
         command, set()
     ).isdisjoint(arguments)
     # The module of ``orders:app`` says more than the server's name.
     service = _application(arguments) if is_server else None
-    return Program(name, service or command, is_server)
+    return Program(name, service or command, is_server, package=service or package)
 
 
 def _application(arguments: Sequence[str]) -> str | None:

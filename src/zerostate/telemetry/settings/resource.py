@@ -21,6 +21,9 @@ MAX_RESOURCE_ATTRIBUTES: Final = 128
 REPOSITORY: Final[dict[str, str]] = {}
 """The ``vcs.*`` attributes that ``zerostate run`` has detected, if any."""
 
+PACKAGE: Final[dict[str, str]] = {}
+"""Defaults from the installed package that ``zerostate run`` has launched."""
+
 _PID: Final = "process.pid"
 _INSTANCE: Final = "service.instance.id"
 _DETECTORS: Final = "OTEL_EXPERIMENTAL_RESOURCE_DETECTORS"
@@ -53,6 +56,8 @@ def resource_attributes(
     if REPOSITORY:
         revision = str(attributes["vcs.ref.head.revision"])
         attributes.setdefault("service.version", short_revision(revision))
+    for key, value in PACKAGE.items():
+        attributes.setdefault(key, value)
     return attributes
 
 
