@@ -22,6 +22,7 @@ IN_EXTRA: Final = {"aiohttp": "aiohttp-client", "MySQLdb": "mysqlclient"} | {
         "fastapi",
         "flask",
         "httpx",
+        "pika",
         "psycopg",
         "psycopg2",
         "pymongo",
@@ -43,13 +44,13 @@ SEPARATE: Final = {
     "grpc": "grpc",
     "kafka": "kafka-python",
     "openai": "genai-openai",
-    "pika": "pika",
     "pymemcache": "pymemcache",
-    "pymssql": "pymssql",
-    # These drivers have none. For the others, SQLAlchemy's would repeat their spans.
-    **dict.fromkeys(("aiomysql", "oracledb", "pg8000", "pyodbc"), "sqlalchemy"),
+    # These drivers have none that is tested. For the others, SQLAlchemy's would repeat their spans.
+    **dict.fromkeys(
+        ("aiomysql", "oracledb", "pg8000", "pymssql", "pyodbc"), "sqlalchemy"
+    ),
 }
-"""Likewise for the packages that `EXTRA` does not have."""
+"""Likewise for the packages that `EXTRA` does not have. Each has a differential test."""
 
 
 def extra_command() -> str:
