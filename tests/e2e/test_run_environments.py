@@ -99,3 +99,38 @@ def test_program_without_known_libraries_loads_no_instrumentation(packages, tmp_
     )
 
     assert done.stdout == "[] False\n"
+
+
+INSTALLED = """import runpy, sqlite3, sys
+from opentelemetry import trace
+def query():
+    sqlite3.connect(":memory:").execute("SELECT 1")
+def main():
+    print(trace.get_tracer_provider().resource_attributes["service.version"])
+    query()
+    runpy.run_path("plugin.py")
+"""
+SCRIPT = "env/Scripts/shop" if IS_WINDOWS else "env/bin/shop"
+COMMAND = "import sys\nfrom shop import main\nsys.exit(main())"
+
+
+@pytest.mark.parametrize("program", [("-m", "shop"), ("python", SCRIPT)])
+def test_launched_package_is_the_application_unless_it_runs_the_users_code(
+    program, packages, tmp_path
+):
+    files = {
+        packages / "shop/__init__.py": INSTALLED,
+        packages / "shop/__main__.py": COMMAND,
+        packages / "acme_shop-2.5.dist-info/METADATA": "Name: acme-shop",
+        SCRIPT: COMMAND,
+        "plugin.py": "import shop; shop.query()",
+    }
+    environment = str(tmp_path / "env")
+    done = run(
+        tmp_path, files, "--output", "run.jsonl", *program, VIRTUAL_ENV=environment
+    )
+
+    assert done.stdout.split() == ["2.5"], done.stderr
+    spans = (tmp_path / "run.jsonl").read_text()
+    paths = re.findall(r'"code.file.path".*?"stringValue": ?"(.*?)"', spans)
+    assert paths == ["shop/__init__.py", "plugin.py"]

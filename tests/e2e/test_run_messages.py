@@ -66,3 +66,15 @@ def test_extra_is_advised_once_for_all_of_its_libraries():
         advisor.find_spec(module)
 
     assert notes == [f"flask is not traced; run: {extra_command()}"]
+
+
+def test_tree_includes_the_spans_of_the_programs_own_tracer(tmp_path):
+    source = """
+from zerostate import TelemetryConfig, init_tracer
+with init_tracer(TelemetryConfig(service_name="shop")) as telemetry:
+    telemetry.get_tracer("shop").start_span("checkout").end()
+"""
+    done = run(tmp_path, {"job.py": source})
+
+    assert "└─ checkout" in done.stderr
+    assert "4318" not in done.stderr

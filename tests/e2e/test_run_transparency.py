@@ -285,16 +285,13 @@ def test_active_environment_is_used_and_not_shadowed(tmp_path):
     (packages,) = project.rglob("site-packages")
     (packages / "asgiref.py").write_text("MINE = True")
     source = """
-import importlib.util, sys, asgiref, wsgiref.simple_server as server
+import importlib.util, sys, asgiref
 print(sys.prefix, asgiref.MINE, importlib.util.find_spec("flask"))
-sys.modules["opentelemetry.util.http"] = None  # the WSGI middleware is unavailable
-server.make_server("127.0.0.1", 0, print).server_close()
 """
     done = run(tmp_path, {"job.py": source}, VIRTUAL_ENV=str(project))
 
     assert done.stdout == f"{project} True None\n"
     assert "1 span\njob.py " in done.stderr
-    assert re.search(r"requests are not traced; .*\[instrumentations]", done.stderr)
 
 
 def test_instrumentation_that_starts_python_does_not_recurse(tmp_path):

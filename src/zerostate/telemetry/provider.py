@@ -8,7 +8,7 @@ delegates to the current one.
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 
 from opentelemetry import trace
 from opentelemetry.context import Context
@@ -32,6 +32,13 @@ from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource
     from opentelemetry.sdk.trace import SpanProcessor
+
+_SERVER: Final = SpanKind.SERVER
+
+_ServerHook: TypeAlias = Callable[[str, Attributes], Callable[[Span], None] | None]
+
+server_span_hook: _ServerHook | None = None
+"""Called before a global tracer starts a server span; its result receives that span."""
 
 
 @final
@@ -190,7 +197,10 @@ class _DelegatingTracer(Tracer):
     ) -> Span:
         if self._generation != self._switch.generation:
             self._refresh()
-        return self._tracer.start_span(
+        adopt = None
+        if kind is _SERVER and server_span_hook is not None:
+            adopt = server_span_hook(name, attributes)
+        span = self._tracer.start_span(
             name,
             context,
             kind,
@@ -200,6 +210,9 @@ class _DelegatingTracer(Tracer):
             record_exception,
             set_status_on_exception,
         )
+        if adopt is not None:
+            adopt(span)
+        return span
 
     @override
     def start_as_current_span(  # type: ignore[override]  # the API's own decorator type
@@ -216,7 +229,7 @@ class _DelegatingTracer(Tracer):
     ) -> AbstractContextManager[Span] | Iterator[Span]:
         if self._generation != self._switch.generation:
             self._refresh()
-        return self._tracer.start_as_current_span(
+        opened = self._tracer.start_as_current_span(
             name,
             context,
             kind,
@@ -227,6 +240,9 @@ class _DelegatingTracer(Tracer):
             set_status_on_exception,
             end_on_exit,
         )
+        if kind is _SERVER and hasattr(opened, "tracer"):
+            opened.tracer = self  # the recorder's then starts its span through the hook
+        return opened
 
 
 def delegate_of(tracer: object) -> object:

@@ -7,14 +7,12 @@ import socketserver
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from types import SimpleNamespace
 
 import pytest
 from opentelemetry.trace import SpanKind, StatusCode
 
 from kit.systems import needs_module
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.program import request_guards
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider, SpanLimits
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.sampling import AlwaysOn, ParentBased
@@ -122,23 +120,6 @@ def test_django(spans, provider):
     assert ok_span.attributes["http.status_code"] == 200
     assert broken_span.status.status_code is StatusCode.ERROR
     assert [event.name for event in broken_span.events] == ["exception"]
-
-
-@needs_module("django")
-@pytest.mark.parametrize("status", [404, 500])
-def test_django_keeps_the_exception_behind_a_server_error(status):
-    from django.core.handlers.base import BaseHandler
-
-    class Handler(BaseHandler):
-        _exception_middleware = (lambda *_: SimpleNamespace(status_code=status),)
-
-    request_guards._keep_exceptions("key", SimpleNamespace(BaseHandler=Handler))
-    request, error = SimpleNamespace(META={}), OSError()
-
-    assert (
-        Handler().process_exception_by_middleware(error, request).status_code == status
-    )
-    assert request.META.get("key") is (error if status == 500 else None)
 
 
 def test_asgi(spans, provider):

@@ -15,7 +15,9 @@ from zerostate.telemetry import TelemetryHandle, run_file
 from zerostate.telemetry.export import exit_hooks
 from zerostate.telemetry.export.pipeline import all_pipelines
 from zerostate.telemetry.program import processes
+from zerostate.telemetry.program.fetching import end_statements
 from zerostate.telemetry.program.root_span import RootSpan, uncaught_exception
+from zerostate.telemetry.serving.untraced import WATCH
 
 EXIT_TIMEOUT_S: Final = 5.0
 """Maximum time that exporting may delay the exit, as in the library."""
@@ -91,6 +93,7 @@ class Exits:
     @contextmanager
     def _replacing(self, is_traced: bool) -> Iterator[Mapping[str, str]]:  # a callback
         """Prepare for ``exec``, and yield the settings of the new program."""
+        end_statements()
         self._root.end_others()
         successor = self._settings._replace(is_child=not self._is_main_process)
         if is_traced:
@@ -120,6 +123,8 @@ class Exits:
             self._after_finish()
 
     def _flush(self, code: int | None, failure: str) -> None:
+        WATCH.report()
+        end_statements()
         self._root.exit(code=code, failure=failure)
         self._collect_metrics()
         is_flushed = self._telemetry.shutdown(self._timeout_s)

@@ -16,6 +16,7 @@ from zerostate.cli.run.settings import VARIABLE, RunSettings
 from zerostate.errors import ConfigError
 from zerostate.telemetry import TelemetryConfig, TelemetryHandle, init_tracer, run_file
 from zerostate.telemetry.export import DestinationConfig, FileTarget
+from zerostate.telemetry.profiling.stacks import LAUNCHED
 from zerostate.telemetry.program import (
     own_providers,
     processes,
@@ -27,13 +28,21 @@ from zerostate.telemetry.program.command_line import (
     describe_program,
     service_name,
 )
-from zerostate.telemetry.program.instrumentations import activate_instrumentations
+from zerostate.telemetry.program.instrumentations import (
+    activate_instrumentations,
+    disabled_instrumentations,
+)
 from zerostate.telemetry.program.job_queues import trace_job_queues
+from zerostate.telemetry.program.launched_package import (
+    find_launched_package,
+    package_version,
+)
 from zerostate.telemetry.program.other_signals import start_other_signals
 from zerostate.telemetry.program.revision import revision_attributes
 from zerostate.telemetry.program.root_span import RootSpan
-from zerostate.telemetry.program.web_servers import trace_web_servers
-from zerostate.telemetry.settings.resource import REPOSITORY
+from zerostate.telemetry.serving.web_servers import trace_web_servers
+from zerostate.telemetry.settings.destinations import SUBSTITUTES
+from zerostate.telemetry.settings.resource import PACKAGE, REPOSITORY
 
 MAX_SPAN_FILE_BYTES: Final = 32 << 20
 """Size at which the file of spans to print is rotated; one older file is kept."""
@@ -57,6 +66,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
     ):
         environ["OTEL_SERVICE_NAME"] = service_name(program, sys.argv[0])
     REPOSITORY.update(revision_attributes(sys.argv[0]))
+    _describe_package(program)
     if settings.prints_tree and not settings.span_file:
         import tempfile  # noqa: PLC0415  # slow to import
 
@@ -76,6 +86,8 @@ def start(isolation: AbstractContextManager[object]) -> None:
         exits = Exits(settings, telemetry, root, isolation, collect_metrics)
         if not telemetry.is_enabled:
             return
+        # First, because an instrumentation binds the names that this replaces.
+        trace_web_servers(note, disabled_instrumentations())
         activate_instrumentations(
             note,
             names_missing=not settings.is_child,
@@ -83,7 +95,6 @@ def start(isolation: AbstractContextManager[object]) -> None:
             # It follows the program's provider, except into a test's capture.
             tracer_provider=own_providers.global_provider(),
         )
-        trace_web_servers(note, guard)
         trace_job_queues(root.leave)
         processes.propagate_to_subprocesses(VARIABLE)
         threads.hide_threads()
@@ -98,6 +109,13 @@ def start(isolation: AbstractContextManager[object]) -> None:
             own_providers.apply_config_file()
         except ConfigError as error:
             note(str(error))
+
+
+def _describe_package(program: Program) -> None:
+    if package := find_launched_package(program, sys.argv[0]):
+        LAUNCHED.append(f"{package}{os.sep}" if package.is_dir() else str(package))
+        if version := package_version(package):
+            PACKAGE["service.version"] = version
 
 
 @contextmanager
@@ -115,18 +133,19 @@ def _loading(isolation: AbstractContextManager[object]) -> Iterator[None]:
 
 
 def _init_tracer(settings: RunSettings) -> TelemetryHandle:
-    destinations = None
     if settings.prints_tree:
         target = FileTarget(
             path=settings.span_file, max_bytes=MAX_SPAN_FILE_BYTES, max_files=2
         )
-        destinations = (DestinationConfig(name="tree", target=target),)
+        SUBSTITUTES[:] = [DestinationConfig(name="tree", target=target)]
     logger = logging.getLogger("zerostate.run")
     logger.addFilter(_divert)
     logger.setLevel(logging.DEBUG if _is_debugging() else logging.WARNING)
     return init_tracer(
         TelemetryConfig(
-            destinations=destinations, exports=settings.exports, logger=logger
+            destinations=tuple(SUBSTITUTES) or None,
+            exports=settings.exports,
+            logger=logger,
         )
     )
 

@@ -15,8 +15,9 @@ from opentelemetry import trace
 
 from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan, skip_child
-from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import patch_when_imported
 from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
+from zerostate.telemetry.serving.request import CURRENT
 
 MAX_HOSTS: Final = 64
 MAX_HOST_BYTES: Final = 260
@@ -53,10 +54,10 @@ def needs_instrumentation() -> bool:
 
 
 def adapt_fastapi() -> None:
-    when_imported("fastapi.telemetry._asgi", _adapt_requests)
-    when_imported("fastapi.telemetry._asgi", _record_exceptions)
-    when_imported("fastapi.telemetry._asgi", _cache_hosts)
-    when_imported("fastapi.telemetry._api", _skip_unsampled_operations)
+    patch_when_imported(
+        "fastapi.telemetry._asgi", _adapt_requests, _record_exceptions, _cache_hosts
+    )
+    patch_when_imported("fastapi.telemetry._api", _skip_unsampled_operations)
 
 
 def _adapt_requests(module: Any) -> None:
@@ -71,8 +72,10 @@ def _adapt_requests(module: Any) -> None:
 
     def is_traced(stack: object) -> bool:
         nonlocal plain_stack
+        request = CURRENT.get()
+        is_outermost = request and _has_tracing(request.carrier) and request.hand_over()
         # Mounted in a traced application, FastAPI would start a second trace.
-        if _is_served():
+        if not is_outermost and (_is_served() or (request and request.is_pending)):
             return True
         # An application builds a new stack when its middleware changes.
         if stack is not plain_stack and not has_middleware(stack):
@@ -80,6 +83,12 @@ def _adapt_requests(module: Any) -> None:
         return stack is not plain_stack
 
     module._unconfigured, module._legacy_otel = is_unexported, is_traced
+
+
+def _has_tracing(scope: dict[str, Any]) -> bool:
+    """Return False if the application has turned FastAPI's own spans off."""
+    telemetry = getattr(scope.get("app"), "_native_telemetry", None)
+    return telemetry is None or bool(telemetry.config.get("tracing", True))
 
 
 def _is_served() -> bool:
@@ -119,9 +128,7 @@ def _cache_hosts(module: Any) -> None:
 
 def _skip_unsampled_operations(module: Any) -> None:
     """Start no spans for the dependencies, endpoint and response of an unsampled request."""
-    trace_operation = getattr(module, "_traced_operation", None)
-    if trace_operation is None:
-        return
+    trace_operation = module._traced_operation
 
     def trace_if_sampled(*args: object, **kwargs: object) -> object:
         span = getattr(kwargs.get("request_telemetry"), "span", None)
@@ -173,4 +180,4 @@ def prevent_second_export(is_exported: Callable[[], bool]) -> None:
 
         module._configure_from_environment = configure_if_needed
 
-    when_imported("fastapi.telemetry._runtime", adapt)
+    patch_when_imported("fastapi.telemetry._runtime", adapt)

@@ -31,6 +31,8 @@ from zerostate.telemetry.program.request_guards import guard_requests
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import can_patch
+from zerostate.telemetry.serving.handled_errors import observe_handled_errors
 
 _LIBRARIES: Final = {
     name: name
@@ -92,6 +94,7 @@ def activate_instrumentations(
     if "*" in skipped:
         return
     guard_requests(note, is_automatic)
+    observe_handled_errors()
     fastapi_telemetry.adapt_fastapi()
     activator = _Activator(note, guard, options)
     groups = metadata.entry_points()
@@ -183,7 +186,8 @@ class _Activator:
                     self._note(f"{entry.name} is not traced: {conflict}")
                 return
             instrumentor = entry.load()()
-            if not getattr(instrumentor, "is_instrumented_by_opentelemetry", False):
+            is_active = getattr(instrumentor, "is_instrumented_by_opentelemetry", False)
+            if not is_active and _make_safe(entry):
                 options = self._options | _OPTIONS.get(entry.name, {})
                 if hasattr(instrumentor, "instrument_client"):
                     provider: Any = options.get("tracer_provider")
@@ -209,6 +213,15 @@ class _Activator:
             drivers.adapt_driver(entry.name, instrumentor, is_wanted)
         except AttributeError as error:
             self._note(f"some queries of {entry.name} are not traced: {error}")
+
+
+def _make_safe(entry: metadata.EntryPoint) -> bool:
+    """Repair an instrumentation that would break the program; return False on failure."""
+    if entry.module != "opentelemetry.instrumentation.grpc":
+        return True
+    from zerostate.telemetry.program import grpc_calls  # noqa: PLC0415  # only on use
+
+    return grpc_calls.repair(entry.name)
 
 
 def _version_conflict(entry: metadata.EntryPoint) -> Any:  # noqa: ANN401  # third-party class
@@ -269,7 +282,8 @@ def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  
         return staticmethod(functools.wraps(original)(instrument_object))
 
     instrumentor.instrument = instrument_again
-    if flask := getattr(sys.modules.get(module), "_InstrumentedFlask", None):
+    flask = getattr(sys.modules.get(module), "_InstrumentedFlask", None)
+    if flask and can_patch(sys.modules[module]):
         _make_removable(flask)
     for name in [name for name in dir(kind) if name.startswith("instrument_")]:
         setattr(kind, name, for_one_object(name, getattr(instrumentor, name)))

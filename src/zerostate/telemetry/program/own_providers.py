@@ -24,6 +24,8 @@ from zerostate.telemetry.provider import DelegatingTracerProvider
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.exporter_endpoints import endpoints_of, parse_endpoint
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import can_patch
+from zerostate.telemetry.serving.untraced import WATCH
 from zerostate.telemetry.tracer import TelemetryHandle
 
 CONFIG_FILE_VARIABLE: Final = "OTEL_CONFIG_FILE"
@@ -62,7 +64,7 @@ def allow_own_providers(
     if logs := sys.modules.get("zerostate.telemetry.log_export.logger_provider"):
         logs.api.set_logger_provider.__globals__["_LOGGER_PROVIDER_SET_ONCE"] = Once()
     switch = trace.get_tracer_provider()
-    if not isinstance(switch, DelegatingTracerProvider):
+    if not isinstance(switch, DelegatingTracerProvider) or not can_patch(trace):
         return
     export_url = telemetry._config.traces_url if is_exported else ""  # noqa: SLF001  # not for users
     ours, original = switch.current, trace._set_tracer_provider  # noqa: SLF001  # behind every alias of the public function
@@ -141,6 +143,7 @@ class _Copier:
         return lambda *_, **__: True
 
     def on_end(self, span: Any) -> None:  # noqa: ANN401  # the SDK is not imported
+        WATCH.is_traced |= span.kind is trace.SpanKind.SERVER
         processors = getattr(self._theirs, "_active_span_processor", None)
         ids, scope = span.context, span.instrumentation_scope
         if not ids.trace_flags.sampled or self._endpoint in {*endpoints_of(processors)}:

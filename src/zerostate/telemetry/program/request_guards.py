@@ -13,8 +13,8 @@ from zerostate.telemetry.program.shortcuts import (
     excludes_nothing,
     install_shortcuts,
 )
-from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import patch_when_imported
 
 _WSGI: Final = "opentelemetry.instrumentation.wsgi"
 """It also describes the requests of Django, Falcon, Flask and Pyramid."""
@@ -50,7 +50,9 @@ def guard_requests(
     install_shortcuts()
     is_ours = functools.partial(is_automatic, _DJANGO)
     when_imported(_WSGI, functools.partial(_guard_wsgi, report))
-    when_imported(DJANGO_MIDDLEWARE, functools.partial(_guard_django, report, is_ours))
+    patch_when_imported(
+        DJANGO_MIDDLEWARE, functools.partial(_guard_django, report, is_ours)
+    )
 
 
 def _guard_wsgi(report: _Report, module: Any) -> None:
@@ -117,8 +119,6 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
 
     for name in _DJANGO_HOOKS:
         setattr(middleware, name, guarded(name, getattr(middleware, name)))
-    key = middleware._environ_exception_key  # noqa: SLF001  # likewise
-    when_imported("django.core.handlers.base", functools.partial(_keep_exceptions, key))
 
 
 def _discards_url(middleware: Any, request: Any) -> bool:
@@ -136,24 +136,6 @@ def _absolute_uri(request: Any, location: object = None) -> object:
     if location == "?":
         return request._current_scheme_host  # noqa: SLF001  # it too rejects an unknown host
     return type(request).build_absolute_uri(request, location)
-
-
-def _keep_exceptions(key: str, module: Any) -> None:
-    """Pass on an exception that another middleware turns into a server error.
-
-    Django stops at the first middleware that responds, and the instrumentation's is the last.
-    """
-    process = module.BaseHandler.process_exception_by_middleware
-
-    @functools.wraps(process)
-    def process_and_keep(self: object, exception: Exception, request: Any) -> object:
-        with HIDDEN_FRAME:
-            response = process(self, exception, request)
-        if getattr(response, "status_code", None) in range(500, 600):
-            request.META.setdefault(key, exception)
-        return response
-
-    module.BaseHandler.process_exception_by_middleware = process_and_keep
 
 
 def _end_span(activation: Any, token: Any) -> None:

@@ -29,6 +29,7 @@ from zerostate.telemetry.runtime.runtime_context import (
     get_context,
     set_context,
 )
+from zerostate.telemetry.serving.untraced import after_accept
 
 MAX_SCRIPT_SPANS: Final = 5_000
 SPAN_COUNT_INTERVAL_S: Final = 300
@@ -239,18 +240,9 @@ def _detect_server(on_serving: Callable[[], None]) -> None:
         if _is_called_by_server(sys._getframe(1)):  # noqa: SLF001  # documented
             on_serving()
 
-    def detect_accept(kind: Any) -> None:  # noqa: ANN401  # any class of socket
-        accept = kind.accept
-
-        @functools.wraps(accept)
-        def detecting_accept(self: socket.socket) -> object:
-            with HIDDEN_FRAME:
-                connection = accept(self)
-            if self.family in {socket.AF_INET, socket.AF_INET6}:
-                on_serving()
-            return connection
-
-        kind.accept = detecting_accept
+    def detect_tcp(listener: socket.socket) -> None:
+        if listener.family in {socket.AF_INET, socket.AF_INET6}:
+            on_serving()
 
     def detect_gevent_server(module: Any) -> None:  # noqa: ANN401  # a module
         serve = module.BaseServer.serve_forever
@@ -264,9 +256,7 @@ def _detect_server(on_serving: Callable[[], None]) -> None:
         module.BaseServer.serve_forever = detecting_serve
 
     socket.socket.bind = detecting_bind  # type: ignore[method-assign,assignment]  # no audit event covers both
-    detect_accept(socket.socket)
-    when_imported("eventlet.greenio", lambda module: detect_accept(module.GreenSocket))
-    when_imported("gevent.socket", lambda module: detect_accept(module.socket))
+    after_accept(detect_tcp)
     when_imported("gevent.baseserver", detect_gevent_server)
 
 

@@ -3,7 +3,7 @@
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from zerostate.errors import ConfigError
@@ -19,7 +19,16 @@ from zerostate.telemetry.export.batch import Target
 from zerostate.telemetry.export.destination import DEFAULT_MAX_REQUEST_BYTES
 from zerostate.telemetry.export.proxy import GRPC, find_proxy
 from zerostate.telemetry.settings.effective import EffectiveConfig
-from zerostate.telemetry.settings.endpoint_settings import TRACES_PATH
+from zerostate.telemetry.settings.endpoint_settings import (
+    DEFAULT_HTTP_ENDPOINT,
+    TRACES_PATH,
+)
+
+SUBSTITUTES: Final[list[DestinationConfig]] = []
+"""The file from which ``zerostate run`` prints its trees, for every tracer of the process.
+
+It replaces the default receiver, but not one that the program has chosen.
+"""
 
 
 def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
@@ -30,14 +39,17 @@ def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
     """
     if config.destinations is None:
         used_names = {destination.name for destination in config.more_destinations}
+        is_default = config.traces_url == DEFAULT_HTTP_ENDPOINT + TRACES_PATH
         main = tuple(
-            _destination(name, config, used_names) for name in config.exporters
+            _destination(name, config, used_names)
+            for name in config.exporters
+            if not (name == "otlp" and is_default and SUBSTITUTES)
         )
-        return (*main, *config.more_destinations)
+        return (*main, *config.more_destinations, *SUBSTITUTES)
     configured = (*config.destinations, *config.more_destinations)
     if not configured:
         raise ConfigError("destinations: must not be empty")
-    return configured
+    return (*configured, *(each for each in SUBSTITUTES if each not in configured))
 
 
 def logs_destination(config: EffectiveConfig) -> DestinationConfig:

@@ -1,0 +1,120 @@
+"""Hooks that tell a request which framework traces, excludes or routes it."""
+
+# ruff: noqa: ANN401, SLF001  # the instrumentations are optional, and have no public hooks
+
+import functools
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import unquote
+
+from opentelemetry.trace import Span
+
+from zerostate.telemetry import provider
+from zerostate.telemetry.runtime.hidden_frame import hide_frame
+from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_patches import patch_when_imported
+from zerostate.telemetry.serving.messages import routed_path
+from zerostate.telemetry.serving.request import (
+    CURRENT,
+    MOUNT_KEY,
+    Request,
+    current_request,
+)
+from zerostate.telemetry.serving.routes import Mounted, refine
+from zerostate.telemetry.serving.untraced import WATCH
+
+
+def observe_frameworks() -> None:
+    provider.server_span_hook = _before_server_span
+    patch_when_imported(
+        "opentelemetry.instrumentation.utils", _observe_instrumentations
+    )
+    when_imported("opentelemetry.util.http", _observe_exclusions)
+    when_imported("werkzeug.routing", _observe_werkzeug_router)
+
+
+def _before_server_span(name: object, attributes: Any) -> Callable[[Span], None] | None:
+    """Leave the request to any code that starts a server span for it."""
+    WATCH.is_traced = True
+    request = CURRENT.get()
+    if request is None:
+        return None
+    if request.is_pending:
+        # A call of another protocol, such as JSON-RPC, is only a part of the request.
+        is_http = request.interface.method(request.carrier) in str(name).split() or any(
+            key in (attributes or ()) for key in ("http.method", "http.request.method")
+        )
+        if not (is_http and request.hand_over()):
+            return None
+    return request.adopt if request.span is None else None
+
+
+def _observe_instrumentations(module: Any) -> None:
+    """Wrap the function with which each of them starts a request's span.
+
+    It starts a server span only if no span is current.
+    """
+    start = module._start_internal_or_server_span
+
+    @functools.wraps(start)
+    def start_and_report(*args: Any, **kwargs: Any) -> Any:
+        WATCH.is_traced = True
+        request = current_request()
+        if request is None:
+            return start(*args, **kwargs)
+        request.hand_over()
+        started = span, token = start(*args, **kwargs)
+        if token is not None and request.span is None and not request.is_pending:
+            request.adopt(span)
+        if token is None or MOUNT_KEY in request.carrier:
+            _note_mounted(request, span, kwargs.get("context_carrier"))
+        return started
+
+    module._start_internal_or_server_span = start_and_report
+
+
+def _note_mounted(request: Request, span: Span, carrier: object) -> None:
+    # Another path means that the application is sending a request to itself.
+    if not isinstance(carrier, dict) or not request.path.endswith(routed_path(carrier)):
+        return
+    mounted = Mounted(span, routed_path(carrier))
+    if span is request.span:
+        # It may end in another thread, before the response reaches the server.
+        refine(span, request.carrier, request.path, mounted, "")
+    else:
+        request.mounted = mounted
+
+
+def _observe_exclusions(module: Any) -> None:
+    """Give no generic span to a request that an instrumentation is told to ignore."""
+    is_excluded = module.ExcludeList.url_disabled
+
+    @functools.wraps(is_excluded)
+    def check_and_report(self: object, url: str) -> Any:
+        result = is_excluded(self, url)
+        request = current_request() if result else None
+        # The instrumentations of clients have such lists too.
+        if request and unquote(url.partition("?")[0]).endswith(request.path):
+            request.hand_over()
+        return result
+
+    module.ExcludeList.url_disabled = check_and_report
+
+
+def _observe_werkzeug_router(module: Any) -> None:
+    """Take the route from the router of Quart and others, which leaves no trace of it."""
+    match = module.MapAdapter.match
+
+    @functools.wraps(match)
+    def match_and_report(*args: Any, **kwargs: Any) -> Any:
+        try:
+            result = match(*args, **kwargs)
+        except BaseException as error:
+            hide_frame(error)
+            raise
+        request = CURRENT.get()
+        if request and request.span is not None and not request.matched_route:
+            request.matched_route = getattr(result[0], "rule", "")
+        return result
+
+    module.MapAdapter.match = match_and_report

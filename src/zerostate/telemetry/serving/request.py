@@ -1,0 +1,166 @@
+"""A request that an ASGI or WSGI server has passed to its application.
+
+The server's layer cannot know whether an instrumented framework will see the request. So
+it starts a generic span, and withdraws it if a framework starts a server span.
+"""
+
+import sys
+from collections.abc import Iterable
+from contextvars import ContextVar
+from time import time_ns
+from typing import Any, ClassVar, Final
+
+from opentelemetry.context import Context
+from opentelemetry.trace import Span
+
+from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.runtime.runtime_context import (
+    SPAN_KEY,
+    get_context,
+    set_context,
+)
+from zerostate.telemetry.serving import generic_spans, routes
+from zerostate.telemetry.serving.messages import Carrier, Interface
+
+CURRENT: Final = ContextVar["Request | None"]("zerostate.request", default=None)
+EMPTY_CONTEXT: Final = Context()
+
+MOUNT_KEY: Final = "app_root_path"
+"""The key that Starlette adds to a scope when it enters a mounted application."""
+
+_REQUEST_KEY: Final = "zerostate.request"
+
+
+class Layer:
+    """The wrapper of a server's application."""
+
+    def __init__(self, application: Any) -> None:  # noqa: ANN401  # any callable
+        self.__wrapped__ = application
+        self.is_covered: bool | None = None
+        """Whether frameworks have traced all requests so far; None before the first.
+
+        While they have, a generic span would be wasted, and is started only afterwards.
+        """
+
+    def __getattr__(self, name: str) -> object:
+        # A server's hooks may expect the application itself.
+        return getattr(object.__getattribute__(self, "__wrapped__"), name)
+
+
+class Request:
+    """The state of one request. Creating it makes it current, in a fresh context."""
+
+    interface: ClassVar[Interface]
+
+    # Class-level defaults, because most requests change few of them.
+    span: Span | None = None
+    """The server span, whoever has started it."""
+    is_pending = True
+    """Whether the layer still has to record the request."""
+    mounted: routes.Mounted | None = None
+    matched_route = ""
+    """What a router has reported, without the prefix of a mount."""
+    route = ""
+    status = 0
+    _handled: Exception | None = None
+    """An exception that precedes the span."""
+    _withdrawn: Span | None = None
+    _response_headers: Iterable[Any] = ()
+
+    def __init__(self, layer: Layer, carrier: Carrier, path: str) -> None:
+        self.layer, self.carrier, self.path = layer, carrier, path
+        self.start_ns = time_ns()
+        self.outer_exception = sys.exception()
+        """What the program is handling around the whole server."""
+        CURRENT.set(self)
+        # A server may call the application in the context of an earlier request.
+        set_context(EMPTY_CONTEXT)
+        if not layer.is_covered:
+            self._start_generic_span()
+
+    def _start_generic_span(self) -> None:
+        started = generic_spans.start(
+            self.interface, self.carrier, self.path, self.start_ns
+        )
+        if started is not None:
+            self.span, parent = started
+            set_context(Context({**parent, SPAN_KEY: self.span, _REQUEST_KEY: self}))
+
+    def hand_over(self) -> bool:
+        """Leave the request to a framework, unless that runs inside another span."""
+        if not self.is_pending or get_context().get(SPAN_KEY) is not self.span:
+            return False
+        self.is_pending = False
+        if self.span is not None:
+            self._withdrawn, self.span = self.span, None
+            generic_spans.withdraw(self._withdrawn)
+            values = get_context().copy()
+            del values[SPAN_KEY]
+            set_context(Context(values))
+            self.matched_route = ""
+            if self.layer.is_covered is None:
+                # The untraced application around a mount has routes of its own.
+                self.layer.is_covered = MOUNT_KEY not in self.carrier
+        return True
+
+    def adopt(self, span: Span) -> None:
+        """Accept the span that the framework has started after `hand_over`."""
+        self.span = span
+        if self._withdrawn is not None:
+            generic_spans.pass_on_identity(self._withdrawn, span)
+
+    def note_exception(self, error: BaseException | None) -> None:
+        """Keep `error` as the explanation, in case the request fails."""
+        if not isinstance(error, Exception) or error is self.outer_exception:
+            return
+        if isinstance(self.span, RecordedSpan):
+            self.span.note_handled(error)
+        elif self.is_pending:
+            self._handled = error
+
+    def respond(self, status: int, headers: Iterable[Any]) -> None:
+        """Complete the server span at the start of the response, before it can end."""
+        self.status = status
+        # Reading an iterator would leave the server without headers.
+        if isinstance(headers, list | tuple):
+            self._response_headers = headers
+        if self.is_pending and self.span is None:
+            self._start_late()
+        if status >= generic_spans.FIRST_SERVER_ERROR:
+            self.note_exception(sys.exception())
+        if self.span is not None and self.needs_route():
+            self.route = routes.refine(
+                self.span, self.carrier, self.path, self.mounted, self.matched_route
+            )
+
+    def needs_route(self) -> bool:
+        """Return whether the owner of the span may not know the innermost router."""
+        return self.is_pending or bool(self.mounted) or MOUNT_KEY in self.carrier
+
+    def _start_late(self) -> None:
+        previous = get_context()
+        self._start_generic_span()
+        set_context(previous)
+        self.note_exception(self._handled)
+        self._handled = None
+
+    def finish(self, error: BaseException | None = None) -> None:
+        """End the generic span, unless a framework has recorded the request."""
+        if not self.is_pending:
+            return
+        if not self.status:
+            self.respond(0, ())
+        self.is_pending = False
+        if self.span is not None:
+            self.layer.is_covered = False
+            response = generic_spans.Response(
+                self.status, self._response_headers, self.route, error
+            )
+            method = self.interface.method(self.carrier)
+            generic_spans.end(self.span, method, self.start_ns, response)
+
+
+def current_request() -> Request | None:
+    # A thread pool propagates only OpenTelemetry's context.
+    request: Any = CURRENT.get() or get_context().get(_REQUEST_KEY)
+    return request  # type: ignore[no-any-return]  # a context's values are untyped
