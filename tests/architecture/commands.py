@@ -75,7 +75,7 @@ def _make(words: list[str]) -> None:
             assert re.search(rf"^{re.escape(word)}:", makefile, re.MULTILINE), word
             continue
         variable, _, value = word.partition("=")
-        assert variable in {"ARGS", "PYTHON", "RECORDINGS"}
+        assert variable in {"ARGS", "PYTHON", "RECORDINGS", "SETUPS"}
         if variable == "ARGS" and "demo" in words:
             _zerostate(["demo", *shlex.split(value)])
 

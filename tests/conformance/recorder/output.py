@@ -13,6 +13,7 @@ from conformance.setups import ROOT, Setup
 
 SIGNALS = ("traces", "logs")
 COMPACT = (",", ":")
+PRESET = lzma.PRESET_DEFAULT | lzma.PRESET_EXTREME
 NEUTRAL_ATTRIBUTES = {
     "host.id": "0" * 32,
     "container.id": "0" * 64,
@@ -26,7 +27,7 @@ def write_recording(setup: Setup, client: Client, exports: list[Export]) -> None
     lines = [_line(export) + "\n" for export in exports if export.signal in SIGNALS]
     text = _anonymise("".join(lines), setup)
     setup.telemetry_path.parent.mkdir(parents=True, exist_ok=True)
-    setup.telemetry_path.write_bytes(lzma.compress(text.encode()))
+    setup.telemetry_path.write_bytes(lzma.compress(text.encode(), preset=PRESET))
     record = {
         "phases": client.phases,
         "columns": ["time_s", "route", "duration_s", "status"],
