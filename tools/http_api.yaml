@@ -95,6 +95,7 @@ parameters:
   step: interval of the time series in `points`, in whole minutes, such as `5m`
   operation: span name
   kind: span kind, such as `server`
+  kinds: kinds of gaps, separated by commas; all by default
   pageToken: "`nextPageToken` of the previous response"
   limit@logs: page size; 100 by default, at most 1,000
   limit@tasks: page size in traces, and limit on the tasks of jobs; 50 by default, at most 200
@@ -368,6 +369,10 @@ sections:
       summary: The 100 database statements with the most total time, of `queryCount`; see [Queries](queries.md). Unless `complete`, some minutes have not been counted yet.
       query: start end since service environment database wait
       returns: RankedQueries
+    /api/zs/gaps:
+      summary: The facts that services do not send, each with a remedy; see [Gaps](gaps.md). Only a gap of the kind `exceptions` has `operations`. Unless `complete`, gaps may be missing.
+      query: start end since service environment kinds
+      returns: Gaps
     /api/zs/errors:
       summary: Failed traces and logged exceptions in `groups` by error origin. Unless `complete`, groups may be missing.
       query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge wait

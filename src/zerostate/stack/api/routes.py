@@ -15,6 +15,7 @@ from zerostate.stack.api.native.durations import DurationsApi
 from zerostate.stack.api.native.error_groups import ErrorGroupsApi
 from zerostate.stack.api.native.evaluation import evaluation_route
 from zerostate.stack.api.native.findings import FindingsApi
+from zerostate.stack.api.native.gaps import gaps_route
 from zerostate.stack.api.native.incidents import IncidentsApi
 from zerostate.stack.api.native.operations import OperationsApi
 from zerostate.stack.api.native.running import RunningApi
@@ -85,6 +86,7 @@ def query_routes(
         *ErrorGroupsApi(reader, errors, clock).routes(),
         evaluation_route(analyses.evaluator, errors.history),
         *FindingsApi(reader, live, clock, jobs, analyses).routes(),
+        gaps_route(reader, logs, clock),
         queries_route(analyses.statements),
         *incidents.routes(),
         *jobs.routes(),

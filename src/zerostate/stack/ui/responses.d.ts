@@ -442,6 +442,19 @@ export interface FlameFrame extends TimedLine {
   offsetNanos: number;
 }
 
+export interface Gap {
+  service: string;
+  kind: string;
+  text: string;
+  remedy: string;
+  operations: string[];
+}
+
+export interface Gaps {
+  gaps: Gap[];
+  complete: boolean;
+}
+
 export interface GossipArrival {
   peer: Peer;
   forwarder: Peer | null;

@@ -63,7 +63,7 @@ def find_problems(tree: SpanTree, *, is_settled: bool = True) -> list[Finding]:
     findings = [*loops, *_slow_queries(tree), *_connection_waits(tree)]
     findings += _sequential_calls(tree, {i for loop in loops for i in loop.spans})
     if is_settled:
-        findings += _missing_spans(tree)
+        findings += missing_spans(tree)
     return sorted(findings, key=lambda finding: -finding.critical_ns)
 
 
@@ -334,7 +334,7 @@ def _independent_runs(
     return runs
 
 
-def _missing_spans(tree: SpanTree) -> Iterator[Finding]:
+def missing_spans(tree: SpanTree) -> Iterator[Finding]:
     """Report spans that lost their parent while a finished root span was running.
 
     Without a root, the caller may merely export to another backend, or still be running.

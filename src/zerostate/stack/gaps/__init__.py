@@ -1,0 +1,1 @@
+"""The gaps in the telemetry of services, which are computed on demand."""

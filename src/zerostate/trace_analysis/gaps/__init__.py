@@ -1,0 +1,1 @@
+"""Gaps: the facts that a service does not send, and what its users lose by that."""

@@ -1,0 +1,18 @@
+"""The facts whose absence is reported."""
+
+from enum import StrEnum, auto
+
+
+class GapKind(StrEnum):
+    """A kind of gap. Gaps are listed in this order, which starts with the greatest loss."""
+
+    SERVER_SPANS = auto()
+    ROUTES = auto()
+    EXCEPTIONS = auto()
+    PARENTS = auto()
+    QUERIES = auto()
+    STATEMENTS = auto()
+    CALLS = auto()
+    LOGS = auto()
+    VERSION = auto()
+    INSTANCES = auto()

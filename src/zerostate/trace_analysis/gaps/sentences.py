@@ -1,0 +1,29 @@
+"""The description of each gap: what was not received, and what is lost by that."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from zerostate.trace_analysis.gaps.kinds import GapKind
+
+_MAX_NAMED_OPERATIONS: Final = 3
+"""Keeps a sentence readable."""
+
+_SENTENCES: Final = {
+    GapKind.SERVER_SPANS: "{service} sends calls but no server spans, so any requests that it serves are not counted.",
+    GapKind.ROUTES: "{service} sends no HTTP routes, so its endpoints may be merged or split.",
+    GapKind.EXCEPTIONS: "{service} sends failures of {operations} without an exception or a message, so Errors cannot say what went wrong.",
+    GapKind.PARENTS: "{service} sends spans whose parents do not arrive, so its traces are incomplete.",
+    GapKind.QUERIES: "{service} sends no database spans, so Queries is empty for it.",
+    GapKind.STATEMENTS: "{service} sends database spans without their statements, so Queries cannot tell them apart.",
+    GapKind.CALLS: "{service} sends no spans of outgoing HTTP or RPC calls, so the time of any such call counts as its own.",
+    GapKind.LOGS: "{service} sends no log records, so Logs is empty for it, and incidents cannot cite its messages.",
+    GapKind.VERSION: "{service} sends no version, so errors and incidents cannot be attributed to a deployment.",
+    GapKind.INSTANCES: "{service} sends no instance id, so incidents cannot name a faulty replica or a restart.",
+}
+
+
+def describe_gap(kind: GapKind, service: str, operations: Sequence[str] = ()) -> str:
+    named = ", ".join(operations[:_MAX_NAMED_OPERATIONS])
+    if others := len(operations[_MAX_NAMED_OPERATIONS:]):
+        named += f" and {others} more"
+    return _SENTENCES[kind].format(service=service, operations=named)
