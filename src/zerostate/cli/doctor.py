@@ -18,6 +18,7 @@ from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_lines
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import T, parse_optional
+from zerostate.cli.stack.gaps import fetch_gaps, gap_lines
 from zerostate.compiled.finder import fallback_reason
 from zerostate.errors import ConfigError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import DroppedSpans, LedgerCounts
@@ -38,6 +39,8 @@ SERVICE_NAME: Final = "zerostate-doctor"
 _HAS_PEERS: Final = sys.platform == "linux"
 
 _MARKS: Final = {True: "ok ", False: "BAD", None: "-  "}
+
+_STACK_CHECKS: Final = ("query", "pipelines")
 
 _DEFAULT_ENVIRON: Final = {"OTEL_SERVICE_NAME": SERVICE_NAME}
 
@@ -105,6 +108,9 @@ async def run_doctor(
         )
     checks = [check async for check in _checks(config, url)]
     _print_section(["Checks", *(check.line() for check in checks)])
+    # The default URL is asked only if this environment exports to a stack there.
+    if url or any(check.name in _STACK_CHECKS and check.is_good for check in checks):
+        _print_section(await _gaps(url))
     has_failures = bool(variable_errors) or any(
         check.is_good is False for check in (*peer_results, *checks)
     )
@@ -353,6 +359,21 @@ async def _stack_warnings(url: str | None) -> list[str]:
     except QueryError:
         return []
     return health["warnings"] if health else []
+
+
+async def _gaps(url: str | None) -> list[str]:
+    """List what services do not send. That fails no check, because it may be intended."""
+    try:
+        async with open_query(url or DEFAULT_UI_URL) as query:
+            response = await fetch_gaps(query, {"since": "1h"})
+    except QueryError:
+        return []
+    lines = gap_lines(response["gaps"], limit=len(response["gaps"]))
+    if not lines:
+        return []
+    if not response["complete"]:
+        lines.append("There may be more; the page of each service lists its own.")
+    return ["Telemetry not received in the last hour", *(f"  {line}" for line in lines)]
 
 
 async def find_test_span(

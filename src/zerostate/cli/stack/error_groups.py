@@ -9,6 +9,7 @@ from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
+from zerostate.cli.stack.gaps import error_gaps
 from zerostate.cli.text import format_age, format_count
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.error_groups.schemas import (
@@ -37,7 +38,8 @@ _LISTED_ENDPOINTS: Final = 3
 async def show_errors(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
     async with open_query(url) as query:
         response = await fetch_errors(query, params)
-    lines = error_lines(response, "--status all")
+        gaps = [] if as_json else await error_gaps(query, params, response["groups"])
+    lines = [*error_lines(response, "--status all"), *gaps]
     _ = print_json(response) if as_json else print_text(lines)
     return EXIT_OK
 

@@ -11,6 +11,7 @@ from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
+from zerostate.cli.stack.gaps import incident_gaps
 from zerostate.cli.stack.holds import hold_lines, withheld_line
 from zerostate.cli.text import format_time
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
@@ -49,13 +50,14 @@ async def show_incidents(
             if as_json:
                 print_json({"incidents": [incident]})
             else:
-                print_text(_lines(incident))
+                print_text([*_lines(incident), *await incident_gaps(query, [incident])])
             return EXIT_OK
         response = await fetch_incidents(query, params)
+        gaps = [] if as_json else await incident_gaps(query, response["incidents"])
     lines = incident_lines(
         response, with_ended_holds=with_ended_holds, holds_option="--holds"
     )
-    _ = print_json(response) if as_json else print_text(lines)
+    _ = print_json(response) if as_json else print_text([*lines, *gaps])
     return EXIT_OK
 
 

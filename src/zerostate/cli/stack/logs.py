@@ -10,8 +10,10 @@ from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.query import open_query
 from zerostate.cli.responses import check_response
+from zerostate.cli.stack.gaps import view_gaps
 from zerostate.cli.text import columns, display_name
 from zerostate.stack.api.native.schemas import Logs
+from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.units import NS_PER_S
 
 _MAX_COLUMNS: Final = 500
@@ -24,12 +26,17 @@ _SEVERITIES: Final = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
     async with open_query(url) as query:
         raw = await query.request("/api/zs/logs", params)
-    response = check_response(Logs, raw, "a list of logs")
-    records = response["logs"]
+        response = check_response(Logs, raw, "a list of logs")
+        records = response["logs"]
+        gaps = (
+            [] if records or as_json else await view_gaps(query, params, GapKind.LOGS)
+        )
     if as_json:
         print_json(response)
         return EXIT_OK
-    if not records:
+    if gaps:
+        print_notes(["no matching log records", *gaps])
+    elif not records:
         print_notes(["no matching log records; try a longer --since"])
         print_notes(
             ["if logs are being dropped, the stack reports it in its own output"]

@@ -8,9 +8,11 @@ from zerostate.cli.diff.sources import OpenStack, compare_runs
 from zerostate.cli.query import QueryClient, trace_prefix
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack import logs
+from zerostate.cli.stack.gaps import view_gaps
 from zerostate.cli.stack.mcp_responses import join_page
 from zerostate.errors import ConfigError
 from zerostate.stack.api.native.schemas import Logs
+from zerostate.trace_analysis.gaps.kinds import GapKind
 
 MAX_RECORDS: Final = 1000
 
@@ -78,8 +80,9 @@ class RunTools:
                 filters["traceId"] = await _full_trace_id(query, trace_id)
             params = {name: value for name, value in filters.items() if value}
             raw = await query.request("/api/zs/logs", params)
-        page = check_response(Logs, raw, "a list of logs")
-        records: list[Any] = page["logs"]
+            page = check_response(Logs, raw, "a list of logs")
+            records: list[Any] = page["logs"]
+            gaps = [] if records else await view_gaps(query, params, GapKind.LOGS)
         lines = [line for line, _ in logs.lines_of(records)]
         if "nextPageToken" in page:
             lines.insert(
@@ -89,7 +92,7 @@ class RunTools:
             lines.insert(
                 0, "The search was incomplete; matching records may be missing."
             )
-        return join_page(lines or ["no matching log records"], offset)
+        return join_page(lines or ["no matching log records", *gaps], offset)
 
 
 async def _full_trace_id(query: QueryClient, trace_id: str) -> str:

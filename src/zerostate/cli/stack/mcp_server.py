@@ -22,6 +22,7 @@ from zerostate.cli.query import QueryClient, open_query, trace_prefix
 from zerostate.cli.stack import diagnoses, queries, services
 from zerostate.cli.stack.comparison import compare, table
 from zerostate.cli.stack.error_groups import error_lines, fetch_errors
+from zerostate.cli.stack.gaps import error_gaps, incident_gaps
 from zerostate.cli.stack.incidents import fetch_incidents, incident_lines
 from zerostate.cli.stack.mcp_arguments import StrictServer, restrict
 from zerostate.cli.stack.mcp_responses import join_page, join_truncated
@@ -120,7 +121,10 @@ class TraceTools:
             listing = await services.fetch_listing(
                 query, service, since_s=since_s, environment=environment
             )
-        return join_truncated(services.listing_lines(listing), "filter by service")
+            params = diagnoses.range_params("since", since, service, environment)
+            gaps = await services.endpoint_gaps(query, params)
+        lines = [*services.listing_lines(listing), *gaps]
+        return join_truncated(lines, "filter by service")
 
     async def find_traces(
         self,
@@ -254,7 +258,8 @@ class TraceTools:
             response = await fetch_errors(
                 query, params | {"sort": sort, "group": group}
             )
-        return join_page(error_lines(response, "status=all"), offset)
+            gaps = await error_gaps(query, params, response["groups"])
+        return join_page([*error_lines(response, "status=all"), *gaps], offset)
 
     async def list_incidents(
         self,
@@ -274,7 +279,8 @@ class TraceTools:
         params = diagnoses.range_params("since", since, service, environment)
         async with self._stack() as query:
             response = await fetch_incidents(query, params)
-        return join_page(incident_lines(response), offset)
+            gaps = await incident_gaps(query, response["incidents"])
+        return join_page([*incident_lines(response), *gaps], offset)
 
     async def list_findings(
         self,
@@ -311,7 +317,8 @@ class TraceTools:
         params = diagnoses.range_params("since", since, service, environment)
         async with self._stack() as query:
             response = await queries.fetch_queries(query, params)
-        return join_page(queries.query_lines(response), offset)
+            gaps = await queries.query_gaps(query, params, response)
+        return join_page(queries.query_lines(response, gaps), offset)
 
     async def critical_path(self, trace_id: str) -> str:
         """List the spans on a trace's critical path, largest share first.
@@ -383,7 +390,10 @@ class TraceTools:
             calls = await service_calls(
                 query, service, since_s=since_s, environment=environment
             )
-        return join_truncated(service_graph_table(calls) if calls else ["no calls"], "")
+            params = diagnoses.range_params("since", since, service, environment)
+            gaps = await services.dependency_gaps(query, params, calls)
+        lines = service_graph_table(calls) if calls else ["no calls"]
+        return join_truncated([*lines, *gaps], "")
 
     async def compare_spans(
         self,

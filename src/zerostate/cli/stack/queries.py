@@ -1,14 +1,16 @@
 """The ranking of database statements as text, for ``zerostate queries`` and MCP."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
+from zerostate.cli.stack.gaps import view_gaps
 from zerostate.cli.text import display_name, format_count, number
 from zerostate.stack.statements.schemas import RankedQueries, RankedQuery
+from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import format_duration
 
@@ -20,11 +22,12 @@ _MAX_NAME_COLUMNS: Final = 300
 async def show_queries(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
     async with open_query(url) as query:
         response = await fetch_queries(query, params)
+        gaps = [] if as_json else await query_gaps(query, params, response)
     if as_json:
         print_json(response)
     else:
         del response["queries"][_MAX_PRINTED:]
-        print_text(query_lines(response))
+        print_text(query_lines(response, gaps))
     return EXIT_OK
 
 
@@ -33,12 +36,23 @@ async def fetch_queries(query: QueryClient, params: Mapping[str, str]) -> Ranked
     return check_response(RankedQueries, response, "queries")
 
 
-def query_lines(response: RankedQueries) -> Iterator[str]:
+async def query_gaps(
+    query: QueryClient, params: Mapping[str, str], response: RankedQueries
+) -> list[str]:
+    kind = GapKind.STATEMENTS if response["queries"] else GapKind.QUERIES
+    return await view_gaps(query, params, kind)
+
+
+def query_lines(response: RankedQueries, gaps: Sequence[str] = ()) -> Iterator[str]:
     queries, count = (
         response["queries"],
         format_count(response["queryCount"], "statement"),
     )
-    yield f"{len(queries)} of {count}, by total time" if queries else "no queries"
+    if queries:
+        yield f"{len(queries)} of {count}, by total time"
+    elif not gaps:
+        yield "no queries"
+    yield from gaps
     if response["estimated"]:
         yield "The figures are estimated from sampled spans."
     if not response["complete"]:

@@ -13,9 +13,11 @@ from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import parse_response
+from zerostate.cli.stack.gaps import view_gaps
 from zerostate.cli.text import columns, display_name, number
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Operations, RedMetrics, ServiceGraph
+from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.requests.roles import is_health_check, operation_name
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
@@ -75,11 +77,13 @@ async def show_services(
             query, service, since_s=since_s, environment=environment
         )
         sampling = [] if as_json else await _sampling_notes(query)
+        params = _params(service, since_s, environment)
+        gaps = [] if as_json else await endpoint_gaps(query, params)
     if as_json:
         print_json(dataclasses.asdict(listing))
     elif rows := [*listing.operations, *(listing.endpoints or ())]:
         print_text(listing_lines(listing))
-        print_notes(_notes(rows, since) + sampling)
+        print_notes(_notes(rows, since) + sampling + gaps)
     else:
         empty = "no service has sent spans yet"
         print_notes([f"no spans found for {service}" if service else empty])
@@ -95,6 +99,10 @@ async def fetch_listing(
         return Listing(spans)
     endpoints = sorted(_operations_of(metrics), key=_busiest_first)
     return Listing(spans, endpoints, metrics.get("incomplete", False))
+
+
+async def endpoint_gaps(query: QueryClient, params: Mapping[str, str]) -> list[str]:
+    return await view_gaps(query, params, GapKind.SERVER_SPANS, GapKind.ROUTES)
 
 
 def listing_lines(listing: Listing) -> Iterator[str]:
@@ -249,13 +257,16 @@ async def show_calls(
             query, service, since_s=since_s, environment=environment
         )
         sampling = [] if as_json else await _sampling_notes(query)
+        params = _params(service, since_s, environment)
+        gaps = [] if as_json else await dependency_gaps(query, params, edges)
     if as_json:
         print_json({"calls": [dataclasses.asdict(edge) for edge in edges]})
     elif edges:
         print_text(service_graph_table(edges))
-        print_notes(_notes(edges, since) + sampling)
+        print_notes(_notes(edges, since) + sampling + gaps)
     else:
         print_notes([f"no calls to or from {service}" if service else "no calls"])
+        print_notes(gaps)
     return EXIT_OK
 
 
@@ -285,6 +296,15 @@ async def service_calls(
             graph["calls"], key=lambda row: (row["client"], row["server"])
         )
     ]
+
+
+async def dependency_gaps(
+    query: QueryClient, params: Mapping[str, str], edges: Sequence[ServiceCalls]
+) -> list[str]:
+    """Describe the gaps behind an empty graph, or behind a selected service without callees."""
+    if any(params.get("service", "") in ("", edge.client) for edge in edges):
+        return []
+    return await view_gaps(query, params, GapKind.QUERIES, GapKind.CALLS)
 
 
 def service_graph_table(edges: Sequence[ServiceCalls]) -> Iterator[str]:

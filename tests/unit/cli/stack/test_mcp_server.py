@@ -85,9 +85,8 @@ def test_environment_selects_services(tool):
     ]
 
     lines = _call_tool(tool, batch(*groups), environment="test")
-    _, *rows = (line for line in lines if not line.endswith(":"))
 
-    assert [row.split()[0] for row in rows] == ["shop-test"]
+    assert {line.split()[0] for line in lines if "shop-" in line} == {"shop-test"}
 
 
 def test_list_services_includes_operations():

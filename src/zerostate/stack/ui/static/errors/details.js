@@ -10,6 +10,7 @@ import { dateTime, number, percent, shortId } from "../base/format.js";
 import { asyncSection } from "../base/page.js";
 import { stackTrace } from "../base/stack_trace.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
+import { gapNote, getGaps } from "../services/gaps.js";
 import { PREFIXES } from "./groups.js";
 import { historyList } from "./history.js";
 
@@ -74,6 +75,7 @@ export function groupDetails(page, range, group, onStatus) {
         groups[0].stackTrace ? [stackTrace(groups[0].stackTrace)] : [],
       "error-stack",
     ),
+    !group.exceptionType && gapNote(page, gapsOf(page, range, group)),
     group.frames.length > 1 &&
       section(
         "Application frames",
@@ -94,6 +96,16 @@ export function groupDetails(page, range, group, onStatus) {
       ),
     section(traces.length ? "Sample traces" : "Log records", h("ul", {}, ...traces), search),
   );
+}
+
+/**
+ * @param {Page} page
+ * @param {TimeRange} range
+ * @param {ErrorGroup} group
+ */
+async function gapsOf(page, range, { service, operation }) {
+  const gaps = await getGaps(page, range, service, ["exceptions"]);
+  return gaps.filter(({ operations }) => operations.includes(operation));
 }
 
 /** @type {(title: string, ...content: Node[]) => HTMLElement} */

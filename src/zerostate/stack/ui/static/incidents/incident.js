@@ -18,6 +18,7 @@ import { buildUrl } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 import { deploymentCommits } from "../services/deployments.js";
 import { formatTimestamp } from "../services/format.js";
+import { gapCard, getGaps } from "../services/gaps.js";
 import { serviceUrl, viewParams } from "../services/urls.js";
 import { getOutline } from "../trace/api.js";
 import { buildTrace } from "../trace/model.js";
@@ -92,6 +93,7 @@ export async function show(page) {
   const markdown = () =>
     (source.textContent = markdownOf(incident, loaded, location.origin + PREFIX));
   const evidence = [
+    missingEvidence(page, incident),
     comparisonCard(page, incident),
     traces(page, incident),
     changes && asyncSection(page, changes, (result) => changeCards(incident, result), "incident"),
@@ -120,6 +122,18 @@ export async function show(page) {
       actions.notifications,
     ),
   );
+}
+
+/**
+ * Render the gaps of the service that caused an incident without a known reason.
+ *
+ * @param {Page} page
+ * @param {Incident} incident
+ */
+function missingEvidence(page, incident) {
+  const [cause] = incident.causes;
+  if (incident.reasons?.length || incident.mechanism || cause.kind !== "service") return null;
+  return gapCard(page, getGaps(page, rangeAround(incident), cause.name));
 }
 
 /** @param {string} id An id starts with the time of its incident, in seconds. */

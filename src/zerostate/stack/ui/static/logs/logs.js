@@ -13,6 +13,7 @@ import { asyncSection, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { environmentPicker } from "../services/environment.js";
+import { gapNote, getGaps } from "../services/gaps.js";
 import { MIN_FITTED_MIN } from "../services/steps.js";
 import { logPages } from "./rows.js";
 import { SEVERITY_OPTIONS, apiParams, logsUrl, readSearch, validatePairs } from "./params.js";
@@ -253,6 +254,7 @@ function emptyState(page, search, { partial }) {
       h("p", {}, "Narrow the time range or select a service."),
     );
   const { words, service, severity, attributes, environment, range } = search;
+  const gaps = getGaps(page, { ...range, environment }, service, ["logs"]);
   if (words || service || severity || attributes || environment) {
     const all = logsUrl({
       words: "",
@@ -262,32 +264,35 @@ function emptyState(page, search, { partial }) {
       environment: "",
       range,
     });
-    return notice(
-      "empty",
-      "No matching logs",
-      h(
-        "p",
-        {},
-        "Widen the time range or ",
-        h("a", { href: all, "data-nav": true }, "clear the filters"),
-        ".",
-      ),
+    const advice = h(
+      "p",
+      {},
+      "Widen the time range or ",
+      h("a", { href: all, "data-nav": true }, "clear the filters"),
+      ".",
     );
+    // Without a selected service, the filters may also hide the records of others.
+    const content = service ? [gapNote(page, gaps, advice)] : [advice, gapNote(page, gaps)];
+    return notice("empty", "No matching logs", ...content);
   }
   const variable = "OTEL_LOGS_EXPORTER=otlp";
   return notice(
     "empty",
     "No logs in this time range",
-    h(
-      "p",
-      {},
-      "Logs use the same OTLP endpoint as traces. In many SDKs, this variable enables log export:",
-    ),
-    h(
-      "div",
-      { class: "command" },
-      h("pre", { tabindex: 0 }, variable),
-      copyButton(variable, "variable"),
+    gapNote(
+      page,
+      gaps,
+      h(
+        "p",
+        {},
+        "Logs use the same OTLP endpoint as traces. In many SDKs, this variable enables log export:",
+      ),
+      h(
+        "div",
+        { class: "command" },
+        h("pre", { tabindex: 0 }, variable),
+        copyButton(variable, "variable"),
+      ),
     ),
   );
 }

@@ -31,6 +31,7 @@ import {
 } from "./format.js";
 import { readRegion, regionParams } from "./heat.js";
 import { heatMap } from "./heatmap.js";
+import { gapCard, gapNote, getGaps, ofKinds } from "./gaps.js";
 import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
 import { figureLink, healthCheckFigures, inexactNote } from "./figure_links.js";
@@ -102,12 +103,21 @@ export function show(page) {
     return;
   }
   const [endpoints, others] = operations(page, scope, range);
+  const gaps = getGaps(page, range, scope.service);
   const queries = h(
     "div",
     { class: "service-part" },
-    queriesCard(page, range, { service: scope.service }),
+    queriesCard(page, range, { service: scope.service }, gaps),
   );
-  page.view.append(endpoints, queries, diagnosis(page, scope, range, found), details, others);
+  page.view.append(
+    endpoints,
+    gapNote(page, ofKinds(gaps, "server_spans", "routes")),
+    queries,
+    diagnosis(page, scope, range, found),
+    gapCard(page, gaps),
+    details,
+    others,
+  );
 }
 
 /**

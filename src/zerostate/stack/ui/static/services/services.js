@@ -16,6 +16,7 @@ import { environmentPicker } from "./environment.js";
 import { samplingNotice } from "./sampling.js";
 import { ESTIMATE_HINT, INCOMPLETE_HINT } from "./format.js";
 import { inexactNote } from "./figure_links.js";
+import { gapNote, getGaps } from "./gaps.js";
 import { graphOf, metricsOf, nameMatches, neighbourhood, nodeId } from "./graph.js";
 import { lineStyle, serviceMap } from "./map.js";
 import { readView, serviceUrl, withParams } from "./urls.js";
@@ -104,6 +105,9 @@ function drawServices(page, range, response) {
     highlight();
   });
   highlight();
+  const lacksCallees = focus
+    ? focus.type === "service" && !response.calls.some(({ client }) => client === focus.name)
+    : !response.calls.length;
   return h(
     "div",
     {},
@@ -124,6 +128,7 @@ function drawServices(page, range, response) {
       ),
       map.element,
       legend(graph),
+      lacksCallees && gapNote(page, getGaps(page, range, focus?.name ?? "", ["queries", "calls"])),
       [...response.services.map(metricsOf), ...response.calls].some(({ estimated }) => estimated) &&
         h("p", { class: "service-hint" }, ESTIMATE_HINT),
       response.incomplete && h("p", { class: "service-hint" }, INCOMPLETE_HINT),

@@ -1,7 +1,7 @@
 // @ts-check
 // Queries view: database statements, ranked by their total time.
 
-/** @import { QueryEndpoint, RankedQueries, RankedQuery } from "../../responses.js" */
+/** @import { Gap, QueryEndpoint, RankedQueries, RankedQuery } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getJson } from "../base/api.js";
@@ -11,6 +11,7 @@ import { asyncSection, card, setTitle } from "../base/page.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { environmentPicker } from "../services/environment.js";
 import { formatRatio } from "../services/format.js";
+import { gapNote, getGaps, ofKinds } from "../services/gaps.js";
 import { sortedTable } from "../services/table.js";
 import { trend } from "../services/tables.js";
 import { readView, viewParams } from "../services/urls.js";
@@ -36,7 +37,10 @@ export function show(page) {
     ),
     asyncSection(page, getQueries(page, range, filter), (result) => {
       filters.prepend(...environmentPicker(page, result.environments));
-      return [h("section", { class: "card" }, ranking(result, result.queries))];
+      const gaps = filter.database
+        ? Promise.resolve([])
+        : getGaps(page, range, filter.service, [gapKind(result)]);
+      return [h("section", { class: "card" }, ranking(page, result, result.queries, gaps))];
     }),
   );
 }
@@ -47,8 +51,9 @@ export function show(page) {
  * @param {Page} page
  * @param {TimeRange} range
  * @param {Filter} filter
+ * @param {Promise<Gap[]>} [gaps] Those of the service.
  */
-export function queriesCard(page, range, filter) {
+export function queriesCard(page, range, filter, gaps = Promise.resolve([])) {
   const link = h(
     "a",
     { href: buildUrl("/queries", { ...filter, ...viewParams(range) }), "data-nav": true },
@@ -58,7 +63,7 @@ export function queriesCard(page, range, filter) {
     "Queries",
     link,
     asyncSection(page, getQueries(page, range, filter), (result) => [
-      ranking(result, result.queries.slice(0, MAX_IN_CARD)),
+      ranking(page, result, result.queries.slice(0, MAX_IN_CARD), ofKinds(gaps, gapKind(result))),
     ]),
   );
 }
@@ -75,11 +80,16 @@ const getQueries = (page, { startMs, endMs, environment }, filter) =>
     page.signal,
   );
 
+/** @param {RankedQueries} result */
+const gapKind = ({ queries }) => (queries.length ? "statements" : "queries");
+
 /**
+ * @param {Page} page
  * @param {RankedQueries} result
  * @param {RankedQuery[]} rows
+ * @param {Promise<Gap[]>} gaps
  */
-function ranking({ queryCount, totalNano, estimated, complete }, rows) {
+function ranking(page, { queryCount, totalNano, estimated, complete }, rows, gaps) {
   const notes = [
     rows.length
       ? `${number(rows.length)} of ${plural(queryCount, "statement")}, by total time.`
@@ -135,11 +145,11 @@ function ranking({ queryCount, totalNano, estimated, complete }, rows) {
       },
     ],
   });
+  const summary = h("p", { class: "service-hint" }, notes.filter(Boolean).join(" "));
   return h(
     "div",
     { class: "statements" },
-    h("p", { class: "service-hint" }, notes.filter(Boolean).join(" ")),
-    rows.length > 0 && table,
+    ...(rows.length ? [summary, table, gapNote(page, gaps)] : [gapNote(page, gaps, summary)]),
   );
 }
 
