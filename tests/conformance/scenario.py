@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 TABLE_ROWS = 20
 FAILED_EMAILS = 2
+RATES_PORT = 9000
 DISCONNECTED = "disconnected"
 """The status of a request that the client abandoned on purpose."""
 NO_RESPONSE = "no response"

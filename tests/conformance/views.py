@@ -37,11 +37,8 @@ class Views:
 
     async def gaps(self) -> frozenset[str]:
         """Return the kinds of the application's gaps."""
-        parameters = {"since": "1h", "service": SERVICE}
-        response = await self._client.get("/api/zs/gaps", params=parameters)
-        if response.status_code == httpx.codes.NOT_FOUND:
-            return frozenset()
-        return frozenset(gap["kind"] for gap in response.json()["gaps"])
+        body = await self.get("gaps", service=SERVICE)
+        return frozenset(gap["kind"] for gap in body["gaps"])
 
     async def count_traces(self, traceql: str) -> int:
         query = {"query.traceql": traceql, "query.searchDepth": MAX_SPANS}

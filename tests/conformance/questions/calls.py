@@ -10,6 +10,7 @@ from conformance.views import Views
 
 ITEM_STATEMENT = "SELECT name FROM items WHERE id = ?"
 ORDERS_STATEMENT = "SELECT id, item_id FROM orders"
+QUEUE_EDGES = ("publish", "consume", "messaging")
 NO_STATEMENTS = ("queries", "statements")
 
 
@@ -54,11 +55,10 @@ async def service_graph(recorded: Recorded, views: Views) -> AsyncIterator[Answe
     yield Answer(
         "graph/rates", figures(SERVICE, "external"), [(timeouts, timeouts)], ("calls",)
     )
-    # Without the queue's name, the edge leads directly to the consumer.
-    to_queue = figures(SERVICE, "publish") or figures(SERVICE, "messaging")
-    published = [calls for calls, _ in to_queue]
+    # Which of these edges exist depends on which sides are traced.
+    messages = {edge["calls"] for edge in edges if edge["connection"] in QUEUE_EDGES}
     yield Answer(
-        "graph/queue", published, [recorded.count(EMAIL)], ("consumers", "calls")
+        "graph/queue", sorted(messages), [recorded.count(EMAIL)], ("consumers", "calls")
     )
     if recorded.setup.proxy:
         seen = figures(recorded.setup.name, "request", "external")

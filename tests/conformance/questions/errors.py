@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 from conformance.questions.answer import Answer
 from conformance.recorded import Recorded
-from conformance.scenario import FAILED_EMAILS, PAY, RATES, REPORT
+from conformance.scenario import FAILED_EMAILS, PAY, RATES, RATES_PORT, REPORT
 from conformance.setups import SERVICE, Setup
 from conformance.views import Views
 
@@ -18,18 +18,22 @@ NO_MESSAGE = ("exceptions", "logs")
 
 async def error_groups(recorded: Recorded, views: Views) -> AsyncIterator[Answer]:
     groups = (await views.get("errors"))["groups"]
-    sizes = sorted(group["count"] for group in groups if group["impact"] == "request")
+    sizes = sorted(group["count"] for group in groups if _fails_requests(group))
     truth = sorted(recorded.count(each, "failed") for each in (PAY, REPORT, RATES))
     yield Answer("errors/sizes", sizes, truth, ("server_spans",))
 
     for name, message, count, gaps in (
         ("uncaught exception", DECLINED, recorded.count(PAY), ("exceptions",)),
         ("handled error", UNAVAILABLE, recorded.count(REPORT), NO_MESSAGE),
-        ("timeout", TIMEOUT, recorded.count(RATES), ("calls", "exceptions")),
         ("consumer", MAILBOX, FAILED_EMAILS, NO_MESSAGE),
     ):
         counts = [group["count"] for group in _with_message(groups, message)]
         yield Answer(f"errors/{name}", counts, [count], gaps)
+
+    counts = [group["count"] for group in groups if _is_timeout(group)]
+    yield Answer(
+        "errors/timeout", counts, [recorded.count(RATES)], ("calls", "exceptions")
+    )
 
     lines = [_top_line(group) for group in _with_message(groups, DECLINED)]
     truth = _source_lines(recorded.setup, DECLINED)
@@ -54,6 +58,17 @@ async def logs(recorded: Recorded, views: Views) -> AsyncIterator[Answer]:
     yield Answer(
         "logs/traces of the handled error", seen, recorded.count(REPORT), ("logs",)
     )
+
+
+def _fails_requests(group: dict) -> bool:
+    # A consumer that starts its own trace has this impact too.
+    return group["impact"] == "request" and "emails" not in group["operation"]
+
+
+def _is_timeout(group: dict) -> bool:
+    """Accept the callee's name too, because some clients report only a cancellation."""
+    blames_callee = group["service"].endswith(f":{RATES_PORT}")
+    return blames_callee or re.search(TIMEOUT, group["message"]) is not None
 
 
 def _with_message(groups: list[dict], pattern: str) -> list[dict]:

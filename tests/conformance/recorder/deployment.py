@@ -11,7 +11,8 @@ from benchmarks.accuracy.real_applications.processes import Process, is_listenin
 from benchmarks.accuracy.real_applications.receiver import Export, receiving
 from conformance.recorder.database_relay import DatabaseRelay
 from conformance.recorder.grpc_receiver import receiving_grpc
-from conformance.recorder.servers import ACCOUNT, BROKER_PORT, LOG_DIR, RATES_PORT
+from conformance.recorder.servers import ACCOUNT, BROKER_PORT, LOG_DIR
+from conformance.scenario import RATES_PORT
 from conformance.setups import SERVICE, Setup
 
 INHERITED_VARIABLES = ("PATH", "HOME", "JAVA_HOME")

@@ -13,13 +13,12 @@ from benchmarks.accuracy.real_applications.application import HOST
 from benchmarks.accuracy.real_applications.infrastructure import Database
 from benchmarks.accuracy.real_applications.processes import Process, is_listening
 from conformance.recorder.building import BROKER_DIR
-from conformance.scenario import TABLE_ROWS
+from conformance.scenario import RATES_PORT, TABLE_ROWS
 from conformance.setups import BUILD_DIR
 
 LOG_DIR = BUILD_DIR / "logs"
 BROKER_PORT = 5672
 PORT_MAPPER_PORT = 4369
-RATES_PORT = 9000
 ACCOUNT = "app"
 MAX_CONNECTIONS = 500
 """Enough for the connection pools of all setups."""
