@@ -128,7 +128,7 @@ def scan(monkeypatch):
         list,
         lambda cursor: cursor.fetchall(),
         lambda cursor: list(iter(cursor.fetchone, None)),
-        lambda cursor: (cursor.fetchmany(9), cursor.close()),
+        lambda cursor: (cursor.fetchmany(9), cursor.fetchone()),
     ],
 )
 def test_span_of_a_lazy_cursor_includes_fetching_but_not_the_program(fetch, scan):

@@ -251,7 +251,8 @@ def test_sqlite_works_as_it_does_untraced_and_shortcuts_have_spans(
     record(environment, tmp_path, [], SQLITE)
     receiver = record(environment, tmp_path, OURS, SQLITE)
 
-    names = [span.name for _, span in received_spans(receiver)]
+    spans = [span for _, span in received_spans(receiver)]
+    names = [span.name for span in sorted(spans, key=lambda s: s.start_time_unix_nano)]
     expected = "CREATE INSERT SELECT VALUES PRAGMA WITH sqlite DROP ANALYZE"
     assert " ".join(names) == expected
 

@@ -13,6 +13,7 @@ from opentelemetry.trace import SpanKind
 from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.program.fetching import FETCHES, await_rows, timed_fetch
+from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.attributes import plain_attributes
 from zerostate.telemetry.recorder.unrecorded import skip_child
 from zerostate.telemetry.runtime.hidden_frame import hide_frame
@@ -163,7 +164,8 @@ def traced_class(kind: Any, metaclass: Method = type, *, is_lazy: bool = False) 
         def call(self: Any, /, *args: Any, **kwargs: Any) -> Any:
             self._zerostate_rows = None
             span = query_span(self, name, args, kwargs)
-            span.__enter__()
+            if type(span) is not RecordedSpan:  # whose method does nothing
+                span.__enter__()
             try:
                 result = getattr(super(traced, self), name)(*args, **kwargs)
             except BaseException as error:
@@ -181,9 +183,7 @@ def traced_class(kind: Any, metaclass: Method = type, *, is_lazy: bool = False) 
 
     methods = {n: inherited(n) for n in (*_METHODS, *_COPIES) if hasattr(kind, n)}
     if is_lazy:
-        methods |= {
-            n: timed_fetch(kind, n) for n in (*FETCHES, "close") if hasattr(kind, n)
-        }
+        methods |= {n: timed_fetch(kind, n) for n in FETCHES if hasattr(kind, n)}
     for name, method in methods.items():
         # Tracebacks and stack samples show the names of the code.
         qualified = f"{kind.__name__}.{name}"

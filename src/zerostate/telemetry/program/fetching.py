@@ -33,36 +33,36 @@ class Rows:
     or of the process, ends it too.
     """
 
-    __slots__ = ("_ends_ns", "_pid", "_span")
+    __slots__ = ("_pid", "ends_ns", "span")
 
     def __init__(self, span: RecordedSpan) -> None:
         parent = get_context().get(SPAN_KEY)
         if type(parent) is RecordedSpan and parent.end_time is None:
-            self._ends_ns = parent.unfinished_children()
+            self.ends_ns = parent.unfinished_children()
         else:
-            self._ends_ns = _WITHOUT_PARENT
-        self._span, self._pid = span, _pid
-        self._ends_ns[span] = time_ns()
+            self.ends_ns = _WITHOUT_PARENT
+        self.span, self._pid = span, _pid
+        self.ends_ns[span] = time_ns()
         # An idle cursor must not be reported as a statement that hangs.
         span.origin.open_spans.pop(span, None)
 
     def add_time_since(self, start_ns: int) -> None:
         elapsed_ns = time_ns() - start_ns
-        if self._span in self._ends_ns:
-            self._ends_ns[self._span] += elapsed_ns
+        if self.span in self.ends_ns:
+            self.ends_ns[self.span] += elapsed_ns
 
     def fail(self, error: BaseException) -> None:
         is_end = isinstance(error, StopIteration | StopAsyncIteration)
         if isinstance(error, Exception) and not is_end:
-            self._span.record_failure(
+            self.span.record_failure(
                 error, records=True, sets_status=True, escaped=True
             )
         self.end()  # the traceback may keep this object alive
 
     def end(self) -> None:
-        end_ns = self._ends_ns.pop(self._span, None)
+        end_ns = self.ends_ns.pop(self.span, None)
         if end_ns is not None and self._pid == _pid:
-            self._span.end(end_ns)
+            self.span.end(end_ns)
 
     __del__ = end
 
@@ -78,7 +78,7 @@ def await_rows(span: Any) -> Rows | None:
 
 def timed_fetch(kind: type, name: str) -> Callable[..., Any]:
     """Return the method `name` for a subclass of `kind` that has ``_zerostate_rows``."""
-    is_last = name in {"fetchall", "close"}
+    is_last = name == "fetchall"
 
     def fetch(self: Any, /, *args: Any, **kwargs: Any) -> Any:
         # Taken from the cursor, so that a fetch that calls another counts once.
@@ -93,7 +93,12 @@ def timed_fetch(kind: type, name: str) -> Callable[..., Any]:
                 rows.fail(error)
             raise
         if rows is not None:
-            rows.add_time_since(start_ns)
+            # `add_time_since`, inlined because this may run for each row.
+            elapsed_ns = time_ns() - start_ns
+            try:
+                rows.ends_ns[rows.span] += elapsed_ns
+            except KeyError:  # the parent has ended it
+                return result
             if not is_last and result is not None:
                 self._zerostate_rows = rows
         return result

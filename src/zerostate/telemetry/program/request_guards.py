@@ -124,9 +124,9 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
 def _discards_url(middleware: Any, request: Any) -> bool:
     """Return whether a hook builds the request's URL only for an empty list of exclusions."""
     return (
-        excludes_nothing(getattr(middleware, "_excluded_urls", None))
-        and getattr(middleware, "_otel_request_hook", True) is None
-        and getattr(middleware, "_otel_response_hook", True) is None
+        middleware._otel_request_hook is None  # noqa: SLF001  # no public name
+        and middleware._otel_response_hook is None  # noqa: SLF001  # likewise
+        and excludes_nothing(middleware._excluded_urls)  # noqa: SLF001  # likewise
         and "build_absolute_uri" not in vars(request)
     )
 

@@ -11,6 +11,8 @@ _MAX_NS: Final = 2**64 - 1
 
 def as_time_ns(time: object) -> int:
     """Clamp `time` to the OTLP range; return the current time if it is not a finite number."""
+    if type(time) is int and 0 <= time <= _MAX_NS:
+        return time
     if isinstance(time, int | float):
         try:
             return min(max(int(time), 0), _MAX_NS)

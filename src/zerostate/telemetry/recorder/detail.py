@@ -1,10 +1,13 @@
 """Optional span data: events, links, status and dropped counts."""
 
 from contextlib import suppress
-from typing import NamedTuple, final
+from types import TracebackType
+from typing import NamedTuple, TypeAlias, final
 
 from opentelemetry.trace import Span, SpanContext, StatusCode
 from opentelemetry.util.types import AnyValue
+
+_Handled: TypeAlias = tuple[Exception, TracebackType | None]
 
 
 class SpanEvent(NamedTuple):
@@ -44,7 +47,7 @@ class SpanDetail:
         self.dropped_attributes = 0
         self.dropped_events = 0
         self.dropped_links = 0
-        self.handled: BaseException | None = None
+        self.handled: _Handled | None = None
         """The latest exception that the program has handled; dropped at the span's end."""
         self.unfinished: dict[Span, int] | None = None
 

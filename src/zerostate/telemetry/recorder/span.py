@@ -229,14 +229,15 @@ class RecordedSpan(RewritableView, Span):
             described = f"{type(failure).__name__}: {message_of(failure)}"
             self.set_status(StatusCode.ERROR, described)
 
-    def note_handled(self, error: BaseException | None) -> None:
+    def note_handled(self, error: Exception) -> None:
         """Keep `error`, to record it if the span fails without an exception."""
         if self.end_time is None:
-            self._ensure_detail().handled = error
+            # With its traceback, which Starlette removes after the response.
+            self._ensure_detail().handled = error, error.__traceback__
 
     def unfinished_children(self) -> dict[Span, int]:
         """Return the children to end with this span at the latest, with their end times."""
-        detail = self._ensure_detail()
+        detail = self.detail or self._ensure_detail()
         if detail.unfinished is None:
             detail.unfinished = {}
         return detail.unfinished
@@ -244,19 +245,22 @@ class RecordedSpan(RewritableView, Span):
     def _before_end(self, detail: SpanDetail) -> None:
         if detail.unfinished:
             end_all(detail.unfinished)
-        error, detail.handled = detail.handled, None
         if (
-            error is not None
+            (handled := detail.handled)
             and detail.code is StatusCode.ERROR
             and all(event.name != EXCEPTION_EVENT for event in detail.events)
         ):
-            self.record_exception(error)
-            detail.handled = None  # formatting it may have noted an exception again
+            error, noted = handled
+            current = error.__traceback__
+            self.record_exception(BaseException.with_traceback(error, current or noted))
+            BaseException.with_traceback(error, current)
+        detail.handled = None
 
     @override
     def end(self, end_time: int | None = None) -> None:
-        if self.detail is not None:
-            self._before_end(self.detail)
+        detail = self.detail
+        if detail is not None and (detail.unfinished or detail.handled is not None):
+            self._before_end(detail)
         ended = time_ns() if end_time is None else as_time_ns(end_time)
         if self.end_time is not None:
             self._warn_if_ended("end")

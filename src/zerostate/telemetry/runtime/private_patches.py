@@ -74,7 +74,14 @@ PATCHES: Final = {
         "its records are not exported",
     ),
     f"{_CONTRIB}._semconv": Patch(
-        _contrib(), ("_StabilityMode", "_report_new", "_report_old")
+        _contrib(),
+        (
+            "_StabilityMode",
+            "_filter_semconv_active_request_count_attr",
+            "_filter_semconv_duration_attrs",
+            "_report_new",
+            "_report_old",
+        ),
     ),
     f"{_CONTRIB}.asyncpg": Patch(
         _contrib("-asyncpg"),
@@ -91,7 +98,10 @@ PATCHES: Final = {
         (
             "_DjangoMiddleware._environ_activation_key",
             "_DjangoMiddleware._environ_token",
+            "_DjangoMiddleware._excluded_urls",
             "_DjangoMiddleware._get_span_name",
+            "_DjangoMiddleware._otel_request_hook",
+            "_DjangoMiddleware._otel_response_hook",
             "_DjangoMiddleware._tracer",
         ),
         "an error in the instrumentation can fail a request",
@@ -140,6 +150,11 @@ PATCHES: Final = {
         VersionRange("rq", "1.14", "4"),
         ("Queue._enqueue_job", "Worker._shutdown"),
         "jobs are not traced",
+    ),
+    "starlette._exception_handler": Patch(
+        VersionRange("starlette", "0.28", "2"),
+        ("_lookup_exception_handler",),
+        "handled exceptions may be missing",
     ),
     "structlog._base": Patch(
         # Its major version is the year, which says nothing about compatibility.

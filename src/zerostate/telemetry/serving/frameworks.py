@@ -59,7 +59,7 @@ def _observe_instrumentations(module: Any) -> None:
     @functools.wraps(start)
     def start_and_report(*args: Any, **kwargs: Any) -> Any:
         WATCH.is_traced = True
-        request = current_request()
+        request = CURRENT.get() or current_request()
         if request is None:
             return start(*args, **kwargs)
         request.hand_over()
@@ -87,18 +87,24 @@ def _note_mounted(request: Request, span: Span, carrier: object) -> None:
 
 def _observe_exclusions(module: Any) -> None:
     """Give no generic span to a request that an instrumentation is told to ignore."""
-    is_excluded = module.ExcludeList.url_disabled
+    initialise = module.ExcludeList.__init__
 
-    @functools.wraps(is_excluded)
-    def check_and_report(self: object, url: str) -> Any:
-        result = is_excluded(self, url)
+    def check_and_report(exclusions: Any, url: str) -> Any:
+        result = type(exclusions).url_disabled(exclusions, url)
         request = current_request() if result else None
         # The instrumentations of clients have such lists too.
         if request and unquote(url.partition("?")[0]).endswith(request.path):
             request.hand_over()
         return result
 
-    module.ExcludeList.url_disabled = check_and_report
+    @functools.wraps(initialise)
+    def initialise_and_observe(self: Any, excluded_urls: object) -> None:
+        initialise(self, excluded_urls)
+        # Most lists are empty, and are consulted several times in each request.
+        if excluded_urls:
+            self.url_disabled = functools.partial(check_and_report, self)
+
+    module.ExcludeList.__init__ = initialise_and_observe
 
 
 def _observe_werkzeug_router(module: Any) -> None:

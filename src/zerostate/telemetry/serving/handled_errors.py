@@ -42,9 +42,14 @@ _OBSERVED: Final = (
     ("django.core.handlers.base", "BaseHandler.process_exception_by_middleware"),
     ("flask.app", "Flask.handle_user_exception"),
     ("quart.app", "Quart.handle_user_exception"),
-    ("starlette.responses", "Response.__call__"),
 )
 """Public methods, by module, that may be called while an exception is handled."""
+
+_HANDLER_LOOKUPS: Final = (
+    ("falcon.app", "App._find_error_handler"),
+    ("starlette._exception_handler", "_lookup_exception_handler"),
+)
+"""Likewise, but private."""
 
 _REJECTIONS: Final = (
     ("aio_pika.message", "IncomingMessage.nack"),
@@ -60,8 +65,8 @@ def observe_handled_errors() -> None:
         when_imported(module, functools.partial(_observe, _fail_consumer, method))
     for module, method in _OBSERVED:
         when_imported(module, functools.partial(_observe, _note, method))
-    falcon = functools.partial(_observe, _note, "App._find_error_handler")
-    patch_when_imported("falcon.app", falcon)
+    for module, method in _HANDLER_LOOKUPS:
+        patch_when_imported(module, functools.partial(_observe, _note, method))
     when_imported("logging", _observe_log_records)
 
 
@@ -102,8 +107,8 @@ def _observe_log_records(logging: Any) -> None:
 
 
 def _observe(note: _Note, method: str, module: ModuleType) -> None:
-    class_name, _, name = method.partition(".")
-    owner = getattr(module, class_name, None)
+    class_name, _, name = method.rpartition(".")
+    owner = getattr(module, class_name, None) if class_name else module
     if inspect.isfunction(original := getattr(owner, name, None)):
         setattr(owner, name, functools.wraps(original)(_noting(note, original)))
 

@@ -53,7 +53,7 @@ class _Request(Request):
     previous: Context
 
     def start_response(self, status: Any, *args: Any, **kwargs: Any) -> object:
-        if self.needs_route() or str(status)[:1] == "5":
+        if self.is_pending or self.mounted or str(status)[:1] == "5":
             with suppress(TypeError, ValueError):  # the server reports an invalid call
                 self._observe(status, *args, **kwargs)
         try:
