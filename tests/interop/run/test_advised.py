@@ -22,3 +22,6 @@ def test_advised_package_adds_spans_and_leaves_the_program_unchanged(package, tm
 
     library = package.partition("-")[0]
     assert any(f".{library}" in scope for scope, _ in received_spans(receiver))
+    if "pika" in package:
+        spans = [span for _, span in received_spans(receiver)]
+        assert sum(span.kind == span.SPAN_KIND_PRODUCER for span in spans) == 2

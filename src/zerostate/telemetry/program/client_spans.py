@@ -1,7 +1,8 @@
 """One span per call of a client that the program has instrumented too.
 
 An instrumentation patches a library's classes for us, and may also wrap a single client
-for the program. The program's span then encloses ours, which is omitted.
+for the program. The program's span then encloses ours, which is omitted. Pika's
+instrumentation repeats itself, in a blocking channel and the one beneath it.
 """
 
 import functools
@@ -22,7 +23,7 @@ from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
 _REDIS: Final = "opentelemetry.instrumentation.redis"
 """It does not propagate its spans, so nothing needs the id of an unsampled one."""
 
-_CLIENT: Final = SpanKind.CLIENT
+_CALL_KINDS: Final = (SpanKind.CLIENT, SpanKind.PRODUCER)
 _NO_SPAN: Final = nullcontext(trace.INVALID_SPAN)
 
 
@@ -99,7 +100,7 @@ class _YieldingTracer(trace.Tracer):
         """Return a span that records nothing, if the current one describes this call."""
         current: Any = get_context().get(SPAN_KEY)
         if (
-            getattr(current, "kind", None) is _CLIENT
+            getattr(current, "kind", None) in _CALL_KINDS
             and current.is_recording()
             and getattr(current.instrumentation_scope, "name", None) == self._scope
             # Another name means a further call, unless the program's hook has chosen it.

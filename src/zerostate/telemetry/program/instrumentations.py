@@ -189,7 +189,7 @@ class _Activator:
             is_active = getattr(instrumentor, "is_instrumented_by_opentelemetry", False)
             if not is_active and _make_safe(entry):
                 options = self._options | _OPTIONS.get(entry.name, {})
-                if hasattr(instrumentor, "instrument_client"):
+                if hasattr(instrumentor, "instrument_client") or entry.name == "pika":
                     provider: Any = options.get("tracer_provider")
                     options["tracer_provider"] = YieldingProvider(
                         provider or trace.get_tracer_provider(), is_automatic
@@ -272,7 +272,8 @@ def _yield_to_program(instrumentor: Any, module: str) -> None:  # noqa: ANN401  
 
     def for_one_object(name: str, original: Callable[..., object]) -> object:
         def instrument_object(*args: object, **options: object) -> object:
-            if sys._getframe(1).f_globals.get("__name__") != module:  # noqa: SLF001  # documented
+            caller = sys._getframe(1).f_globals.get("__name__")  # noqa: SLF001  # documented
+            if not f"{caller}.".startswith(f"{module}."):
                 AUTOMATIC.discard(module)
                 if name == "instrument_app":
                     app = args[0] if args else options.get("app")
