@@ -7,13 +7,13 @@ from hypothesis import strategies as st
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.incidents.measure.spans import (
-    Kind,
     Origin,
     Shape,
     SpanRecord,
     Spans,
 )
 from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, Requests
+from zerostate.trace_analysis.span_kind import Kind
 
 pytestmark = pytest.mark.property
 

@@ -12,12 +12,14 @@ from opentelemetry.trace import SpanKind, StatusCode
 from zerostate.testing.traces import render_trace, span_id
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_peers import Peer
-from zerostate.trace_analysis.calls import TimedCall, duplicate_calls, is_connection
+from zerostate.trace_analysis.calls import TimedCall, duplicate_calls, is_driver_step
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings.detectors import find_problems, finding_line
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.senders.standard_form import SpanFacts, with_event_facts
+from zerostate.trace_analysis.span_kind import Kind
 from zerostate.trace_analysis.span_tree import SpanTree
 
 MAX_REPORT_LINES: Final = 200
@@ -39,7 +41,7 @@ class CapturedSpans:
     def queries(self) -> list[ReadableSpan]:
         """Database spans. If an ORM and its driver both trace a query, it counts once."""
         spans = _innermost(
-            [s for s in self.spans if _statement(s) and not is_connection(s.name)]
+            [s for s in self.spans if _statement(s) and not is_driver_step(s.name)]
         )
         duplicates = duplicate_calls(map(_timed_call, spans))
         return [span for span in spans if span_id(span) not in duplicates]
@@ -136,15 +138,17 @@ def _analysed(span: ReadableSpan) -> AnalysedSpan:
         is_client=span.kind is SpanKind.CLIENT,
         name=span.name,
     )
-    return AnalysedSpan(
-        timed,
-        str(span.resource.attributes.get("service.name", "")),
+    of_events = (p for event in span.events for p in (event.attributes or {}).items())
+    is_marked = span.status.status_code is StatusCode.ERROR
+    sent = SpanFacts(
         span.name,
-        span.attributes or {},
-        is_server=span.kind is SpanKind.SERVER,
-        is_failed=span.status.status_code is StatusCode.ERROR,
-        scope=span.instrumentation_scope.name if span.instrumentation_scope else "",
+        Kind[span.kind.name],
+        with_event_facts(span.attributes or {}, of_events),
+        (span.status.description or "") if is_marked else None,
+        span.instrumentation_scope.name if span.instrumentation_scope else "",
     )
+    service = str(span.resource.attributes.get("service.name", ""))
+    return AnalysedSpan.of(timed, service, sent)
 
 
 def _timed_call(span: ReadableSpan) -> TimedCall:

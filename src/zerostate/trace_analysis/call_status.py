@@ -108,4 +108,6 @@ def grpc_status(attributes: Mapping[str, object]) -> int | None:
 
 
 def http_status(attributes: Mapping[str, object]) -> str:
-    return first_text(attributes, *keys.HTTP_STATUS)
+    status = first_text(attributes, *keys.HTTP_STATUS)
+    # Browsers and proxies record 0 if there was no response.
+    return "" if status == "0" else status

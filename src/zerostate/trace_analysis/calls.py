@@ -13,10 +13,12 @@ from zerostate.trace_analysis.statements.reader import statement_of
 from zerostate.trace_analysis.statements.statement import (
     BLOCKING,
     MAX_TEXT_CHARS,
+    Cursor,
     Statement,
 )
 
 _CONNECTION: Final = re.compile(keys.CONNECTION_NAMES)
+_ROWS: Final = re.compile(keys.ROW_NAMES)
 _URL: Final = re.compile(r"(?:\w+://(?:[^/?#]*@)?)?([^/?#]*)([^?#]*)\??([^#]*)")
 _PAGING: Final = re.compile(
     r"page|offset|cursor|token|marker|after|before|skip|start|since", re.IGNORECASE
@@ -37,6 +39,9 @@ class CallKind(Enum):
     QUERY = auto()
     CONNECTION = auto()
     """Opening a connection, or waiting for one from a pool."""
+
+    ROWS = auto()
+    """Iterating over the result of the preceding statement."""
 
     HTTP = auto()
     RPC = auto()
@@ -79,6 +84,10 @@ class Call:
         """The text by which views count calls as the same."""
         return self.statement.fingerprint if self.statement else self.template
 
+    @property
+    def cursor(self) -> Cursor:
+        return self.statement.cursor if self.statement else Cursor.NONE
+
 
 class TimedCall(NamedTuple):
     """A database span, as `duplicate_calls` compares it.
@@ -100,7 +109,9 @@ def call_of(
     name: str, attributes: Mapping[str, object], *, is_client: bool
 ) -> Call | None:
     """Return the call that a span represents, if any. Every client span is a call."""
-    if is_connection(name):
+    if is_client and _ROWS.match(name):
+        return Call(CallKind.ROWS, name)
+    if _CONNECTION.match(name):
         # The name is too common to suffice on any other span.
         is_known = name.lower().partition(" ")[0] != "connect"
         if is_client or is_known or first_text(attributes, *keys.DB_SYSTEM):
@@ -109,8 +120,9 @@ def call_of(
     return call or (_client_call(name, attributes) if is_client else None)
 
 
-def is_connection(name: str) -> bool:
-    return bool(_CONNECTION.match(name))
+def is_driver_step(name: str) -> bool:
+    """Return whether a database span only accompanies a statement."""
+    return bool(_CONNECTION.match(name) or _ROWS.match(name))
 
 
 def queue_of(attributes: Mapping[str, object]) -> str:

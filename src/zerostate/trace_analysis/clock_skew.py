@@ -5,6 +5,8 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from zerostate.trace_analysis.conventions import MIN_WAIT_NS
+
 MIN_SKEW_NS: Final = 2_000_000
 """Smaller inconsistencies are rounding: JavaScript SDKs truncate start times to 1 ms."""
 
@@ -165,7 +167,8 @@ def _bounds(child: TimedSpan, parent: TimedSpan) -> Iterator[_Bound]:
     # Assume that network latency is symmetric.
     centred_ns = early_ns + max(0, parent.duration_ns - child.duration_ns) // 2
     yield _Bound(1, early_ns, centred_ns, tolerance_ns)
-    if parent.has_response:
+    # A call that waited for more than its server may have been cancelled without an error status.
+    if parent.has_response and parent.duration_ns - child.duration_ns < MIN_WAIT_NS:
         yield _Bound(-1, early_ns + parent.duration_ns, centred_ns, tolerance_ns)
 
 

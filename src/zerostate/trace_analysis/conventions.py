@@ -9,6 +9,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from zerostate.units import NS_PER_S
+
 PEER_KEYS: Final = {
     "service": ("service.peer.name", "peer.service"),
     "system": ("db.system.name", "db.system"),
@@ -47,9 +49,9 @@ CODE_FILE: Final = ("code.file.path", "code.filepath")
 CODE_LINE: Final = ("code.line.number", "code.lineno")
 CODE_FUNCTION: Final = ("code.function.name", "code.function")
 
-# Databases. Datadog and OpenCensus write ``sql.query``.
+# Databases. Datadog and OpenCensus write ``sql.query``, and Micrometer ``jdbc.query[0]``.
 DB_SYSTEM: Final = PEER_KEYS["system"]
-STATEMENT: Final = ("db.query.text", "db.statement", "sql.query")
+STATEMENT: Final = ("db.query.text", "db.statement", "sql.query", "jdbc.query[0]")
 DB_SUMMARY: Final = ("db.query.summary",)
 DB_OPERATION: Final = ("db.operation.name", "db.operation")
 COLLECTION: Final = (
@@ -86,9 +88,18 @@ BLOCKING_COMMANDS: Final = (
 )
 """The commands and RPC methods that wait for data by design."""
 
+CURSOR_QUERIES: Final = ("FIND", "AGGREGATE")
+CURSOR_READ: Final = "GETMORE"
+ENDLESS_CURSORS: Final = r"""\$changeStream|["']tailable["']"""
+"""MongoDB reads further results of a query and the events of a stream with the same command."""
+
+ROW_NAMES: Final = r"^(?:sql\.rows|result-set|generated-keys)$"
+"""The names of spans that iterate over the result of the preceding statement."""
+
 CONNECTION_NAMES: Final = (
     r"(?i)^(?:connect(?: \S+)?"  # SQLAlchemy, ioredis, otelpgx, Npgsql
     r"|(?:pg|pg-pool|sql\.connector)\.connect"  # node-postgres, otelsql
+    r"|sql\.conn\.reset_session"
     r"|redis-connect|redis\.dial"  # node-redis, go-redis
     r"|(?:generic-)?pool\.acquire"  # generic-pool, otelpgx
     r"|[\w.$]*\.getConnection"  # JDBC data sources, node-oracledb
@@ -98,7 +109,16 @@ CONNECTION_NAMES: Final = (
 )
 """The names of spans that open a connection or wait for a pool. Valid in Python and RE2."""
 
+DRIVER_STEP_NAMES: Final = f"{ROW_NAMES}|(?i:{CONNECTION_NAMES.removeprefix('(?i)')})"
+"""The spans that accompany a statement, and are no further call to its database."""
+
+MIN_WAIT_S: Final = 0.5
+"""A caller that leaves sooner has changed its mind. One that leaves later has given up waiting."""
+
+MIN_WAIT_NS: Final = round(MIN_WAIT_S * NS_PER_S)
+
 # HTTP and RPC.
+ERROR_TYPE: Final = "error.type"
 HTTP_METHOD: Final = ("http.request.method", "http.method")
 URL: Final = PEER_KEYS["authority"]
 URL_PATH: Final = ("http.target", "url.path")
@@ -137,10 +157,11 @@ JSON_RPC_REJECTIONS: Final = frozenset(("-32700", "-32600", "-32601", "-32602"))
 MCP_NOT_FOUND: Final = "-32002"
 """The code for an unknown resource. Other users of JSON-RPC give it other meanings."""
 
-PROBE_NAMES: Final = (
+PROBE_WORDS: Final = (
     r"(?i)[/. ]_?(?:health(?:z|y|[-_]?check)?|read(?:y|yz|iness)|live(?:z|ness)?|alive"
-    r"|ping|metrics)(?:/|$)"
+    r"|ping|metrics)"
 )
+PROBE_NAMES: Final = f"{PROBE_WORDS}(?:/|$)"
 """Matches the operations that an orchestrator or a monitor calls, and no user."""
 
 LONG_POLL_NAMES: Final = (
@@ -276,6 +297,7 @@ LOG_MESSAGE_FIELDS: Final = (
 )
 LOG_ERROR_FIELDS: Final = ("error", "err")
 LOG_LEVEL_FIELDS: Final = ("level", "severity", "levelname", "log.level", "lvl", "@l")
+ERROR_LEVELS: Final = ("ERROR", "FATAL", "CRITICAL")
 
 OPERATOR_ACTIONS: Final = (
     r"(?is)^(?!.*\b(?:no|nothing|skipp\w+|up.to.date)\b)"
@@ -292,6 +314,7 @@ OBJECT_NAME: Final = "k8s.object.name"
 EVENT_REASON: Final = ("k8s.event.reason",)
 
 # Exceptions and feature flags, as the attributes of events.
+EXCEPTION_EVENT: Final = "exception"
 EXCEPTION: Final = ("exception.type", "exception.message", "exception.stacktrace")
 FLAG_EVENT: Final = "feature_flag.evaluation"
 FLAG_KEY: Final = "feature_flag.key"

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import final
 
@@ -20,6 +21,7 @@ from zerostate.trace_analysis.critical_path import (
     time_on_path,
 )
 from zerostate.trace_analysis.requests.model import AnalysedSpan, Requests, Work
+from zerostate.trace_analysis.statements.statement import Cursor
 
 
 @final
@@ -72,7 +74,7 @@ class SpanTree:
             outer = None if self.entries[index] == index else enclosing.get(parent)
             enclosing[index] = outer
             call = call_of(span.name, span.attributes, is_client=span.timed.is_client)
-            if call is None:
+            if call is None or call.kind is CallKind.ROWS:
                 continue
             if call.kind in (CallKind.MODEL, CallKind.TOOL, CallKind.CONNECTION):
                 steps[index] = call
@@ -87,7 +89,18 @@ class SpanTree:
         if len({self.spans[index].scope for index in queries}) > 1:
             self.duplicates = duplicate_calls(map(self._timed_call, queries))
             calls = {i: call for i, call in calls.items() if i not in self.duplicates}
-        return calls, steps
+        return calls | self._finite_reads(calls), steps
+
+    def _finite_reads(self, calls: Mapping[int, Call]) -> dict[int, Call]:
+        """Return the reads of a cursor that are the cost of a query, and no wait for events."""
+        used = {(self.entries[index], call.cursor) for index, call in calls.items()}
+        return {
+            index: replace(call, is_blocking=False, is_batched=True)
+            for index, call in calls.items()
+            if call.cursor is Cursor.NEXT_BATCH
+            and (self.entries[index], Cursor.FINITE) in used
+            and (self.entries[index], Cursor.ENDLESS) not in used
+        }
 
     def _timed_call(self, index: int) -> TimedCall:
         span = self.spans[index]

@@ -8,7 +8,11 @@ from typing import Final, NamedTuple
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import grpc_status, http_status
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.requests.conventions import RESOLVER_BODY_NAMES, ROLE_KEYS
+from zerostate.trace_analysis.requests.conventions import (
+    GRAPHQL_NAME,
+    RESOLVER_BODY_NAMES,
+    ROLE_KEYS,
+)
 from zerostate.trace_analysis.requests.model import (
     AnalysedSpan,
     Outcome,
@@ -17,6 +21,7 @@ from zerostate.trace_analysis.requests.model import (
     is_abandoned,
 )
 from zerostate.trace_analysis.requests.roles import Role, role_of
+from zerostate.trace_analysis.senders.conventions import DIALECT_KEYS, STATUS_SPELLINGS
 
 MAX_ENTRY_SPANS: Final = 16
 """A request passes fewer proxies than this before it reaches the service that handles it."""
@@ -29,6 +34,8 @@ TITLE_KEYS: Final = (
     *keys.URL_PATH,
     *keys.ROUTE,
     *ROLE_KEYS,
+    *GRAPHQL_NAME,
+    *(key for key in DIALECT_KEYS if key not in STATUS_SPELLINGS),
 )
 """The attributes that are read besides the HTTP and RPC status."""
 
@@ -116,6 +123,8 @@ def needs_whole_trace(excerpt: Sequence[AnalysedSpan]) -> bool:
     `MAX_ENTRY_SPANS` of each group. The model assigns the latter to the enclosing request.
     """
     servers = [span for span in excerpt if span.is_server]
+    if any(map(_has_unclear_outcome, servers)):
+        return True
     inner = [span for span in excerpt if not is_entry(span)]
     plain = Counter(span.service for span in servers if not _is_operation(span))
     operations = [
@@ -141,6 +150,16 @@ def needs_whole_trace(excerpt: Sequence[AnalysedSpan]) -> bool:
         or lacks_resolver
         or is_truncated
     )
+
+
+def _has_unclear_outcome(server: AnalysedSpan) -> bool:
+    """Return whether a request's outcome may depend on events and messages, which an excerpt lacks."""
+    if not first_text(server.attributes, *keys.HTTP_METHOD, *keys.RPC_SYSTEM):
+        return False
+    if grpc_status(server.attributes) is not None:
+        return False
+    status = http_status(server.attributes)
+    return not status or (server.is_failed and not status.startswith("5"))
 
 
 def _requests(

@@ -34,6 +34,7 @@ from zerostate.stack.store.metrics.curves import Curve
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.attribute_text import canonical_value
 from zerostate.stack.store.model.records import SpanOrigin
+from zerostate.stack.store.model.standard_spans import standard_span
 from zerostate.trace_analysis.conventions import (
     EXCEPTION,
     FLAG_EVENT,
@@ -282,7 +283,8 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
     found = {}
     for trace in traces:
         rows = sorted(
-            trace.spans, key=lambda row: (row.span.start_ns, -row.span.end_ns)
+            map(standard_span, trace.spans),
+            key=lambda row: (row.span.start_ns, -row.span.end_ns),
         )
         keys = keys_of([(row.span.trace_id, row.span.span_id) for row in rows])
         parents = keys_of(

@@ -46,6 +46,9 @@ MAX_OPERATIONS: Final = 100
 Operation: TypeAlias = tuple[Service, str, str]
 """Service, name and kind."""
 
+_Counts: TypeAlias = list[tuple[Operation, str, int]]
+"""The number of spans of each operation and status."""
+
 _OPERATION: Final[tuple[Attribute | Field, ...]] = (
     Attribute(Scope.RESOURCE, "service.name"),
     Attribute(Scope.RESOURCE, NAMESPACE_KEY),
@@ -122,13 +125,14 @@ async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]
         counts[key] += count
         errors[key] += count if status == "error" else 0
     rejected: Counter[Operation] = Counter()
-    for key, status, count in await _counts_where(
-        reader, spans, request_conditions.rejected()
-    ):
+    condition = request_conditions.rejected(is_respelled=True)
+    declined = await _counts_where(reader, spans, condition)
+    failed, withdrawn, is_estimate = await _hidden_outcomes(reader, spans)
+    for key, status, count in (*declined, *withdrawn):
         rejected[key] += count
         errors[key] -= count if status == "error" else 0
-    unmarked, is_estimate = await _unmarked_errors(reader, spans)
-    errors.update(unmarked)
+    for key, status, count in failed:
+        errors[key] += 0 if status == "error" else count
     stored: Counter[Operation] = Counter()
     for series in (await fetch(_COUNTS, extrapolate=False)).series:
         key, _ = _split(series.labels)
@@ -153,9 +157,7 @@ async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]
     }
 
 
-async def _counts_where(
-    reader: Reader, spans: SpanSet, text: str
-) -> list[tuple[Operation, str, int]]:
+async def _counts_where(reader: Reader, spans: SpanSet, text: str) -> _Counts:
     """Count the spans of a set that match a condition, by operation and status."""
     condition = cast("Expression", condition_of(text))
     query = restricted(spans.spans, condition) or Pipeline(
@@ -165,15 +167,15 @@ async def _counts_where(
     return [(*_split(each.labels), round(each.values[0] or 0)) for each in page.series]
 
 
-async def _unmarked_errors(
+async def _hidden_outcomes(
     reader: Reader, spans: SpanSet
-) -> tuple[Counter[Operation], bool]:
-    """Count the spans of a set whose request failed without their error status.
+) -> tuple[_Counts, _Counts, bool]:
+    """Count the spans of a set whose status does not show the outcome of their request.
 
     Returns:
-        The counts, and whether they are estimates.
+        The counts of failed and of withdrawn requests, and whether they are estimates.
     """
-    condition = condition_of(request_conditions.may_fail_request())
+    condition = condition_of(request_conditions.may_change_outcome())
     deciding = SpanRange(condition, spans.times[0], spans.times[1] - 1)
     listed, is_cut = await adapt_reader(reader).analysis.failed_traces(
         deciding, MAX_FAILED_TRACES, _CLASSIFICATION_TIMEOUT_S
@@ -181,14 +183,18 @@ async def _unmarked_errors(
     stride = math.ceil(len(listed) / _MAX_CLASSIFIED_TRACES) or 1
     trace_ids = listed["trace_id"][::stride].to_pylist() if len(listed) else []
     found = await unmarked_failures(reader, trace_ids, _CLASSIFICATION_TIMEOUT_S)
-    errors = Counter[Operation]()
-    for first in range(0, len(found.ids), _MAX_IDS):
-        columns = zip(*found.ids[first : first + _MAX_IDS], strict=True)
-        traces, own = ("|".join(sorted(set(map(bytes.hex, each)))) for each in columns)
-        text = f'trace:id =~ "{traces}" && span:id =~ "{own}" && status != error'
-        for key, _, count in await _counts_where(reader, spans, text):
-            errors[key] += count * stride
-    return errors, is_cut or found.is_truncated or stride > 1
+
+    async def count(ids: Sequence[tuple[bytes, bytes]]) -> _Counts:
+        counts = []
+        for first in range(0, len(ids), _MAX_IDS):
+            columns = zip(*ids[first : first + _MAX_IDS], strict=True)
+            traces, own = ("|".join(sorted(set(map(bytes.hex, e)))) for e in columns)
+            text = f'trace:id =~ "{traces}" && span:id =~ "{own}"'
+            counts += await _counts_where(reader, spans, text)
+        return [(key, status, number * stride) for key, status, number in counts]
+
+    is_estimate = is_cut or found.is_truncated or stride > 1
+    return await count(found.ids), await count(found.withdrawn_ids), is_estimate
 
 
 def _split(labels: Labels) -> tuple[Operation, str]:

@@ -17,15 +17,11 @@ from zerostate.stack.store.aggregates.span_metrics import (
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.incidents.measure.spans import (
-    MAX_TIME_S,
-    Array,
-    Kind,
-    Spans,
-)
+from zerostate.trace_analysis.incidents.measure.spans import MAX_TIME_S, Array, Spans
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
 from zerostate.trace_analysis.requests.model import Outcome, Work
 from zerostate.trace_analysis.service_names import qualified_name
+from zerostate.trace_analysis.span_kind import Kind
 from zerostate.units import NS_PER_S
 
 UNKNOWN_CALLER: Final = ""
@@ -57,11 +53,29 @@ class View(IntFlag):
     ENDPOINT = 2
     """It names the request."""
     CALL = 4
-    """It serves another service, whose qualified name takes the place of the span's."""
+    """It serves another service, whose qualified name takes the place of the span's.
+
+    Or it is a call that no span serves, and its peer takes that place.
+    """
+
+
+class Inference(IntFlag):
+    """How a request differs from its stored span, so that the query for it needs more terms."""
+
+    NONE = 0
+    RESPELLED = 1
+    IMPLIED_FAILURE = 2
+    WITHDRAWN = 4
 
 
 class Key(NamedTuple):
-    """What the spans of a histogram have in common. `views` is a combination of `View`."""
+    """What the spans of a histogram have in common.
+
+    Attributes:
+        views: A combination of `View`.
+        recorded_name: The name of the stored spans, if `name` is another.
+        inferences: A combination of `Inference`.
+    """
 
     service: str
     namespace: str
@@ -74,6 +88,8 @@ class Key(NamedTuple):
     work: Work
     outcome: Outcome
     is_estimate: bool
+    recorded_name: str = ""
+    inferences: int = 0
 
     @property
     def identity(self) -> Service:
@@ -119,7 +135,8 @@ class RequestCounts:
         """Count the spans of a mask. The others only complete their traces."""
         requests = RequestColumns(spans)
         names: dict[str, int] = {}
-        parts = _of_requests(spans, requests, names), _of_calls(spans, requests, names)
+        sources = _of_requests, _of_calls, _of_unserved_calls
+        parts = [source(spans, requests, names) for source in sources]
         table = np.concatenate(parts, axis=1)
         at, *columns = table.compress(is_counted[table[0]], axis=1)
         rows = spans.rows.take(at)
@@ -127,7 +144,9 @@ class RequestCounts:
         timed = np.where(requests.is_abandoned[at], requests.entries[at], at)
         times_ns = np.round(spans.rows["time_s"][timed] * NS_PER_S)
         is_estimate = (rows["weight"] != 1) | (rows["time_s"] >= MAX_TIME_S)
-        columns += rows["origin"], is_estimate
+        recorded = encode((each.recorded_name for each in spans.shapes), names)
+        columns += rows["origin"], is_estimate, recorded[rows["shape"]]
+        columns.append(_inferences(spans, requests, at))
         examples, groups = combine(*columns)
         fields = zip(*(each[examples].tolist() for each in columns), strict=True)
         keys: dict[Key, int] = {}
@@ -343,7 +362,8 @@ def _buckets_of(times_ns: Array) -> Array:
 def _keys(
     fields: Iterable[Sequence[int]], names: Sequence[str], spans: Spans
 ) -> Iterator[Key]:
-    for name, kind, has_error_status, views, work, outcome, code, is_estimate in fields:
+    for name, kind, has_error_status, views, work, outcome, *rest in fields:
+        code, is_estimate, recorded_name, inferences = rest
         origin = spans.origins[code]
         yield Key(
             origin.name,
@@ -357,7 +377,19 @@ def _keys(
             Work(work),
             Outcome(outcome),
             bool(is_estimate),
+            names[recorded_name],
+            inferences,
         )
+
+
+def _inferences(spans: Spans, requests: RequestColumns, at: Array) -> Array:
+    of_shapes = [
+        Inference.RESPELLED * each.is_respelled
+        | Inference.IMPLIED_FAILURE * each.is_implied_failure
+        for each in spans.shapes
+    ]
+    own = np.array(of_shapes, int)[spans.rows["shape"][at]]
+    return np.asarray(own | requests.is_withdrawn[at] * int(Inference.WITHDRAWN))
 
 
 def _of_requests(
@@ -372,7 +404,8 @@ def _of_requests(
     outcome = np.where(views, requests.outcome[requests.entries], Outcome.SUCCEEDED)
     name = encode((each.name for each in spans.shapes), names)[spans.rows["shape"]]
     kind = spans.column("recorded_kind")
-    _, classes = combine(name, kind)
+    recorded = encode((each.recorded_name or each.name for each in spans.shapes), {})
+    _, classes = combine(recorded[spans.rows["shape"]], kind)
     is_alike = np.bincount(classes, views)[classes] > 0
     at = np.flatnonzero(is_alike | (kind == Kind.SERVER) | (kind == Kind.CONSUMER))
     columns = name, kind, spans.rows["has_error_status"], views, work, outcome
@@ -397,13 +430,18 @@ def _lack_their_call(spans: Spans, requests: RequestColumns) -> Array:
 def _of_calls(spans: Spans, requests: RequestColumns, names: dict[str, int]) -> Array:
     """Like `_of_requests`, for the calls whose status may not show their outcome."""
     kind = spans.column("recorded_kind")
-    is_called = requests.is_entry & requests.has_parent & (kind == Kind.SERVER)
+    is_server = spans.column("kind") == Kind.SERVER
+    is_called = requests.is_entry & requests.has_parent & is_server
     is_marked = spans.rows["has_error_status"]
     has_error_status = is_marked | (is_marked & (kind == Kind.CLIENT))[requests.parents]
+    # A callee may succeed after its caller has given up.
+    is_too_late = (spans.rows["failed"] & (kind == Kind.CLIENT))[requests.parents]
+    is_too_late &= requests.outcome == Outcome.SUCCEEDED
+    outcome = np.where(is_too_late, Outcome.FAILED, requests.outcome)
     is_unclear = np.where(
         has_error_status,
-        requests.outcome == Outcome.REJECTED,
-        (requests.outcome != Outcome.SUCCEEDED) | (spans.rows["weight"] != 1),
+        outcome == Outcome.REJECTED,
+        (outcome != Outcome.SUCCEEDED) | (spans.rows["weight"] != 1),
     )
     is_cut = _lack_their_call(spans, requests)
     is_counted = (is_called & is_unclear) | is_cut
@@ -414,5 +452,22 @@ def _of_calls(spans: Spans, requests: RequestColumns, names: dict[str, int]) -> 
     name = callers[spans.rows["origin"][requests.parents]]
     name[is_cut] = names.setdefault(UNKNOWN_CALLER, len(names))
     views = np.full(len(kind), View.CALL)
-    columns = name, kind, has_error_status, views, requests.work, requests.outcome
+    columns = name, kind, has_error_status, views, requests.work, outcome
     return np.array([at, *(each[at] for each in columns)], int)
+
+
+def _of_unserved_calls(
+    spans: Spans, requests: RequestColumns, names: dict[str, int]
+) -> Array:
+    """Like `_of_calls`, for the client spans that have no child."""
+    is_marked = spans.rows["has_error_status"]
+    is_failed = spans.rows["failed"] & ~requests.is_withdrawn
+    is_unclear = (is_failed != is_marked) & (
+        spans.column("recorded_kind") == Kind.CLIENT
+    )
+    is_unclear[requests.parents[requests.has_parent]] = False
+    at = np.flatnonzero(is_unclear)
+    peers = (spans.shapes[each].peer for each in spans.rows["shape"][at].tolist())
+    outcome = np.where(is_failed[at], Outcome.FAILED, Outcome.SUCCEEDED)
+    columns = encode(peers, names), Kind.CLIENT, is_marked[at], View.CALL, Work.SERVED
+    return np.array(np.broadcast_arrays(at, *columns, outcome), int)

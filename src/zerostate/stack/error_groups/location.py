@@ -15,8 +15,9 @@ from zerostate.trace_analysis.call_status import http_status, rejection_of
 from zerostate.trace_analysis.conventions import OVERLOAD_STATUSES
 from zerostate.trace_analysis.error_groups.origin import SpanOutcome, Step, error_origin
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
-from zerostate.trace_analysis.incidents.measure.spans import Kind, Shape
+from zerostate.trace_analysis.incidents.measure.spans import Shape
 from zerostate.trace_analysis.requests.model import Outcome, Requests
+from zerostate.trace_analysis.span_kind import Kind
 
 
 class Location(NamedTuple):

@@ -1,9 +1,9 @@
 """The error origin of a stored trace, which the web UI, the CLI and MCP present."""
 
 import asyncio
+import operator
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple, cast, final
 
@@ -11,7 +11,9 @@ from zerostate.errors import PeerLostError, TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv.spans import TASK_RUN
 from zerostate.stack.error_groups.addresses import URL_PARTS, AddressResolver
+from zerostate.stack.error_groups.error_records import ErrorRecords, logging_frames
 from zerostate.stack.error_groups.excerpt import MAX_SPANS, excerpt
+from zerostate.stack.error_groups.judged_spans import judged_spans
 from zerostate.stack.error_groups.location import Location, is_rejection, locate
 from zerostate.stack.error_groups.messages import (
     error_message,
@@ -26,7 +28,7 @@ from zerostate.stack.error_groups.task_errors import (
     program_error,
     without_cancelled_tasks,
 )
-from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, Status, StatusCode
+from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
 from zerostate.stack.selection.fitting import fitting_records, fitting_traces
 from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, condition_of
 from zerostate.stack.store import (
@@ -37,7 +39,6 @@ from zerostate.stack.store import (
     StoredSpan,
     Trace,
 )
-from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
 from zerostate.stack.store.model.outlines import outlines_of
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
@@ -52,11 +53,10 @@ from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_groups.fingerprint import (
     MAX_FRAMES,
     RootCause,
+    message_key,
     root_cause,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
-from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.requests.model import ABANDONED, MIN_ABANDONED_NS, Outcome
 from zerostate.trace_analysis.runs.call_sites import stack_of
 
 MAX_LOGS: Final = 10_000
@@ -85,8 +85,10 @@ class TraceError(NamedTuple):
         callers: The application's frames, if the exception itself has none.
         outer: The exception in which an ancestor repeats the error of a call.
         is_rejection: Whether the origin only passes on the status that rejected the request.
-        is_unmarked: Whether `row` was stored without the error status that it has here.
         former: The diagnosis of release 0.5.0, if that has another origin.
+        stored: The origin span as it was sent, if `row` differs; see `judged_spans`.
+        literal: The diagnosis of release 0.6.0, which read spans as they were sent, if it may differ.
+        is_from_record: Whether `exception` stands for a log record without an exception.
     """
 
     origin: ErrorOrigin
@@ -101,7 +103,16 @@ class TraceError(NamedTuple):
     outer: Attributes = ()
     is_rejection: bool = False
     former: "TraceError | None" = None
-    is_unmarked: bool = False
+    stored: StoredSpan | None = None
+    literal: "TraceError | None" = None
+    is_from_record: bool = False
+
+    @property
+    def lacks_message(self) -> bool:
+        """Whether a request has failed by itself, and only its status is known."""
+        span = self.row.span
+        has_message = self.exception or message_key(span.status.message)
+        return span.kind != SpanKind.CLIENT and not has_message
 
 
 @final
@@ -111,6 +122,7 @@ class ErrorDiagnoser:
     def __init__(self, logs: LogReader | None, reader: Reader) -> None:
         self._logs = logs
         self._reader = reader
+        self.records: Final = ErrorRecords(logs)
         self.addresses: Final = AddressResolver(reader)
 
     async def diagnose(self, trace_id: bytes) -> TraceError | None:
@@ -129,8 +141,7 @@ class ErrorDiagnoser:
         self, trace: Trace, *, reads_logs: bool = True
     ) -> TraceError | None:
         """Like `diagnose`, but omit the log query if a leaf span with an exception failed."""
-        labels = ("true" if exception_events(e.span) else "false" for e in trace.spans)
-        outlines = outlines_of(trace.spans, labels)
+        outlines = _outlines_of(trace.spans)
         logs = self._logs if reads_logs else None
         if logs is not None and await asyncio.to_thread(_is_conclusive, outlines):
             logs = None
@@ -152,6 +163,34 @@ class ErrorDiagnoser:
         log_reader: LogReader | None,
         loaded: Sequence[StoredSpan] = (),
     ) -> TraceError | None:
+        sent = await self._details(trace_id, outlines, loaded)
+        # The failures of a large trace are not enough to judge its requests.
+        is_whole = len(sent) >= len(outlines)
+        rows = await asyncio.to_thread(judged_spans, sent) if is_whole else sent
+        is_changed = any(map(operator.is_not, rows, sent))
+        if not (is_changed or any(e.status == StatusCode.ERROR for e in outlines)):
+            return None
+        logged = await _logged_exceptions(log_reader, trace_id)
+        find = partial(self._find, trace_id, logged, is_whole=is_whole)
+        error = literal = await find(outlines, sent)
+        if is_changed and (error := await find(_outlines_of(rows), rows)):
+            stored = sent[rows.index(error.row)]
+            error = error._replace(stored=stored, literal=literal)
+        if error and error.lacks_message and not error.is_rejection:
+            record = await self.records.exception_in(error.row)
+            return _with_record(error, record, literal) if record else error
+        return error
+
+    async def _find(
+        self,
+        trace_id: bytes,
+        logged: Mapping[tuple[bytes, str], Attributes],
+        outlines: Sequence[SpanOutline],
+        rows: Sequence[StoredSpan],
+        *,
+        is_whole: bool,
+    ) -> TraceError | None:
+        loaded = rows if is_whole else ()
         if any(span.name == TASK_RUN.name for span in outlines):
             flags = await self._values(trace_id, attr.CANCELLED, loaded)
             cancelled = {key for key, flag in flags.items() if flag in (True, "true")}
@@ -159,10 +198,8 @@ class ErrorDiagnoser:
                 without_cancelled_tasks, outlines, cancelled
             )
         if not any(span.status == StatusCode.ERROR for span in outlines):
-            return await self._diagnose_unmarked(trace_id, outlines, loaded)
-        logged = await _logged_exceptions(log_reader, trace_id)
+            return None
         types = await self._error_types(trace_id, outlines, loaded)
-        rows = await self._details(trace_id, outlines, loaded)
         found = await asyncio.to_thread(locate, outlines, logged, types, rows)
         if found is None:
             return None
@@ -171,26 +208,6 @@ class ErrorDiagnoser:
             return error
         former = await self._describe(trace_id, found.former, outlines, rows)
         return error._replace(former=former)
-
-    async def _diagnose_unmarked(
-        self,
-        trace_id: bytes,
-        outlines: Sequence[SpanOutline],
-        loaded: Sequence[StoredSpan],
-    ) -> TraceError | None:
-        """Diagnose a trace as if the spans that fail its requests had an error status."""
-        if all(span.duration_ns < MIN_ABANDONED_NS for span in outlines):
-            return None
-        stored = await self._details(trace_id, outlines, loaded)
-        rows = await asyncio.to_thread(_with_abandonment, stored)
-        if not rows:
-            return None
-        outlines = outlines_of(rows, ("false" for _ in rows))
-        found = await asyncio.to_thread(locate, outlines, {}, {}, rows)
-        if found is None:
-            return None
-        error = await self._describe(trace_id, found, outlines, rows)
-        return error._replace(is_unmarked=True)
 
     async def _details(
         self,
@@ -280,7 +297,7 @@ class ErrorDiagnoser:
             impact,
             endpoint,
             program,
-            callers,
+            callers or logging_frames(exception),
             found.outer,
             await is_rejection(found, row, load),
         )
@@ -346,21 +363,23 @@ class ErrorDiagnoser:
         return min(orphaned) if len(orphaned) == 1 else None
 
 
-def _with_abandonment(rows: Sequence[StoredSpan]) -> list[StoredSpan]:
-    """Return spans with an error status on the abandoned operations, or none without these. Blocks."""
-    spans = columns_of(rows)
-    requests = RequestColumns(spans)
-    deciding = requests.deciding[requests.outcome == Outcome.FAILED]
-    ids = set(spans.span_ids(deciding[requests.is_abandoned[deciding]]).tolist())
-    if not ids:
-        return []
-    status = Status(code=StatusCode.ERROR, message=ABANDONED)
-    return [
-        replace(row, span=replace(row.span, status=status))
-        if int.from_bytes(row.span.span_id) in ids
-        else row
-        for row in rows
-    ]
+def _outlines_of(rows: Sequence[StoredSpan]) -> list[SpanOutline]:
+    labels = ("true" if exception_events(row.span) else "false" for row in rows)
+    return outlines_of(rows, labels)
+
+
+def _with_record(
+    error: TraceError, record: Attributes, literal: TraceError | None
+) -> TraceError:
+    exception = dict(record)
+    root = root_cause(*exception_fields(exception))
+    return error._replace(
+        origin=error.origin | {"message": shortened(root.text)},
+        exception=exception,
+        callers=root.frames or logging_frames(exception),
+        literal=literal,
+        is_from_record=True,
+    )
 
 
 def _is_conclusive(outlines: Sequence[SpanOutline]) -> bool:

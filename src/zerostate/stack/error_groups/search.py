@@ -57,6 +57,7 @@ from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
+from zerostate.trace_analysis.senders import conditions as senders
 
 MAX_EXACT_TRACES: Final = 100
 """Up to this many failed traces are all diagnosed."""
@@ -87,6 +88,7 @@ _DIAGNOSIS: Final = "the diagnosis of an error"
 """If it raises an exception, the cause stays unknown, and the other errors are still found."""
 
 _FAILED: Final = condition_of("status = error")
+_IMPLIED: Final = condition_of(senders.implied_failure())
 _MAY_BE_ABANDONED: Final = condition_of(request_conditions.may_be_abandoned())
 
 
@@ -133,8 +135,14 @@ class FailureSearch:
             table, is_truncated = await self._analysis.failed_traces(
                 window.spans(_FAILED), MAX_FAILED_TRACES, timeout_s
             )
+        if not is_truncated and window.rows:
+            implied, is_truncated = await self._analysis.failed_traces(
+                window.spans(_IMPLIED), MAX_FAILED_TRACES, timeout_s
+            )
+            if len(implied):
+                table = await asyncio.to_thread(merge_failed_traces, [table, implied])
         if not is_truncated:
-            table, is_truncated = await self._with_unmarked(window, table)
+            table, is_truncated = await self._with_abandoned(window, table)
         logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
         if len(logged.table):
             table = await asyncio.to_thread(with_logged_shapes, table, logged.table)
@@ -164,10 +172,10 @@ class FailureSearch:
             found.append(await asyncio.to_thread(joined.without_echoes))
         return found
 
-    async def _with_unmarked(
+    async def _with_abandoned(
         self, window: Window, marked: pa.Table
     ) -> tuple[pa.Table, bool]:
-        """Add the traces whose requests failed without an error status, and say if any may be missing."""
+        """Add the traces whose requests were abandoned, and say if any may be missing."""
         if not any(map(_may_be_slow_operation, window.rows)):
             return marked, False
         table, is_cut = await self._analysis.failed_traces(
@@ -286,6 +294,7 @@ class FailureSearch:
         """Diagnose those of the traces that are still stored, and that can be loaded."""
         failures: dict[bytes, Failure | None] = {}
         for batch in in_batches(sizes):
+            diagnoser.records.forget()
             with attempt(keep=False):
                 small = [e for e in batch if sizes[e].span_count <= MAX_READ_SPANS]
                 traces = await fitting_traces(self._analysis, small)

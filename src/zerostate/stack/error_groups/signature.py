@@ -1,6 +1,7 @@
 """The parts of a diagnosis that group it with others and find them with TraceQL."""
 
 import re
+from collections.abc import Iterator
 from typing import Final, NamedTuple, Self
 
 from zerostate.semconv.attributes import STDERR
@@ -19,13 +20,14 @@ from zerostate.stack.error_groups.messages import (
 )
 from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
-from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp import Span, SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.trace_sample import Window, quoted
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.conventions import (
     STATUS_KEYS,
     URL,
@@ -38,6 +40,12 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     message_pattern,
     root_cause,
 )
+from zerostate.trace_analysis.query_text import field_of
+from zerostate.trace_analysis.requests.model import ABANDONED
+from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.senders import conditions as senders
+from zerostate.trace_analysis.senders.conventions import STATUS_SPELLINGS
+from zerostate.trace_analysis.senders.error_records import is_error_event
 from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 
 _UNTYPED: Final = (
@@ -72,10 +80,10 @@ class Signature(NamedTuple):
 
     @classmethod
     def of(cls, cause: TraceError) -> Self:
-        row = cause.row
-        span, attributes = row.span, dict(row.span.attributes)
+        row = cause.stored or cause.row
+        span, attributes = row.span, facts_of(row).attributes
         service = Service.of(row.origin.resource)._replace(environment="")
-        if cause.is_unmarked:
+        if cause.row.span.status.message == ABANDONED and cause.stored:
             return cls(
                 service, span.name, span.kind, request_conditions.may_be_abandoned(), ""
             )
@@ -83,11 +91,12 @@ class Signature(NamedTuple):
             f"status {'=' if span.status.code == StatusCode.ERROR else '!='} error"
         ]
         terms += (
-            f"span.{key} = {quoted(code) if isinstance(code, str) else code}"
-            for key in STATUS_KEYS
+            f"{field_of(key)} = {quoted(code) if isinstance(code, str) else code}"
+            for key in (*STATUS_KEYS, *(STATUS_SPELLINGS if cause.stored else ()))
             if isinstance(code := attributes.get(key), int | str)
             and not isinstance(code, bool)
         )
+        terms += _terms_of_standard_form(cause.row.span, span)
         field, message = "statusMessage", span.status.message
         events = [dict(event.attributes) for event in exception_events(span)]
         if message and events:
@@ -102,10 +111,15 @@ class Signature(NamedTuple):
                     f"statusMessage =~ {quoted(re.escape(prefix) + ': (?s:.*)')}"
                 )
                 events = [{}]
-        if not events and cause.exception:
+        if cause.exception and not (
+            exception_events(cause.row.span) or cause.is_from_record
+        ):
             events = [dict(cause.exception)]  # from a log record
         if not events:
             terms.append('!(event:name = "exception")')
+            if exception_events(cause.row.span):
+                errors = (e for e in span.events if is_error_event(dict(e.attributes)))
+                field, message = "event:name", next(errors).name
         else:
             if isinstance(kind := events[-1].get("exception.type"), str):
                 terms.append(f"event.exception.type = {quoted(kind)}")
@@ -136,6 +150,16 @@ class Signature(NamedTuple):
         return list(filter(None, [*terms, self.error, self.message]))
 
 
+def _terms_of_standard_form(standard: Span, stored: Span) -> Iterator[str]:
+    """Yield the conditions that tell a span from others with its stored name and status."""
+    if standard.name != stored.name:
+        yield from filter(None, [senders.renamed_to(operation_name(standard.name))])
+    has_code = first_text(dict(standard.attributes), *STATUS_KEYS)
+    if standard.status != stored.status and not has_code:
+        is_call = stored.kind == SpanKind.CLIENT
+        yield senders.failed_call() if is_call else senders.no_response()
+
+
 class Failure(NamedTuple):
     """The parts of a `TraceError` that error groups need, without its span.
 
@@ -146,7 +170,8 @@ class Failure(NamedTuple):
         is_own: Whether the service at fault recorded the origin span.
         version: The version of the service that recorded the origin span.
         environments: Those of the origin span and of the trace's other failed spans.
-        is_provisional: Whether later spans of other traces may identify the callee.
+        is_provisional: Whether later spans of other traces may identify the callee, or a later
+            log record the error.
         is_from_log: Whether the exception is that of a log record.
         former_ids: The other ids that earlier releases gave it, newest first.
         user: The `user_hash` of the trace's user.
@@ -211,6 +236,9 @@ class Failure(NamedTuple):
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
         group_id, ignores_message = identity(cause, root)
         released = dict.fromkeys(released_ids(cause, root))
+        if cause.literal:
+            literal = cls._of_span(cause.literal)
+            released = dict.fromkeys((literal.group_id, *literal.former_ids))
         return cls(
             group_id=group_id,
             former_ids=tuple(each for each in released if each != group_id),
@@ -236,8 +264,10 @@ class Failure(NamedTuple):
             version=first_text(dict(resource.attributes), VERSION_KEY),
             weight=weight_of(span.trace_state),
             environments=(own.environment,),
-            is_provisional=span.kind == SpanKind.CLIENT and not is_own,
-            is_from_log=bool(cause.exception) and not exception_events(span),
+            is_provisional=(span.kind == SpanKind.CLIENT and not is_own)
+            or cause.lacks_message,
+            is_from_log=bool(cause.exception)
+            and not (exception_events(span) or cause.is_from_record),
         )
 
 

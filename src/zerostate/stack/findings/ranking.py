@@ -300,7 +300,9 @@ def _ranked(
             and own.analysed >= min_analysed
             and kind != FindingKind.INCOMPLETE_TRACE
         ):
-            total = max(total, calls[service, operation] * problem.weight / own.weight)
+            # Span metrics lack an operation that is named by its attributes.
+            count = calls[service, operation] or own.weight
+            total = max(total, count * problem.weight / own.weight)
             precision = "estimated"
         if kind == FindingKind.INCOMPLETE_TRACE:
             analysed = _trace_count(tally, rows)

@@ -7,6 +7,7 @@ from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import StoredSpan, Trace
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
+from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 from zerostate.trace_analysis.findings.detectors import find_problems
 from zerostate.trace_analysis.findings.finding import Finding
@@ -55,16 +56,7 @@ class AnalysedTrace(NamedTuple):
                 is_client,
                 span.name,
             )
-            is_server = span.kind == SpanKind.SERVER
-            return AnalysedSpan(
-                timed,
-                names[services[key]],
-                span.name,
-                dict(span.attributes),
-                is_server,
-                is_failed,
-                row.origin.scope.name,
-            )
+            return AnalysedSpan.of(timed, names[services[key]], facts_of(row))
 
         tree = SpanTree(list(map(analysed, rows)))
         return cls(rows, [services[id(row.origin)] for row in rows], tree)

@@ -27,7 +27,7 @@ from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
 
 _STALE: Final = -1
 
-_REVISION: Final = 2
+_REVISION: Final = 3
 """Raise it if the operations or outcomes of the same requests change."""
 
 _REACH_MINUTES: Final = 2 + MAX_REQUEST_S // 60

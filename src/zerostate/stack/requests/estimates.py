@@ -48,7 +48,8 @@ def estimate(spans: Iterable[OperationMetrics], known: RequestCounts) -> Request
     samples = defaultdict[_SpanClass, dict[int, list[Histogram]]](dict)
     for each in known.histograms():
         key = each.key
-        own = _SpanClass(key.identity, key.name, key.kind, key.has_error_status)
+        name = key.recorded_name or key.name
+        own = _SpanClass(key.identity, name, key.kind, key.has_error_status)
         if each.at_s in steps_s and (each.at_s, own) not in totals:
             own = own._replace(name=OTHER_OPERATIONS)
         if key.views != View.CALL:
@@ -104,13 +105,16 @@ def _divided(total: Histogram, sample: Sequence[Histogram]) -> Iterator[Histogra
         remainder = weight
     fixed = {each.key for each in exact}
     factor = remainder / sum(e.durations.weight for e in sample if e.key not in fixed)
-    # Span metrics would blend the durations of versions, which users compare.
-    has_versions = len({each.key.version for each in sample}) > 1
+    # Span metrics would blend the durations of versions or routes, which users compare.
+    is_mixed = (
+        len({(e.key.version, e.key.recorded_name and e.key.name) for e in sample}) > 1
+    )
     for each in sample:
         share = each.durations.weight * (1 if each.key in fixed else factor)
-        durations = each.durations if has_versions else total.durations
+        durations = each.durations if is_mixed else total.durations
+        name = each.key.name if each.key.recorded_name else total.key.name
         yield total._replace(
-            key=each.key._replace(name=total.key.name, is_estimate=True),
+            key=each.key._replace(name=name, is_estimate=True),
             durations=_scaled(durations, share / durations.weight),
         )
 

@@ -8,17 +8,20 @@ from typing import Final, NamedTuple, final
 from zerostate.stack.derived.request_counts import (
     UNKNOWN_CALLER,
     Histogram,
+    Inference,
     Key,
     RequestCounts,
     View,
 )
-from zerostate.stack.otlp import StatusCode
+from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, Connection
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.requests.model import Outcome, Work
 from zerostate.trace_analysis.requests.roles import is_health_check
 from zerostate.trace_analysis.service_names import qualified_name
+
+_TO_PEERS: Final = (Connection.DATABASE, Connection.EXTERNAL)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +30,18 @@ class RequestMetrics(OperationMetrics):
 
     outcome: Outcome
     version: str
+    work: Work = Work.SERVED
+    recorded_name: str = ""
+    inferences: int = 0
+
+    @property
+    def is_hidden_failure(self) -> bool:
+        """Whether they have failed although nothing in their own spans says so."""
+        return (
+            self.outcome is Outcome.FAILED
+            and self.status != StatusCode.ERROR
+            and Inference.IMPLIED_FAILURE not in Inference(self.inferences)
+        )
 
 
 class Outcomes(NamedTuple):
@@ -35,6 +50,7 @@ class Outcomes(NamedTuple):
     failed: float = 0
     rejected: float = 0
     is_estimate: bool = False
+    inferences: Inference = Inference.NONE
 
 
 class Measured(NamedTuple):
@@ -55,12 +71,18 @@ class Measured(NamedTuple):
 def outcomes_of(rows: Iterable[OperationMetrics]) -> Outcomes:
     """Add up the outcomes of requests. Other spans have only their status."""
     weights = dict.fromkeys(Outcome, 0.0)
+    inferences = 0
     for row in rows:
         if isinstance(row, RequestMetrics):
+            inferences |= row.inferences
             weights[row.outcome] += row.durations.weight
         elif row.status == StatusCode.ERROR:
             weights[Outcome.FAILED] += row.durations.weight
-    return Outcomes(weights[Outcome.FAILED], weights[Outcome.REJECTED])
+    return Outcomes(
+        weights[Outcome.FAILED],
+        weights[Outcome.REJECTED],
+        inferences=Inference(inferences),
+    )
 
 
 def key_in_view(query: MetricsQuery, view: View, key: Key) -> Key | None:
@@ -74,7 +96,7 @@ def key_in_view(query: MetricsQuery, view: View, key: Key) -> Key | None:
     is_named = (
         View.ENDPOINT in view or key.work is Work.JOB or is_health_check(key.name)
     )
-    return key if is_named else key._replace(name="")
+    return key if is_named else key._replace(name="", recorded_name="")
 
 
 @final
@@ -89,9 +111,12 @@ class RequestFigures:
         self.is_complete: Final = is_complete and not counts.missing_s
         self._rows = defaultdict[tuple[Service, Work], list[RequestMetrics]](list)
         self._calls = defaultdict[tuple[str, str, str], list[Histogram]](list)
+        self._unserved = defaultdict[tuple[str, str, str], list[Histogram]](list)
         for each in counts.histograms():
             key = each.key
-            if key.views == View.CALL:
+            if key.views == View.CALL and key.kind == SpanKind.CLIENT:
+                self._unserved[key.service, key.namespace, key.name].append(each)
+            elif key.views == View.CALL:
                 self._calls[key.name, key.service, key.namespace].append(each)
             else:
                 self._rows[key.identity, key.work].append(_metrics(each))
@@ -119,15 +144,26 @@ class RequestFigures:
     def of_call(self, edge: CallMetrics) -> Outcomes:
         """Return the outcomes of the calls from one service to another, over the whole range.
 
-        A call has the outcome of its request. Without one, only its status is known.
+        A call has the outcome of its request, or else that of its own span.
         """
-        if edge.connection != Connection.REQUEST:
+        is_request = edge.connection == Connection.REQUEST
+        counted = [
+            each
+            for peer in {*edge.peers, edge.server}
+            for each in self._unserved.get(
+                (edge.client, edge.client_namespace, peer), ()
+            )
+        ]
+        if is_request:
+            client = qualified_name(edge.client, edge.client_namespace)
+            counted += self._calls.get((client, edge.server, edge.server_namespace), [])
+        elif not counted or edge.connection not in _TO_PEERS:
             return Outcomes(edge.failed)
-        client = qualified_name(edge.client, edge.client_namespace)
-        counted = self._calls.get((client, edge.server, edge.server_namespace), [])
         failed = edge.failed
         rejected = 0.0
+        inferences = Inference.NONE
         for _, key, durations, _ in counted:
+            inferences |= key.inferences
             failed += durations.weight * (
                 (key.outcome is Outcome.FAILED) - key.has_error_status
             )
@@ -142,7 +178,7 @@ class RequestFigures:
             edge.server,
             edge.server_namespace,
         ) in self._calls
-        return Outcomes(failed, min(rejected, total - failed), is_estimate)
+        return Outcomes(failed, min(rejected, total - failed), is_estimate, inferences)
 
 
 def _metrics(histogram: Histogram) -> RequestMetrics:
@@ -157,6 +193,9 @@ def _metrics(histogram: Histogram) -> RequestMetrics:
         kind=key.kind,
         status=StatusCode.ERROR if key.has_error_status else StatusCode.UNSET,
         outcome=key.outcome,
+        work=key.work,
+        recorded_name=key.recorded_name,
+        inferences=key.inferences,
         durations=histogram.durations,
         slowest=histogram.slowest,
     )

@@ -7,14 +7,10 @@ from typing import Final
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.selection.request_queries import (
     MARKED,
-    REJECTED,
     SERVED,
     Contents,
     Scope,
-    any_of,
-    escaped,
     failed_query,
-    request_queries,
     union_of,
     with_caveats,
 )
@@ -23,6 +19,8 @@ from zerostate.stack.selection.trace_sample import quoted
 from zerostate.stack.store import CallMetrics, Connection
 from zerostate.stack.store.aggregates.call_metrics import OTHER_PEERS
 from zerostate.trace_analysis.conventions import PEER_KEYS, QUEUE
+from zerostate.trace_analysis.query_text import any_of, escaped
+from zerostate.trace_analysis.senders import conditions as senders
 
 _MAX_PEERS: Final = 3
 """Keeps a query within the length limit of a URL."""
@@ -49,7 +47,20 @@ def call_queries(
             scope = server.of_kind(SpanKind.CONSUMER)
         case _:
             scope = client.of_kind(SpanKind.CLIENT)
-    return request_queries(scope.where(edge_condition(edge), caveat=caveat), contents)
+    scope = scope.where(edge_condition(edge), caveat=caveat)
+    queries = TraceQueries(all=scope.spans())
+    if contents.has_failures:
+        queries["failed"] = scope.spans(_failed_call(contents))
+    return with_caveats(queries, contents, caveat)
+
+
+def _failed_call(contents: Contents) -> str:
+    failed = MARKED
+    if contents.has_implied_failures:
+        failed = any_of([MARKED, senders.failed_call()])
+    if contents.has_withdrawals:
+        return f"{failed} && !{senders.withdrawn()}"
+    return failed
 
 
 def _between_services(
@@ -63,16 +74,18 @@ def _between_services(
     if (edge.client, edge.client_namespace) == (edge.server, edge.server_namespace):
         parents = sending.spans()
         received = server.where(SERVED)
-    accepted = received.spans(f"!{REJECTED}" if contents.has_rejections else "")
+    accepted = received.spans(
+        f"!{contents.rejected}" if contents.has_rejections else ""
+    )
     calls = [f"{parents} > {received.spans()}"]
     failures = [
         f"{parents} > ({failed_query(received, contents)})",
-        f"{sending.spans(MARKED)} > {accepted}",
+        f"{sending.spans(_failed_call(contents))} > {accepted}",
     ]
     if condition := edge_condition(edge):
         to_peers = client.of_kind(SpanKind.CLIENT).where(condition)
         calls.append(to_peers.spans())
-        marked = to_peers.spans(MARKED)
+        marked = to_peers.spans(_failed_call(contents))
         failures.append(
             f"{received.spans()} !< {marked}" if contents.has_rejections else marked
         )
@@ -80,7 +93,9 @@ def _between_services(
     if contents.has_failures:
         queries["failed"] = union_of(failures)
     if contents.has_rejections:
-        queries["rejected"] = f"{parents} >> {server.spans(REJECTED)}"
+        withdrawn = [senders.withdrawn()] if contents.has_withdrawals else []
+        rejected = server.spans(any_of([contents.rejected, *withdrawn]))
+        queries["rejected"] = f"{parents} >> {rejected}"
     return queries
 
 

@@ -10,10 +10,8 @@ from typing import Final
 
 from zerostate.stack.selection.request_queries import (
     MARKED,
-    REJECTED,
     Contents,
     Scope,
-    any_of,
     failed_condition,
     failed_query,
 )
@@ -22,6 +20,7 @@ from zerostate.trace_analysis.incidents.grouping.affected import MAX_TRACES, Imp
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
+from zerostate.trace_analysis.query_text import any_of
 from zerostate.units import NS_PER_S
 
 _STARTS_WORK: Final = '(kind != client || span:parentID = "")'
@@ -57,6 +56,7 @@ def affected_traces(incident: Incident, impact: Impact, end_s: float) -> Affecte
     affected = [low for each in parts for low in each.traces][:MAX_TRACES]
     failed = [low for each in parts for low in each.failed_traces][:MAX_TRACES]
     service = Scope.of_service(impact.service, incident.main.environment)
+    service = service._replace(is_respelled=True)
     scope = service.of_endpoint(impact.operation).where(_STARTS_WORK)
     margin_s = _ID_MARGIN_S if affected else _MARGIN_S
     queries = AffectedTraces(
@@ -80,7 +80,10 @@ def affected_traces(incident: Incident, impact: Impact, end_s: float) -> Affecte
     # With only some of the ids, a comparison would take the other requests for healthy.
     traces = "" if "all" in inexact else _in_traces(affected)
     # The symptoms exclude the retry that succeeded in the same trace.
-    symptoms = _symptoms(incident, parts, Contents(has_rejections=not traces))
+    contents = Contents(
+        has_rejections=not traces, has_implied_failures=True, is_respelled=True
+    )
+    symptoms = _symptoms(incident, parts, contents)
     selection = " && ".join(filter(None, [symptoms, traces]))
     if selection:
         queries["selection"] = selection
@@ -103,7 +106,7 @@ def _caveat(ids: Sequence[int]) -> str:
 
 def _failure(incident: Incident, contents: Contents) -> str:
     if incident.main.effect is Effect.REJECTING:
-        return any_of([MARKED, REJECTED])
+        return any_of([MARKED, contents.rejected])
     return failed_condition(contents)
 
 

@@ -4,26 +4,38 @@ from collections.abc import Iterable
 
 from zerostate.stack.selection.trace_sample import quoted
 from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.query_text import any_of, in_range
 from zerostate.trace_analysis.requests import conventions as role_keys
 from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
 from zerostate.trace_analysis.requests.roles import FIELD_NAME, rejection
+from zerostate.trace_analysis.senders import conditions as senders
+from zerostate.trace_analysis.senders.conventions import CALLER_LEFT_STATUS
 
 
-def served() -> str:
+def served(*, is_respelled: bool = False) -> str:
     """Return the condition for the spans at which a request starts."""
     processing = (f'span.{key} = "process"' for key in keys.MESSAGING_OPERATION)
-    consuming = f"(kind = client && {_any_of(processing)})"
-    return _any_of(["kind = server", "kind = consumer", consuming])
+    consuming = f"(kind = client && {any_of(processing)})"
+    return any_of([_server(is_respelled=is_respelled), "kind = consumer", consuming])
 
 
-def rejected() -> str:
+def rejected(*, is_respelled: bool = False) -> str:
     """Return the condition for a server span or an operation that declined its request."""
+    # Whether a request with HTTP 499 was withdrawn depends on its trace.
+    codes = map(str, range(100, int(CALLER_LEFT_STATUS)))
+    ranges = _ranges(_rejections(keys.HTTP_STATUS[0], codes)[0])
+    http = [any_of(_within(key, ranges)) for key in keys.HTTP_STATUS]
     statuses = [
-        *map(_http_rejection, keys.HTTP_STATUS),
+        *([senders.http_status(*ranges)] if is_respelled else http),
         *map(_rpc_rejection, keys.RPC_STATUS),
         _unknown_resource(),
     ]
-    return f"({_any_of(['kind = server', _operation()])} && {_any_of(statuses)})"
+    responds = any_of([_server(is_respelled=is_respelled), _operation()])
+    return f"({responds} && {any_of(statuses)})"
+
+
+def _server(*, is_respelled: bool) -> str:
+    return senders.server() if is_respelled else "kind = server"
 
 
 def inner_failures() -> str:
@@ -31,40 +43,43 @@ def inner_failures() -> str:
     top_level = quoted(f"[./]*{FIELD_NAME}[./]*")
     resolvers = [f"span.{key} =~ {top_level}" for key in role_keys.GRAPHQL_PATH]
     codes = _pattern(keys.JSON_RPC_REJECTIONS)
-    declined = _any_of(
+    declined = any_of(
         _rpc_rejection(key) if key == keys.JSON_RPC_CODE else f"span.{key} =~ {codes}"
         for key in keys.RPC_STATUS
         if key != keys.GRPC_CODE
     )
-    deciding = _any_of([*resolvers, _operation()])
+    deciding = any_of([*resolvers, _operation()])
     own = (
         f"{{ status = error && {deciding} && !({declined} || {_unknown_resource()}) }}"
     )
     body = f"{{ status = error && name =~ {_pattern(role_keys.RESOLVER_BODY_NAMES)} }}"
-    return f"({own} || ({body} < {{ {_any_of(resolvers)} }}))"
+    return f"({own} || ({body} < {{ {any_of(resolvers)} }}))"
 
 
 def may_be_abandoned() -> str:
     """Return a condition for at least the spans that fail a request without any error status."""
-    is_rpc = _any_of(f"span.{key} != nil" for key in keys.RPC_SYSTEM)
-    operation = _any_of([_operation(), f"(kind = server && {is_rpc})"])
+    is_rpc = any_of(f"span.{key} != nil" for key in keys.RPC_SYSTEM)
+    operation = any_of([_operation(), f"(kind = server && {is_rpc})"])
     return f"(status != error && duration >= {MIN_ABANDONED_NS}ns && {operation})"
 
 
-def may_fail_request() -> str:
-    """Return a condition for at least the operations and resolvers that fail the request above them."""
+def may_change_outcome() -> str:
+    """Return a condition for at least the spans that give a request another outcome than its status."""
     inner = [
         _operation(),
+        senders.caller_left(),
         *(f"span.{key} != nil" for key in role_keys.GRAPHQL_PATH),
         f"name =~ {_pattern(role_keys.RESOLVER_BODY_NAMES)}",
     ]
-    return f"((status = error && {_any_of(inner)}) || {may_be_abandoned()})"
+    marked = f"(status = error && {any_of(inner)})"
+    implied = f"(status != error && kind != client && {senders.failed_request()})"
+    return any_of([marked, implied, may_be_abandoned()])
 
 
 def _operation() -> str:
     by_scope = [
         f"instrumentation:name =~ {_pattern(role_keys.GRAPHQL_SCOPES)}",
-        _any_of(f"span.{key} != nil" for key in role_keys.COMPONENT),
+        any_of(f"span.{key} != nil" for key in role_keys.COMPONENT),
         *(f"span.{key} = nil" for key in role_keys.GRAPHQL_PATH),
     ]
     marks = [
@@ -72,21 +87,17 @@ def _operation() -> str:
         *(f"span.{key} = {quoted(keys.JSON_RPC)}" for key in keys.RPC_SYSTEM),
         f"({' && '.join(by_scope)})",
     ]
-    return f"(kind != client && {_any_of(marks)})"
+    return f"(kind != client && {any_of(marks)})"
 
 
 def _unknown_resource() -> str:
-    is_mcp = _any_of(f"span.{key} != nil" for key in keys.MCP_METHOD)
+    is_mcp = any_of(f"span.{key} != nil" for key in keys.MCP_METHOD)
     codes = (
         f"span.{key} = {keys.MCP_NOT_FOUND if key == keys.JSON_RPC_CODE else quoted(keys.MCP_NOT_FOUND)}"
         for key in keys.RPC_STATUS
         if key != keys.GRPC_CODE
     )
-    return f"({is_mcp} && {_any_of(codes)})"
-
-
-def _http_rejection(key: str) -> str:
-    return _numeric_rejection(key, range(100, 600))
+    return f"({is_mcp} && {any_of(codes)})"
 
 
 def _rpc_rejection(key: str) -> str:
@@ -106,18 +117,20 @@ def _rpc_rejection(key: str) -> str:
 
 def _numeric_rejection(key: str, codes: Iterable[int]) -> str:
     always, unless_marked = _rejections(key, map(str, sorted(codes)))
-    numbers = list(map(int, always))
-    firsts = [code for code in numbers if code - 1 not in numbers]
-    lasts = [code for code in numbers if code + 1 not in numbers]
-    field = f"span.{key}"
-    terms = [
-        f"{field} = {first}"
-        if first == last
-        else f"({field} >= {first} && {field} <= {last})"
-        for first, last in zip(firsts, lasts, strict=True)
-    ]
-    terms += (f"({field} = {code} && status != error)" for code in unless_marked)
-    return _any_of(terms)
+    terms = _within(key, _ranges(always))
+    terms += (f"(span.{key} = {code} && status != error)" for code in unless_marked)
+    return any_of(terms)
+
+
+def _ranges(codes: Iterable[str]) -> list[range]:
+    numbers = list(map(int, codes))
+    firsts = (code for code in numbers if code - 1 not in numbers)
+    ends = (code + 1 for code in numbers if code + 1 not in numbers)
+    return list(map(range, firsts, ends))
+
+
+def _within(key: str, ranges: Iterable[range]) -> list[str]:
+    return [in_range(key, each) for each in ranges]
 
 
 def _rejections(key: str, values: Iterable[str]) -> tuple[list[str], list[str]]:
@@ -134,7 +147,3 @@ def _rejections(key: str, values: Iterable[str]) -> tuple[list[str], list[str]]:
 
 def _pattern(words: Iterable[str]) -> str:
     return quoted("|".join(sorted(words)))
-
-
-def _any_of(conditions: Iterable[str]) -> str:
-    return f"({' || '.join(conditions)})"

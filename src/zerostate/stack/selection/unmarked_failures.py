@@ -1,4 +1,4 @@
-"""The failed requests whose own spans have no error status, so that no TraceQL condition finds them."""
+"""The requests whose outcome is not the status of their own spans, so that no TraceQL condition finds them."""
 
 import asyncio
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from zerostate.stack.store import Reader
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.incidents.measure.spans import Spans
+from zerostate.trace_analysis.incidents.measure.spans import Array, Spans
 from zerostate.trace_analysis.requests.model import Outcome
 
 _BATCH_TRACES: Final = 500
@@ -19,9 +19,10 @@ _BATCH_TRACES: Final = 500
 
 
 class UnmarkedFailures(NamedTuple):
-    """The trace and span ids of the entry spans and operations of such requests."""
+    """The trace and span ids of the entry spans and operations of failed and of withdrawn requests."""
 
     ids: list[tuple[bytes, bytes]]
+    withdrawn_ids: list[tuple[bytes, bytes]]
     is_truncated: bool
 
 
@@ -32,22 +33,29 @@ async def unmarked_failures(
     samples = adapt_reader(reader).samples
     deadline_s = monotonic() + timeout_s
     ids: list[tuple[bytes, bytes]] = []
+    withdrawn: list[tuple[bytes, bytes]] = []
     for first in range(0, len(trace_ids), _BATCH_TRACES):
         if monotonic() > deadline_s:
-            return UnmarkedFailures(ids, is_truncated=True)
+            return UnmarkedFailures(ids, withdrawn, is_truncated=True)
         try:
             spans = await samples.of_traces(trace_ids[first : first + _BATCH_TRACES])
         except TooManySpansError:
-            return UnmarkedFailures(ids, is_truncated=True)
-        ids += await asyncio.to_thread(_ids, spans)
-    return UnmarkedFailures(ids, is_truncated=False)
+            return UnmarkedFailures(ids, withdrawn, is_truncated=True)
+        failed_at, withdrawn_at = await asyncio.to_thread(_indices, spans)
+        ids += _ids(spans, failed_at)
+        withdrawn += _ids(spans, withdrawn_at)
+    return UnmarkedFailures(ids, withdrawn, is_truncated=False)
 
 
-def _ids(spans: Spans) -> list[tuple[bytes, bytes]]:
+def _indices(spans: Spans) -> tuple[Array, Array]:
     requests = RequestColumns(spans)
     entries = np.flatnonzero(requests.is_entry & (requests.outcome == Outcome.FAILED))
     at = np.union1d(entries, requests.naming[entries])
-    at = at[~spans.rows["has_error_status"][at]]
+    withdrawn = np.flatnonzero(requests.is_entry & requests.is_withdrawn)
+    return at[~spans.rows["has_error_status"][at]], withdrawn
+
+
+def _ids(spans: Spans, at: Array) -> list[tuple[bytes, bytes]]:
     traces = spans.rows[["trace_high", "trace_low"]][at].tolist()
     return [
         (high.to_bytes(8) + low.to_bytes(8), span_id.to_bytes(8))

@@ -9,6 +9,7 @@ from zerostate._base.run_files import LONG_RUNNING
 from zerostate.trace_analysis.conventions import MCP_METHOD, RPC_SYSTEM
 
 GRAPHQL_TYPE: Final = ("graphql.operation.type",)
+GRAPHQL_NAME: Final = ("graphql.operation.name",)
 GRAPHQL_PATH: Final = ("graphql.field.path", "graphql.path")
 SUBSCRIPTION: Final = "subscription"
 

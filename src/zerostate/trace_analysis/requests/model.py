@@ -9,19 +9,24 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import cached_property
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, Self, final
 
 from zerostate.trace_analysis.calls import CallKind, call_of
 from zerostate.trace_analysis.clock_skew import TimedSpan, parents_first
+from zerostate.trace_analysis.conventions import MIN_WAIT_NS, MIN_WAIT_S
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
+from zerostate.trace_analysis.senders.standard_form import (
+    Ending,
+    SpanFacts,
+    ending_of,
+    standard_form,
+)
+from zerostate.trace_analysis.span_kind import Kind
 from zerostate.units import NS_PER_S
 
 MAX_ADOPTING_S: Final = 300
 """A longer span is a stream or a session, which says little about the spans that it encloses."""
-
-MIN_WAIT_S: Final = 0.5
-"""A server span that ends sooner after the start of an operation did not wait for it."""
 
 MAX_OVERRUN_S: Final = 0.1
 """An operation that sends its own response may end this long after its server span."""
@@ -61,6 +66,25 @@ class AnalysedSpan:
     is_failed: bool = False
     scope: str = ""
     """The name of the instrumentation that recorded the span."""
+    ending: Ending = Ending.UNKNOWN
+
+    @classmethod
+    def of(cls, timed: TimedSpan, service: str, sent: SpanFacts) -> Self:
+        """Read a span in its standard form."""
+        has_waited = timed.duration_ns >= MIN_WAIT_NS
+        if (sent.is_root, sent.has_waited) != (timed.is_root, has_waited):
+            sent = sent._replace(is_root=timed.is_root, has_waited=has_waited)
+        span = standard_form(sent)
+        return cls(
+            timed,
+            service,
+            span.name,
+            span.attributes,
+            is_server=span.kind == Kind.SERVER,
+            is_failed=span.error is not None,
+            scope=span.scope,
+            ending=ending_of(span),
+        )
 
 
 class Request(NamedTuple):
@@ -212,7 +236,7 @@ class Requests:
     def _outcome(
         self, entry: int, naming: int, members: Sequence[int]
     ) -> tuple[Outcome, int]:
-        if self._is_rejected(entry):
+        if self._is_rejected(entry) or self._is_withdrawn(entry, members):
             return Outcome.REJECTED, entry
         if self._spans[entry].is_failed:
             return Outcome.FAILED, entry
@@ -231,6 +255,20 @@ class Requests:
         if abandoned:
             return Outcome.FAILED, self._earliest(abandoned)
         return Outcome.SUCCEEDED, entry
+
+    def _is_withdrawn(self, entry: int, members: Sequence[int]) -> bool:
+        """Return whether a request failed only because its caller left without waiting."""
+        span = self._spans[entry]
+        if not (span.is_server and span.is_failed):
+            return False
+        if max(self._spans[each].ending for each in members) is not Ending.CALLER_LEFT:
+            return False
+        parent = self.parents[entry]
+        if parent is not None and _is_call(call := self._spans[parent]):
+            # The caller knows how long it waited, and whether it got an error.
+            is_harmless = call.ending is not Ending.OTHER_ERROR
+            return is_harmless and call.timed.duration_ns < MIN_WAIT_NS
+        return span.timed.duration_ns < roles.patience_s(span.attributes) * NS_PER_S
 
     def _earliest(self, indices: Sequence[int]) -> int:
         return min(indices, key=lambda at: self._spans[at].timed.start_ns)
@@ -283,7 +321,7 @@ def is_abandoned(server: AnalysedSpan, operation: AnalysedSpan) -> bool:
     end_ns = server.timed.end_ns
     return (
         server.is_server
-        and end_ns - operation.timed.start_ns >= MIN_WAIT_S * NS_PER_S
+        and end_ns - operation.timed.start_ns >= MIN_WAIT_NS
         and operation.timed.end_ns - end_ns > MAX_OVERRUN_S * NS_PER_S
         and roles.expects_result(server.attributes)
         and roles.expects_result(operation.attributes)

@@ -11,6 +11,7 @@ from zerostate.trace_analysis.conventions import (
     JSON_RPC,
     MCP_METHOD,
     MESSAGING_OPERATION,
+    MIN_WAIT_S,
     OVERLOAD_STATUSES,
     PROBE_NAMES,
     RPC_SYSTEM,
@@ -19,6 +20,9 @@ from zerostate.trace_analysis.conventions import (
 from zerostate.trace_analysis.requests import conventions as keys
 
 MAX_NAME_CHARS: Final = 300
+
+MIN_ANSWERED_WAIT_S: Final = 2
+"""Replaces `MIN_WAIT_S` if a handler ran to completion, because its caller left at some earlier time."""
 
 ID: Final = r"(?:[0-9a-fA-F-]{16,}|[0-9]+)"
 
@@ -86,6 +90,7 @@ def may_poll(call: Call) -> bool:
     return call.is_blocking or call.kind in (
         CallKind.QUERY,
         CallKind.CONNECTION,
+        CallKind.ROWS,
         CallKind.MESSAGING,
     )
 
@@ -103,6 +108,12 @@ def expects_result(attributes: Mapping[str, object]) -> bool:
     """
     is_stream = first_text(attributes, *keys.GRAPHQL_TYPE).lower() == keys.SUBSCRIPTION
     return not is_stream and http_status(attributes) in keys.UNSENT_STATUSES
+
+
+def patience_s(attributes: Mapping[str, object]) -> float:
+    """Return the duration from which a server span shows that a caller who left had waited."""
+    is_answered = http_status(attributes).startswith(("2", "3"))
+    return MIN_ANSWERED_WAIT_S if is_answered else MIN_WAIT_S
 
 
 def operation_name(span_name: str) -> str:

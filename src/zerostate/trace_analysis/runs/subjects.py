@@ -50,7 +50,7 @@ def subject_of(call: Call) -> Subject | None:
 
     That is true of polling, and of opening and setting up pooled connections.
     """
-    if call.kind is CallKind.CONNECTION or call.is_blocking:
+    if call.kind in (CallKind.CONNECTION, CallKind.ROWS) or call.is_blocking:
         return None
     text = stable_text(call.template)
     if call.kind is CallKind.HTTP:

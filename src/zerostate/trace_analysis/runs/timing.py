@@ -11,7 +11,6 @@ from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.scales import TIME
 from zerostate.trace_analysis.incidents.measure.spans import (
-    Kind,
     Origin,
     Shape,
     SpanRecord,
@@ -33,6 +32,7 @@ from zerostate.trace_analysis.runs.executions import (
 from zerostate.trace_analysis.runs.slower_lines import with_grown_line
 from zerostate.trace_analysis.runs.subjects import stable_text
 from zerostate.trace_analysis.runs.summaries import Summary
+from zerostate.trace_analysis.span_kind import Kind
 from zerostate.units import NS_PER_S
 
 _SINGLE_TIME: Final = TIME._replace(margin=0.2)

@@ -3,12 +3,14 @@
 import re
 from typing import Final
 
+from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.statements.folding import fold_values
 from zerostate.trace_analysis.statements.masking import mask_unquoted
 from zerostate.trace_analysis.statements.statement import (
     BLOCKING,
     LOOKUP,
     PLACEHOLDER,
+    Cursor,
     Statement,
 )
 
@@ -30,6 +32,7 @@ def read_operation(name: str, operation: str, collection: str) -> Statement:
         template,
         is_read=is_select or bool(LOOKUP.match(operation)),
         is_blocking=bool(BLOCKING.match(operation)),
+        cursor=_cursor(operation, ""),
     )
 
 
@@ -67,7 +70,20 @@ def read_document_query(text: str, operation: str, collection: str) -> Statement
         is_read=bool(LOOKUP.match(operation)),
         is_batched=bool(_JSON_BATCH.search(document)),
         is_blocking=bool(BLOCKING.match(operation)),
+        cursor=_cursor(operation, document),
     )
+
+
+def _cursor(operation: str, document: str) -> Cursor:
+    command = operation.partition(" ")[0].upper()
+    if command == keys.CURSOR_READ:
+        return Cursor.NEXT_BATCH
+    if command not in keys.CURSOR_QUERIES:
+        return Cursor.NONE
+    # A change stream is an aggregation, which only its stages tell from the others.
+    is_unknown = not LOOKUP.match(command) and "$" not in document
+    is_endless = is_unknown or re.search(keys.ENDLESS_CURSORS, document)
+    return Cursor.ENDLESS if is_endless else Cursor.FINITE
 
 
 def _masked(text: str) -> str:

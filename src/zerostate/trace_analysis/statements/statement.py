@@ -1,6 +1,7 @@
 """The result of reading a statement of any database."""
 
 import re
+from enum import IntEnum
 from sys import getsizeof
 from typing import Final, NamedTuple
 
@@ -19,6 +20,18 @@ PLACEHOLDER: Final = re.compile(
     r"\?|%s|%\(|\$\d|[ =(,][:@]\w|\.\.\.$|…$|REDACTED|other arguments\]"
 )
 """Matches in a text that lacks some of its values."""
+
+
+class Cursor(IntEnum):
+    """The part of a command in reading a result in batches."""
+
+    NONE = 0
+    FINITE = 1
+    """It starts a query."""
+    ENDLESS = 2
+    """It may start a change stream or a tailable cursor."""
+    NEXT_BATCH = 3
+    """It waits by design, unless its request has started only finite cursors."""
 
 
 class Statement(NamedTuple):
@@ -44,6 +57,7 @@ class Statement(NamedTuple):
     verb: str = ""
     tables: tuple[str, ...] = ()
     main_table: str = ""
+    cursor: Cursor = Cursor.NONE
 
 
 def size_bytes(value: object) -> int:

@@ -15,12 +15,12 @@ from zerostate.stack.api.native.operations import (
     RedQuery,
     Selection,
     aggregate_red_fields,
-    contents_of,
     in_environment,
     mark_incomplete,
     parse_metrics_query,
     select_endpoint,
     select_work,
+    service_scope,
     slowest_of,
     time_fields,
 )
@@ -33,7 +33,7 @@ from zerostate.stack.derived.request_counts import (
 )
 from zerostate.stack.requests.figures import RequestMetrics
 from zerostate.stack.requests.stored import StoredRequests
-from zerostate.stack.selection.request_queries import Scope, failed_condition
+from zerostate.stack.selection.request_queries import failed_condition
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (
@@ -76,7 +76,7 @@ class DurationsApi:
         view = View.ENDPOINT if "operation" in params else View.SERVICE
         figures = await self._requests.figures(query, view, waits=waits(request))
         measured = figures.measure(figures.services)
-        service = Scope.of_service(query.service, query.environment)
+        service = service_scope(query.service, query, measured.rows)
         operation = params.get("operation")
         param = get_param(params, "kind")
         kind = parse_kind(*param) if param else None
@@ -172,8 +172,9 @@ def _history(
             for minute, counts in rows.items()
         ],
     }
-    if "hasUnmarkedErrors" not in body:
-        body["failedCondition"] = failed_condition(contents_of(body))
+    contents = selection.contents
+    if not contents.has_unmarked_failures:
+        body["failedCondition"] = failed_condition(contents)
     if versions := _versions(query, selection):
         body["versions"] = versions
     if environments:

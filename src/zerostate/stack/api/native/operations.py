@@ -28,25 +28,24 @@ from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
-from zerostate.stack.derived.request_counts import View
+from zerostate.stack.derived.request_counts import Inference, View
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.requests.figures import (
     Measured,
     Outcomes,
     RequestFigures,
+    RequestMetrics,
     outcomes_of,
 )
 from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.request_queries import (
-    SERVED,
     Contents,
     Scope,
     request_queries,
 )
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
-from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
@@ -267,12 +266,21 @@ def aggregate_red_fields(
     return fields
 
 
-def contents_of(fields: RedMetrics) -> Contents:
+def contents_of(outcomes: Outcomes, *, has_unmarked_failures: bool) -> Contents:
     return Contents(
-        has_failures=fields["errors"] > 0,
-        has_rejections="rejected" in fields,
-        has_unmarked_failures="hasUnmarkedErrors" in fields,
+        has_failures=round(outcomes.failed) > 0,
+        has_rejections=round(outcomes.rejected) > 0,
+        has_unmarked_failures=has_unmarked_failures,
+        has_implied_failures=Inference.IMPLIED_FAILURE in outcomes.inferences,
+        has_withdrawals=Inference.WITHDRAWN in outcomes.inferences,
+        is_respelled=Inference.RESPELLED in outcomes.inferences,
     )
+
+
+def service_scope(name: str, query: RedQuery, rows: Iterable[RequestMetrics]) -> Scope:
+    """Return the scope of a service, given its requests."""
+    is_respelled = any(Inference.RESPELLED in Inference(e.inferences) for e in rows)
+    return Scope.of_service(name, query.environment)._replace(is_respelled=is_respelled)
 
 
 class Selection(NamedTuple):
@@ -281,10 +289,18 @@ class Selection(NamedTuple):
     rows: Sequence[OperationMetrics]
     scope: Scope
 
+    @property
+    def contents(self) -> Contents:
+        is_hidden = any(
+            isinstance(row, RequestMetrics) and row.is_hidden_failure
+            for row in self.rows
+        )
+        return contents_of(outcomes_of(self.rows), has_unmarked_failures=is_hidden)
+
     def figures(self, query: RedQuery) -> Figures:
         fields = cast("Figures", aggregate_red_fields(self.rows, query.seconds()))
         if self.rows:
-            fields["traces"] = request_queries(self.scope, contents_of(fields))
+            fields["traces"] = request_queries(self.scope, self.contents)
         return fields
 
 
@@ -297,7 +313,7 @@ def select_work(
         return Selection(rows, service), None
     if measured.work is Work.JOB:
         return Selection(rows, service.of_jobs(measured.jobs)), None
-    served = service.where(SERVED)
+    served = service.served()
     names = set(filter(is_health_check, {row.operation for row in rows}))
     if not (names and query.separates_health_checks):
         return Selection(rows, served), None
@@ -315,7 +331,8 @@ def select_endpoint(
     surplus = sum(e.durations.weight for e in spans) - sum(
         e.durations.weight for e in rows
     )
-    return Selection(rows, scope.where(caveat=_SHARED_NAME) if surplus >= 1 else scope)
+    is_shared = surplus >= 1 and not scope.is_respelled
+    return Selection(rows, scope.where(caveat=_SHARED_NAME) if is_shared else scope)
 
 
 class _Operation(NamedTuple):
@@ -353,19 +370,27 @@ def _span_operations(
 
 def _endpoints(
     query: RedQuery,
-    requests: Sequence[OperationMetrics],
+    requests: Sequence[RequestMetrics],
     spans: Sequence[OperationMetrics],
     names: Mapping[Service, str],
 ) -> Operations:
     named = _by_operation(spans, names, folds_ids=True)
     results = []
+    renamed = defaultdict[tuple[str, str], list[RequestMetrics]](list)
+    for each in requests:
+        if each.recorded_name:
+            for name in (each.operation, each.recorded_name):
+                renamed[names[each.identity], name].append(each)
+    served = {
+        (names[e.identity], e.operation) for e in requests if e.work is Work.SERVED
+    }
     for key, group in _by_operation(requests, names).items():
-        service = Scope.of_service(key.service, query.environment)
+        service = service_scope(key.service, query, renamed[key[:2]])
         scope = service.of_endpoint(key.name, key.kind)
         row = _operation_row(
             key, select_endpoint(group, named.get(key, ()), scope), query
         )
-        if key.kind in RECEIVERS and is_health_check(key.name):
+        if key[:2] in served and is_health_check(key.name):
             row["healthCheck"] = True
         results.append(row)
     return Operations(**time_fields(query), operations=results)

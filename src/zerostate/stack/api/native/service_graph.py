@@ -21,6 +21,7 @@ from zerostate.stack.api.native.operations import (
     quantiles,
     red_fields,
     select_work,
+    service_scope,
     time_fields,
 )
 from zerostate.stack.api.native.schemas import (
@@ -156,7 +157,7 @@ def _edge(
         edge,
         Scope.of_service(fields["client"], query.environment),
         Scope.of_service(fields["server"], None if client else query.environment),
-        contents_of(fields),
+        contents_of(outcomes, has_unmarked_failures="hasUnmarkedErrors" in fields),
     )
     return fields
 
@@ -169,7 +170,7 @@ def _service(
 ) -> ServiceRow:
     """Return a service's inbound call metrics, plus those of its other work if it has no calls."""
     measured = figures.measure(row.identity for row in spans)
-    scope = Scope.of_service(service, query.environment)
+    scope = service_scope(service, query, measured.rows)
     work, checks = select_work(measured, scope, query)
     received = work if measured.work is Work.SERVED else Selection([], scope)
     fields: ServiceRow = {

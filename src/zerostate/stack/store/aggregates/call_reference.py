@@ -25,7 +25,7 @@ from zerostate.trace_analysis.call_peers import Peer
 from zerostate.trace_analysis.calls import (
     TimedCall,
     duplicate_calls,
-    is_connection,
+    is_driver_step,
     queue_of,
 )
 
@@ -78,7 +78,7 @@ def _end(row: StoredSpan) -> _End:
     span, attributes = row.span, dict(row.span.attributes)
     failed = span.status.code == StatusCode.ERROR
     peer = Peer.of(attributes) if span.kind == SpanKind.CLIENT else Peer()
-    if peer.is_database and is_connection(span.name) and not failed:
+    if peer.is_database and is_driver_step(span.name) and not failed:
         # Pools record a connection before every query. Only a failure replaces the query.
         peer = Peer()
     return _End(

@@ -24,6 +24,7 @@ from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS, SpanOrigin, StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
+from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.incidents.measure.spans import (
     Origin,
     Shape,
@@ -78,20 +79,13 @@ def _records(rows: Iterable[StoredSpan]) -> list[SpanRecord]:
         span, failed = row.span, row.span.status.code == StatusCode.ERROR
         if id(row.origin) not in origins:
             origins[id(row.origin)] = _origin(row.origin)
-        error = span.status.message if failed else None
         return SpanRecord(
             span.trace_id,
             span.span_id,
             span.parent_span_id,
             span.start_ns,
             span.end_ns,
-            Shape.of(
-                span.name,
-                span.kind,
-                dict(span.attributes),
-                error,
-                row.origin.scope.name,
-            ),
+            Shape.of_facts(facts_of(row)),
             origins[id(row.origin)],
             failed,
             weight_of(span.trace_state),

@@ -34,7 +34,7 @@ from zerostate.stack.store.clickhouse.metrics import (
 from zerostate.stack.store.clickhouse.stringify import KINDS
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.call_peers import AUTHORITY_PATTERN, Peer
-from zerostate.trace_analysis.conventions import CONNECTION_NAMES, PEER_KEYS, QUEUE
+from zerostate.trace_analysis.conventions import DRIVER_STEP_NAMES, PEER_KEYS, QUEUE
 
 SERIES_TYPE: Final = (
     f"Tuple(Tuple(String, String, UInt8, UInt8, UInt8, String), Tuple({SUMS_TYPE}))"
@@ -65,7 +65,7 @@ SELECT cityHash64(TraceId, SpanId) AS id,
     {NAMESPACE} AS namespace, {ENVIRONMENT} AS environment,
     {DURATION} AS length, {FAILED} AS failed, {WEIGHT} AS weight,
     toUInt64(toUnixTimestamp64Nano(Timestamp)) AS start, cityHash64(ScopeName) AS scope,
-    match(SpanName, {CONNECTION_NAMES!r}) AS is_connection, {_first_of(QUEUE)} AS topic,
+    match(SpanName, {"(?-i)" + DRIVER_STEP_NAMES!r}) AS is_connection, {_first_of(QUEUE)} AS topic,
     {", ".join(f"{value} AS peer_{name}" for name, value in _PEER.items())}
 """
 

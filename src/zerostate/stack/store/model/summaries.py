@@ -12,8 +12,10 @@ from zerostate.stack.store.model.records import (
     TraceSummary,
 )
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
+from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.senders.standard_form import SpanFacts
 from zerostate.trace_analysis.trace_title import Title, title_of
 
 
@@ -30,7 +32,9 @@ class TitleSpan(NamedTuple):
     operation: str | None
     scope: str | None
 
-    def analysed(self, attributes: Mapping[str, object]) -> AnalysedSpan:
+    def analysed(
+        self, attributes: Mapping[str, object], message: str = ""
+    ) -> AnalysedSpan:
         timed = TimedSpan(
             self.span_id,
             self.parent_id,
@@ -40,15 +44,11 @@ class TitleSpan(NamedTuple):
             is_consumer=self.kind == SpanKind.CONSUMER,
             is_client=self.kind == SpanKind.CLIENT,
         )
-        return AnalysedSpan(
-            timed,
-            self.service,
-            self.operation or "",
-            attributes,
-            is_server=self.kind == SpanKind.SERVER,
-            is_failed=self.status == StatusCode.ERROR,
-            scope=self.scope or "",
+        error = message if self.status == StatusCode.ERROR else None
+        sent = SpanFacts(
+            self.operation or "", self.kind, attributes, error, self.scope or ""
         )
+        return AnalysedSpan.of(timed, self.service, sent)
 
 
 def root_of(trace: Trace) -> StoredSpan | None:
@@ -77,7 +77,7 @@ def trace_title(trace: Trace, remote_parent_id: bytes = b"") -> Title | None:
             span.name,
             row.origin.scope.name,
         )
-        spans.append(fields.analysed(dict(span.attributes)))
+        spans.append(fields.analysed(facts_of(row).attributes, span.status.message))
     return title_of(spans)
 
 

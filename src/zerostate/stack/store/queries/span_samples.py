@@ -1,7 +1,7 @@
 """The `SpanSamples` of SQL backends. Python reads each distinct combination of attributes once."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache, partial
 from time import monotonic
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
@@ -16,15 +16,11 @@ from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.period_sample import (
-    dictionary_of,
     id_columns,
-    recoded,
-    without_unused_values,
 )
 from zerostate.stack.store.capabilities.span_samples import (
     BUCKETS,
 )
-from zerostate.stack.store.capabilities.statement_values import without_values
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import (
     SPANS,
@@ -34,11 +30,17 @@ from zerostate.stack.store.queries.backend import (
     TooManySpansError,
 )
 from zerostate.stack.store.queries.expressions import Column
+from zerostate.stack.store.queries.span_facts import (
+    SERVER_KEYS,
+    SPAN_KEYS,
+    Readers,
+    attribute_of_fact,
+    distinct_facts,
+    distinct_rows,
+)
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.incidents.measure.arrays import combine
 from zerostate.trace_analysis.incidents.measure.spans import (
-    ERROR_KEYS,
     ORIGIN_KEYS,
     SPAN,
     Array,
@@ -49,16 +51,8 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     seconds_of,
     span_keys,
 )
-from zerostate.trace_analysis.requests.conventions import (
-    GRAPHQL_PATH,
-    ROLE_KEYS,
-)
-from zerostate.trace_analysis.requests.roles import (
-    FIELD_NAME,
-    ID_IN_NAME,
-    MAX_NAME_CHARS,
-)
-from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
+from zerostate.trace_analysis.senders.conventions import STATUS_SPELLINGS
+from zerostate.trace_analysis.senders.standard_form import SpanFacts
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 1_000_000
@@ -71,23 +65,6 @@ _SHAPE_CACHE_BYTES: Final = 4 * 10**6
 _MAX_CACHED_SHAPES: Final = 2_000
 """About as many as fit. More would only evict each other, at twice the cost of reading them."""
 
-_PEER_KEYS: Final = [key for each in keys.PEER_KEYS.values() for key in each]
-SPAN_KEYS: Final = tuple(
-    dict.fromkeys(
-        (
-            *_PEER_KEYS,
-            *keys.RELAY,
-            *keys.CALL_KEYS,
-            *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
-            *ERROR_KEYS,
-            *ROLE_KEYS,
-            *keys.NETWORK_KEYS.values(),
-        )
-    )
-)
-ALWAYS_READ_KEYS: Final = frozenset((*keys.HTTP_STATUS, *keys.RPC_STATUS, *ROLE_KEYS))
-"""The attributes that `Shape.of` reads from every span."""
-
 _NUMERIC_KEYS: Final = frozenset(
     (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
 ) | {
@@ -95,15 +72,9 @@ _NUMERIC_KEYS: Final = frozenset(
     keys.NETWORK_KEYS["fuel"],
     keys.NETWORK_KEYS["attempt"],
     *keys.CODE_LINE,
+    *STATUS_SPELLINGS,
 }
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
-
-_MASKS: Final = {
-    "operation": (ID_IN_NAME, r"\1?"),
-    **dict.fromkeys(GRAPHQL_PATH, (FIELD_NAME, "?")),
-    **dict.fromkeys(keys.URL, (r"^(\w+://[^/?#]*)?(?s:.*)", r"\1")),
-}
-"""Replacements that remove the arguments of calls, so that few distinct values remain."""
 
 _LINKS: Final = pa.list_(pa.struct({"trace_id": pa.binary(), "span_id": pa.binary()}))
 _BUCKET: Final = "substring(hex(trace_id), 29, 4)"
@@ -184,7 +155,8 @@ def _parse(text: str) -> exp.Select:
 
 def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
     """Add the columns of an attribute, and return an expression of its value as text."""
-    name, attribute = f"c{len(columns)}", Attribute(scope, key)
+    name = f"c{len(columns)}"
+    attribute = attribute_of_fact(key) if scope is Scope.SPAN else Attribute(scope, key)
     columns[name] = Column(attribute, Type.STRING, is_label=True)
     if key not in _NUMERIC_KEYS:
         return name
@@ -195,14 +167,12 @@ def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
 def _text_expressions(columns: dict[str, Column]) -> list[str]:
     """Return the SQL of a span's labels, and add the attributes that it reads to `columns`."""
     is_failed = f"status = {int(StatusCode.ERROR)}"
-    # The peer of a server span is its client, which has a new port for each connection.
     is_call = f"kind <> {int(SpanKind.SERVER)}"
     texts = ["operation", "scope_name", f"CASE WHEN {is_failed} THEN status_text END"]
     for key in SPAN_KEYS:
         text = _text(columns, Scope.SPAN, key)
-        is_read = is_failed if key in ERROR_KEYS else is_call
         texts.append(
-            text if key in ALWAYS_READ_KEYS else f"CASE WHEN {is_read} THEN {text} END"
+            text if key in SERVER_KEYS else f"CASE WHEN {is_call} THEN {text} END"
         )
     resource = (_text(columns, Scope.RESOURCE, key) for key in _RESOURCE_KEYS)
     return [*texts, "service", *resource]
@@ -257,9 +227,14 @@ def _spans_of(table: pa.Table, weights: pa.ChunkedArray) -> Spans:
         return Spans.of(())
     texts = iter(table.columns[table.column_names.index("t0") :])
     facts = dict(zip(("operation", "scope", "error", *SPAN_KEYS), texts, strict=False))
-    codes, distinct = _distinct(dict(zip(("", *_RESOURCE_KEYS), texts, strict=True)))
+    codes, distinct = distinct_rows(
+        dict(zip(("", *_RESOURCE_KEYS), texts, strict=True))
+    )
     origins = [Origin.of(each[""], each) for each in distinct]
-    return joined([convert(table, weights.to_numpy(), facts, (codes, origins))])
+    readers = Readers(table, facts["operation"])
+    return joined(
+        [convert(table, weights.to_numpy(), facts, readers, (codes, origins))]
+    )
 
 
 def check_sample_size(span_count: int) -> None:
@@ -273,6 +248,7 @@ def convert(
     table: pa.Table,
     weights: Array | float,
     facts: dict[str, pa.ChunkedArray],
+    readers: Readers,
     origins: tuple[Array, list[Origin]],
 ) -> Converted:
     """Convert the ids, times, kinds, statuses and links in a table of `SPANS`.
@@ -281,7 +257,8 @@ def convert(
         table: At least one span.
         weights: The sampling weights.
         facts: The ``operation``, the ``scope``, the ``error`` message of failed spans, and
-            the attributes `SPAN_KEYS`, which are null where `Shape.of` does not read them.
+            the attributes `SPAN_KEYS`. Server spans have only the `SERVER_KEYS`.
+        readers: The masks of `table`.
         origins: The index of each span's origin, and the origins.
     """
     with CPU_LIMITER:
@@ -294,7 +271,7 @@ def convert(
         rows["time_s"] = table["duration_ns"].to_numpy() / NS_PER_S
         rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
         rows["weight"], rows["origin"] = weights, origins[0]
-        rows["shape"], distinct = _distinct(facts | {"kind": table["kind"]})
+        rows["shape"], distinct = distinct_facts(table, facts, readers)
         fits_cache = rows["shape"].max() < _MAX_CACHED_SHAPES
         shape_of = _cached_shape if fits_cache else _shape
         shapes = [shape_of(tuple(each.items())) for each in distinct]
@@ -322,41 +299,16 @@ def joined(parts: Sequence[Converted]) -> Spans:
 
 def _shape(items: tuple[tuple[str, Any], ...]) -> Shape:
     facts = dict(items)
-    name, kind = facts["operation"], facts["kind"]
-    return Shape.of(name, kind, facts, facts.get("error"), facts.get("scope", ""))
+    sent = SpanFacts(
+        facts["operation"],
+        facts["kind"],
+        facts,
+        facts.get("error"),
+        facts.get("scope", ""),
+        is_root="is_root" in facts,
+        has_waited="has_waited" in facts,
+    )
+    return Shape.of_facts(sent)
 
 
 _cached_shape: Final = memoise(_SHAPE_CACHE_BYTES)(_shape)
-
-
-def _distinct(
-    columns: dict[str, pa.ChunkedArray],
-) -> tuple[Array, Iterator[dict[str, Any]]]:
-    """Return the code of each row, and the values that are not null for each code."""
-    codes, values = {}, {}
-    for name, column in columns.items():
-        if column.null_count == len(column):
-            continue
-        encoded = without_unused_values(dictionary_of(column))
-        distinct = encoded.dictionary
-        if name in keys.STATEMENT:
-            distinct = without_values(distinct)
-        if name in _MASKS:
-            # Like `operation_name`, truncate a name before its ids are folded.
-            limit = MAX_NAME_CHARS if name == "operation" else MAX_TEXT_CHARS
-            distinct = pc.utf8_slice_codeunits(distinct, 0, limit)
-            distinct = pc.replace_substring_regex(distinct, *_MASKS[name])
-        masked = distinct.dictionary_encode()
-        codes[name] = recoded(encoded, masked.indices.to_numpy())
-        values[name] = masked.dictionary.to_pylist()
-    # `Peer` ignores the IP address of a named host, which would multiply the combinations.
-    for host in codes.keys() & keys.PEER_KEYS["host"]:
-        is_named = np.array([*map(bool, values[host]), False])[codes[host]]
-        for address in codes.keys() & keys.PEER_KEYS["ip"]:
-            codes[address] = np.where(is_named, -1, codes[address])
-    firsts, groups = combine(*codes.values())
-    rows = zip(*(each[firsts].tolist() for each in codes.values()), strict=True)
-    return groups, (
-        {name: values[name][at] for name, at in zip(codes, row, strict=True) if at >= 0}
-        for row in rows
-    )

@@ -24,6 +24,7 @@ from zerostate.trace_analysis.requests.conventions import (
     ROLE_KEYS,
 )
 from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.senders.conventions import EVENT_KEYS, STATUS_SPELLINGS
 from zerostate.trace_analysis.trace_title import (
     MAX_ENTRY_SPANS,
     TITLE_KEYS,
@@ -39,7 +40,11 @@ _MAX_READ_SPANS: Final = 10_000
 _MAX_LOADED_SPANS: Final = 10_000
 """Limits the whole traces of one listing to a fraction of a second. The others keep the title of their excerpt."""
 
-_STATUSES: Final = (*HTTP_STATUS, *RPC_STATUS)
+_STATUSES: Final = (
+    *HTTP_STATUS,
+    *RPC_STATUS,
+    *(key for key in STATUS_SPELLINGS if key not in EVENT_KEYS),
+)
 ENTRY_KEYS: Final = frozenset((*TITLE_KEYS, *_STATUSES))
 ENTRY_KINDS: Final = (int(SpanKind.SERVER), int(SpanKind.CONSUMER))
 OPERATION_KEYS: Final = frozenset(ROLE_KEYS).difference(GRAPHQL_PATH, PROCESS)

@@ -23,7 +23,6 @@ from zerostate.trace_analysis.incidents.measure.charges import (
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.incidents.measure.spans import (
     Array,
-    Kind,
     Origin,
     Shape,
     Spans,
@@ -31,6 +30,8 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     roots,
 )
 from zerostate.trace_analysis.requests.model import Work
+from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.statements.statement import Cursor
 from zerostate.units import NS_PER_S
 
 _MAX_DETACHED_DEPTH: Final = 3
@@ -53,18 +54,16 @@ def request_keys(spans: Spans) -> Array:
     return np.asarray(spans.rows["key"][RequestColumns(spans).entries])
 
 
-def queries_of(spans: Spans) -> tuple[Array, RequestColumns]:
-    """Return the indices of the queries that do not wait by design, and the requests.
+def queries_of(spans: Spans) -> tuple[Array, Array, RequestColumns]:
+    """Return the indices and times of the queries that do not wait by design, and the requests.
 
     A query that both an ORM and its driver record is returned once.
     """
     forest = _Forest(spans)
     is_query = forest.spans.column("is_query") > 0
     is_query[forest.parent[is_query & forest.has_parent]] = False
-    at = np.flatnonzero(
-        is_query & ~forest.are_copies() & (forest.spans.column("is_blocking") == 0)
-    )
-    return at, forest.requests
+    at = np.flatnonzero(is_query & ~forest.are_copies() & ~forest.is_blocking)
+    return at, forest.times_with_rows_s()[at], forest.requests
 
 
 class _Forest:
@@ -87,6 +86,39 @@ class _Forest:
         self.server[self.parent[self.is_served]] = self.index[self.is_served]
         self.series: dict[Series, int] = {}
         self.labels: dict[Label, int] = {}
+        self.is_blocking = self._blocking()
+
+    def _blocking(self) -> Array:
+        """Return a mask of the spans that wait by design; see `Cursor.NEXT_BATCH`."""
+        is_blocking = self.spans.column("is_blocking", bool)
+        if any(each.cursor is Cursor.NEXT_BATCH for each in self.spans.shapes):
+            cursors = self.spans.column("cursor")
+            is_finite = np.zeros(len(cursors), bool)
+            is_finite[self.request[cursors == Cursor.FINITE]] = True
+            is_finite[self.request[cursors == Cursor.ENDLESS]] = False
+            is_blocking[(cursors == Cursor.NEXT_BATCH) & is_finite[self.request]] = (
+                False
+            )
+        return is_blocking
+
+    def times_with_rows_s(self) -> Array:
+        """Return the time of each span, to which a query adds the iteration over its rows.
+
+        An iteration counts only until the next call, which the loop over the rows may make.
+        """
+        times_s = np.array(self.time_s)
+        if not any(each.is_rows for each in self.spans.shapes):
+            return times_s
+        calls = np.flatnonzero(self.is_call)
+        calls = calls[np.argsort(self.request[calls], kind="stable")]
+        earlier, later = calls[:-1], calls[1:]
+        is_pair = self.request[earlier] == self.request[later]
+        earlier, later = earlier[is_pair], later[is_pair]
+        until_next_s = np.full(len(times_s), np.inf)
+        until_next_s[earlier] = self.start_s[later] - self.start_s[earlier]
+        rows_s = np.minimum(times_s, until_next_s) * self.spans.column("is_rows")
+        times_s[earlier] += rows_s[later]
+        return times_s
 
     def charges(self) -> Charges:
         # Skew must not move a server span out of the span that waits for it.
@@ -137,7 +169,7 @@ class _Forest:
         ]
         rows["rejected"] = is_origin[entries]
         rows["request_rejected"] = is_rejected[entries]
-        is_blocking = self.spans.column("is_blocking") > 0
+        is_blocking = self.is_blocking
         rows["time_s"] = np.where(is_blocking[entries], np.nan, own_s[entries])
         is_waiting = self._with_ancestors(
             is_blocking | (self.spans.column("is_model") > 0)
@@ -225,7 +257,7 @@ class _Forest:
         )
         is_failure &= ~is_propagated[at] & ~is_handled
         has_error = failed[at] & ~is_handled
-        time_s = np.where(self.spans.column("is_blocking")[at], 0, self_s[at])
+        time_s = np.where(self.is_blocking[at], 0, self_s[at])
         _, groups = combine(self.request[at], rows["series"])
         rows["step_s"] = step_s = np.bincount(steps, time_s)[steps]
         # The first failure causes the later ones, as in an aborted transaction.

@@ -4,10 +4,10 @@ from typing import Final, final
 
 import numpy as np
 
+from zerostate.trace_analysis.conventions import MIN_WAIT_S
 from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.spans import (
     Array,
-    Kind,
     Spans,
     find,
     roots,
@@ -17,11 +17,12 @@ from zerostate.trace_analysis.requests.model import (
     ABANDONED,
     MAX_ADOPTING_S,
     MAX_OVERRUN_S,
-    MIN_WAIT_S,
     Outcome,
     Work,
 )
 from zerostate.trace_analysis.requests.roles import Role, may_forward
+from zerostate.trace_analysis.senders.standard_form import Ending
+from zerostate.trace_analysis.span_kind import Kind
 
 
 @final
@@ -32,6 +33,7 @@ class RequestColumns:
         entries: The index of the span at which its work entered the service.
         work: Like `outcome`, `naming` and `deciding`, a field of `Request` for entry spans.
         is_abandoned: Whether it is an operation for which its request stopped waiting.
+        is_withdrawn: Whether it belongs to a request whose caller left without waiting.
     """
 
     def __init__(self, spans: Spans) -> None:
@@ -54,14 +56,26 @@ class RequestColumns:
         self.work: Final = self._work()
         self.naming: Final = self._naming()
         self.is_abandoned: Final = self._abandoned()
+        self.is_withdrawn: Final = self._withdrawn()
         self.outcome: Final = np.full(len(self._index), Outcome.SUCCEEDED)
         self.deciding: Final = self._index.copy()
         self._decide()
         self._pass_on_failures()
 
+    @property
+    def is_excused(self) -> Array:
+        """A mask of the withdrawn requests and of the calls to them, whose errors harm nobody."""
+        is_excused = np.array(self.is_withdrawn)
+        callers = self.parents[self.is_withdrawn & self.is_entry]
+        is_excused[callers[self._kind[callers] == Kind.CLIENT]] = True
+        return is_excused
+
     def refined(self) -> Spans:
         """Return the spans with the name and the outcome of each request on its entry span."""
         spans = self._spans
+        if self.is_withdrawn.any():
+            spans = spans._replace(rows=spans.rows.copy())
+            spans.rows["failed"][self.is_excused] = False
         is_hidden = self.deciding != self._index
         at = np.flatnonzero(is_hidden | (self.naming != self._index))
         if not len(at):
@@ -188,6 +202,23 @@ class RequestColumns:
         )
         return is_abandoned
 
+    def _withdrawn(self) -> Array:
+        spans = self._spans
+        if all(each.ending is not Ending.CALLER_LEFT for each in spans.shapes):
+            return np.zeros(len(self._index), bool)
+        endings = spans.column("ending")
+        worst = np.zeros_like(endings)
+        np.maximum.at(worst, self.entries, endings)
+        time_s = spans.rows["time_s"]
+        is_early = np.where(
+            self._kind[self.parents] == Kind.CLIENT,
+            ((endings != Ending.OTHER_ERROR) & (time_s < MIN_WAIT_S))[self.parents],
+            time_s < spans.column("patience_s", float),
+        )
+        is_failed = self._is_server & spans.rows["failed"]
+        is_withdrawn = is_failed & (worst == Ending.CALLER_LEFT) & is_early
+        return np.asarray(is_withdrawn[self.entries])
+
     def _transports(self) -> Array:
         is_called = self._is_server & (self._kind[self.parents] == Kind.CLIENT)
         operations = np.flatnonzero(is_called & self._is_operation)
@@ -228,7 +259,7 @@ class RequestColumns:
         is_decisive = failed & (responds | is_resolver) & ~self._is_nested()
         self._fail_requests(is_decisive & is_open[self.entries])
         self.outcome[failed] = Outcome.FAILED
-        self.outcome[is_rejected] = Outcome.REJECTED
+        self.outcome[is_rejected | self.is_withdrawn] = Outcome.REJECTED
 
     def _fail_requests(self, is_decisive: Array) -> None:
         """Fail each request with the earliest of its decisive spans."""

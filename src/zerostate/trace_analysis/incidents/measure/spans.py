@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from enum import IntEnum
 from typing import Any, Final, NamedTuple, Self, TypeAlias
 
 import numpy as np
@@ -19,13 +18,20 @@ from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
+from zerostate.trace_analysis.senders.standard_form import (
+    Ending,
+    SpanFacts,
+    ending_of,
+    standard_form,
+)
 from zerostate.trace_analysis.service_names import (
     ENVIRONMENT_KEYS,
     NAMESPACE_KEY,
     stored_name,
 )
 from zerostate.trace_analysis.source_lines import frame_of
-from zerostate.trace_analysis.statements.statement import BLOCKING
+from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.statements.statement import BLOCKING, Cursor
 from zerostate.units import NS_PER_S
 
 Array: TypeAlias = np.ndarray[Any, Any]
@@ -50,8 +56,8 @@ ORIGIN_KEYS: Final = {
 }
 """The resource attributes of each field of `Origin`, in order of precedence."""
 
-ERROR_KEYS: Final = (*keys.STATUS_KEYS, "error.type")
-"""The attributes that describe the outcome of a span."""
+NO_RESPONSE: Final = "no response"
+"""The error of a span that has failed without any other description."""
 
 SPAN: Final = np.dtype(
     [
@@ -63,7 +69,7 @@ SPAN: Final = np.dtype(
     align=True,
 )
 """``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight.
-Unlike ``has_error_status``, ``failed`` excludes rejections."""
+Unlike ``has_error_status``, ``failed`` excludes rejections and includes implied failures."""
 
 _MAX_DEPTH_BITS: Final = 14
 _MAX_WEIGHT: Final = 2**30
@@ -71,16 +77,6 @@ _MAX_WEIGHT: Final = 2**30
 
 MAX_TIME_S: Final = 86_400
 _SERVER_SALT: Final = np.uint64(0x5851F42D4C957F2D)
-
-
-class Kind(IntEnum):
-    """The span kinds of OTLP."""
-
-    INTERNAL = 1
-    SERVER = 2
-    CLIENT = 3
-    PRODUCER = 4
-    CONSUMER = 5
 
 
 class Origin(NamedTuple):
@@ -123,7 +119,7 @@ class Origin(NamedTuple):
 
 def _first_line(message: str) -> str:
     """Shorten an error in the middle, because wrapped errors end with their cause."""
-    line, half = message.partition("\n")[0], MAX_TEXT_CHARS // 2
+    line, half = message.lstrip().partition("\n")[0], MAX_TEXT_CHARS // 2
     if len(line) > MAX_TEXT_CHARS:
         line = without_secrets(line)
     return line if len(line) <= MAX_TEXT_CHARS else f"{line[:half]}…{line[-half:]}"
@@ -154,7 +150,11 @@ class Shape(NamedTuple):
             not failed, although some instrumentations mark it as an error.
         statement: The fingerprint of a query.
         location: The source line of a query.
-        recorded_kind: The kind in OTLP, which `kind` corrects for calls and consumers.
+        recorded_kind: The kind in OTLP, which `kind` corrects.
+        recorded_name: The name in OTLP with folded ids, if `name` is another.
+        is_respelled: Whether its attributes, its kind or its name were not in standard form.
+        is_implied_failure: Whether the span has failed without an error status.
+        is_rows: Whether it iterates over the result of the preceding statement.
     """
 
     name: str
@@ -179,6 +179,13 @@ class Shape(NamedTuple):
     recorded_kind: int = 0
     may_poll: bool = False
     expects_result: bool = False
+    recorded_name: str = ""
+    is_respelled: bool = False
+    is_implied_failure: bool = False
+    ending: Ending = Ending.UNKNOWN
+    patience_s: float = 0
+    cursor: Cursor = Cursor.NONE
+    is_rows: bool = False
 
     @classmethod
     def of(
@@ -190,6 +197,25 @@ class Shape(NamedTuple):
         scope: str = "",
     ) -> Self:
         """Read a span. `error` is its status message, or None if it did not fail."""
+        return cls.of_facts(SpanFacts(name, kind, attributes, error, scope))
+
+    @classmethod
+    def of_facts(cls, sent: SpanFacts) -> Self:
+        span = standard_form(sent)
+        shape = cls._of_standard_form(span)
+        if span is sent:
+            return shape
+        if span.name != sent.name:
+            shape = shape._replace(recorded_name=roles.operation_name(sent.name))
+        if span.error != sent.error and not shape.rejection:
+            error = shape.error or NO_RESPONSE
+            shape = shape._replace(is_implied_failure=True, error=error)
+        is_respelled = span._replace(error=sent.error) != sent
+        return shape._replace(recorded_kind=sent.kind, is_respelled=is_respelled)
+
+    @classmethod
+    def _of_standard_form(cls, span: SpanFacts) -> Self:
+        name, kind, attributes, error, scope, *_ = span
         name = roles.operation_name(name)
         role = Role.NONE
         if kind not in (Kind.CLIENT, Kind.CONSUMER):
@@ -202,8 +228,8 @@ class Shape(NamedTuple):
         status = status_of({} if error is None else attributes)
         if error is not None:
             # The first of several lines may be only a heading.
-            error = "" if "\n" in error and status.text else error
-            error = error or status.text or first_text(attributes, "error.type")
+            error = "" if "\n" in error.strip() and status.text else error
+            error = error or status.text or first_text(attributes, keys.ERROR_TYPE)
         shape = cls(
             name,
             kind,
@@ -214,6 +240,7 @@ class Shape(NamedTuple):
             role=role,
             recorded_kind=kind,
             expects_result=responds and roles.expects_result(attributes),
+            ending=ending_of(span),
         )
         if scope.startswith(keys.NETWORK_SCOPE):
             facts = (first_of(attributes, (key,)) for key in keys.NETWORK_KEYS.values())
@@ -222,7 +249,8 @@ class Shape(NamedTuple):
             re.search(keys.LONG_POLL_NAMES, name)
         )
         if kind == Kind.SERVER:
-            return shape._replace(is_blocking=is_stream)
+            patience_s = 0 if error is None else roles.patience_s(attributes)
+            return shape._replace(is_blocking=is_stream, patience_s=patience_s)
         if kind == Kind.PRODUCER:
             return shape._replace(peer=queue_of(attributes))
         if kind == Kind.CONSUMER or (
@@ -254,6 +282,8 @@ class Shape(NamedTuple):
             is_query=call.kind is CallKind.QUERY,
             is_connection=call.kind is CallKind.CONNECTION,
             is_blocking=call.is_blocking or is_stream,
+            is_rows=call.kind is CallKind.ROWS,
+            cursor=call.cursor,
             may_poll=roles.may_poll(call),
             is_model=call.kind is CallKind.MODEL,
             is_rejected=status.fault is Fault.CALLER,
@@ -338,7 +368,10 @@ class Spans(NamedTuple):
         rows["time_s"] = np.clip(rows["time_s"], 0, MAX_TIME_S)
         rows["weight"] = np.minimum(rows["weight"], _MAX_WEIGHT)
         can_fail = np.array([not each.rejection for each in shapes], bool)
-        rows["has_error_status"] |= rows["failed"]
+        implies_failure = np.array([each.is_implied_failure for each in shapes], bool)
+        is_implied = implies_failure[rows["shape"]]
+        rows["has_error_status"] |= rows["failed"] & ~is_implied
+        rows["failed"] |= is_implied
         rows["failed"] &= can_fail[rows["shape"]]
         index = np.arange(len(rows))
         parents = find(rows["key"], rows["parent"])

@@ -65,12 +65,12 @@ class StatementCounts:
     def of(cls, spans: Spans, step_s: int, is_counted: Array) -> Self:
         """Count the spans of a mask. The others only complete their traces."""
         steps_s = (spans.rows["start_s"] // step_s).astype(np.int64) * step_s
-        times_s, sizes = np.unique(steps_s, return_counts=True)
-        read_spans = dict(zip(times_s.tolist(), sizes.tolist(), strict=True))
+        starts_s, sizes = np.unique(steps_s, return_counts=True)
+        read_spans = dict(zip(starts_s.tolist(), sizes.tolist(), strict=True))
         if not any(each.is_query for each in spans.shapes):
             return cls(read_spans=read_spans)
-        at, columns = queries_of(spans)
-        at = at[is_counted[at]]
+        at, times_s, columns = queries_of(spans)
+        at, times_s = at[is_counted[at]], times_s[is_counted[at]]
         requests = columns.entries[at]
         calls, entries = spans.rows.take(at), spans.rows.take(requests)
         rows, names = np.zeros(len(at), _ROW), {"": 0}
@@ -91,13 +91,14 @@ class StatementCounts:
         ):
             rows[name] = encode(values, names)[codes]
         rows["endpoint"][columns.work[requests] == Work.BACKGROUND] = names[""]
-        weights, times_us = calls["weight"], (calls["time_s"] * 1e6).round()
+        weights, times_us = calls["weight"], (times_s * 1e6).round()
         rows["at_s"], rows["calls"], rows["weighted"] = (
             steps_s[at],
             weights,
             weights != 1,
         )
-        rows["errors"], rows["time_us"] = weights * calls["failed"], weights * times_us
+        rows["errors"] = weights * (calls["failed"] & ~columns.is_withdrawn[at])
+        rows["time_us"] = weights * times_us
         # A request counts at its first call, so that steps can be added up.
         _, uses = combine(requests, rows["database"], rows["statement"])
         firsts = np.unique(uses, return_index=True)[1]

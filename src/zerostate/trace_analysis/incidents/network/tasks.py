@@ -17,13 +17,13 @@ from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.spans import (
     Array,
-    Kind,
     PeerFacts,
     Shape,
     Spans,
     find,
     roots,
 )
+from zerostate.trace_analysis.span_kind import Kind
 
 TASK: Final = "task.run"
 RESULT: Final = "task.result"

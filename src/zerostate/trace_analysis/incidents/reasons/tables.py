@@ -20,6 +20,7 @@ from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, litera
 from zerostate.trace_analysis.incidents.symptoms import label_of
 from zerostate.trace_analysis.incidents.waiting import rows_of
 from zerostate.trace_analysis.incidents.wording.facts import fact, shorten
+from zerostate.trace_analysis.query_text import field_of
 
 _MIN_SHARE: Final = 0.7
 _TIE: Final = 0.01
@@ -64,7 +65,9 @@ def slow_table(case: Case) -> Iterator[Reason]:
             count=len(rows),
             is_sampled=rows["weight"].max() > 1,
         ),
-        case.query(any_of(f"span.{key} =~ {pattern}" for key in conventions.STATEMENT)),
+        case.query(
+            any_of(f"{field_of(key)} =~ {pattern}" for key in conventions.STATEMENT)
+        ),
     )
 
 

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 from typing_extensions import override
 
 from zerostate._base.caches import memoise
-from zerostate.stack.otlp import SpanKind, StatusCode, service_name
+from zerostate.stack.otlp import service_name
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.period_sample import (
@@ -34,9 +34,8 @@ from zerostate.stack.store.capabilities.period_sample import (
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
+from zerostate.stack.store.queries.span_facts import SPAN_KEYS, Readers
 from zerostate.stack.store.queries.span_samples import (
-    ALWAYS_READ_KEYS,
-    SPAN_KEYS,
     Converted,
     Run,
     SqlSamples,
@@ -67,17 +66,19 @@ from zerostate.stack.store.segments.rollups.span_columns import (
 )
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.trace_analysis.incidents.measure.spans import (
-    ERROR_KEYS,
     Array,
     Origin,
     Spans,
 )
 from zerostate.trace_analysis.requests.conventions import PROCESS
+from zerostate.trace_analysis.senders.conventions import EVENT_KEYS, EVENT_PREFIX
 
 _ATTRIBUTES: Final = {
     key: [column_name(key, suffix) for suffix in ("b" if key in PROCESS else "si")]
     for key in SPAN_KEYS
+    if key not in EVENT_KEYS
 }
+_OF_EVENTS: Final = {key: key.removeprefix(EVENT_PREFIX) for key in EVENT_KEYS}
 _READ: Final = (
     *(name for name in KEY_COLUMNS if name != "service"),
     *("resource", "status_message", "scope", "trace_state", "links"),
@@ -173,7 +174,7 @@ class SegmentSamples(SqlSamples):
 def _spans_in(tables: Iterable[pa.Table], segments: Iterable[Segment]) -> Spans:
     parts: list[pa.Table] = []
     for table in filter(len, tables):
-        parts.append(table)
+        parts.append(_with_event_facts(table))
         check_sample_size(sum(map(len, parts)))
     if not parts:
         return Spans.of(())
@@ -209,7 +210,7 @@ def _running(stored: Snapshot, segment: Segment, at_ns: int) -> Segment:
     key = "running", ref(segment)
     if (entry := stored.rollups.partials.get(key)) and entry[1][0] <= at_ns:
         return cast("Segment", entry[1][1])
-    table = segment_columns(segment, stored.engine.files, ("service", *_READ))
+    table = segment_columns(segment, stored.engine.files, ("service", *_names(segment)))
     table = table.filter(ends_ns(table) >= at_ns)
     running = replace(segment, table=table, span_count=len(table))
     stored.rollups.partials.put(key, [segment], (at_ns, running), table.nbytes)
@@ -265,13 +266,13 @@ def _selected(
     if entry := stored.rollups.partials.get(key):
         whole: Converted = entry[1]
     else:
-        table = segment_columns(segment, stored.engine.files, _READ)
+        table = segment_columns(segment, stored.engine.files, _names(segment))
         ratio = _MIN_FILE_RATIO if segment.table is None else _MIN_MEMTABLE_RATIO
         # Without spare memory, the result would be evicted before its next use.
         has_room = is_cached and MEMORY.spare_bytes() > 0
         if len(indices) < len(table) * ratio or not has_room:
-            return table.take(indices)
-        whole = _convert(table, [segment])
+            return _with_event_facts(table.take(indices))
+        whole = _convert(_with_event_facts(table), [segment])
         size_bytes = whole.rows.nbytes + whole.links.nbytes
         size_bytes += (len(whole.shapes) + len(whole.origins)) * _LABEL_BYTES
         stored.rollups.partials.put(key, [segment], whole, size_bytes)
@@ -284,13 +285,41 @@ def _selected(
 
 def _convert(table: pa.Table, segments: Iterable[Segment]) -> Converted:
     listings = [each.labels.rest_keys for each in segments]
-    overflowing = {k for k in SPAN_KEYS if any(e.may_contain(k) for e in listings)}
+    overflowing = {k for k in _ATTRIBUTES if any(e.may_contain(k) for e in listings)}
     weights = weights_of(table)
     codes, resources = encoded(table["resource"])
     used, codes = unique_inverse(codes)
     origins = [_origin(resources[at]) for at in used.tolist()]
-    facts = _facts(table, overflowing)
-    return convert(table, 1 if weights is None else weights, facts, (codes, origins))
+    readers = Readers(table, table["operation"])
+    facts = _facts(table, overflowing, readers)
+    return convert(
+        table, 1 if weights is None else weights, facts, readers, (codes, origins)
+    )
+
+
+def _names(segment: Segment) -> Sequence[str]:
+    """Return the columns to read. Events are costly to decode, and most have no facts."""
+    has_facts = any(map(segment.labels.event_keys.may_contain, _OF_EVENTS.values()))
+    return (*_READ, "events") if has_facts else _READ
+
+
+def _with_event_facts(table: pa.Table) -> pa.Table:
+    """Replace the events, which may have long stack traces, with a column for each of their facts."""
+    if "events" not in table.schema.names:
+        return table
+    events = table["events"].combine_chunks()
+    table = table.drop_columns("events")
+    owners = events.value_parent_indices().to_numpy()
+    objects = events.flatten().field("attributes")
+    for key, name in _OF_EVENTS.items() if len(owners) else ():
+        values = _members(objects, name, np.ones(len(owners), bool))
+        at = np.flatnonzero(values.is_valid().to_numpy())[::-1]
+        if len(at):
+            # Of several assignments to one span, the last remains, which is its first event.
+            firsts = np.full(len(table), -1)
+            firsts[owners[at]] = at
+            table = table.append_column(key, values.take(masked(firsts, firsts >= 0)))
+    return table
 
 
 def _segments(selection: BackendSelection) -> SegmentSpans:
@@ -316,9 +345,9 @@ def _tables(
             table = entry[1]
         elif trace_ids and (rows := prefetched.get(segment, traces)) is not None:
             present = set(rows.schema.names)
-            table = rows.select([name for name in _READ if name in present])
+            table = rows.select([name for name in _names(segment) if name in present])
         else:
-            table = segment_columns(segment, stored.engine.files, _READ)
+            table = segment_columns(segment, stored.engine.files, _names(segment))
             if buckets < BUCKETS:
                 own = id_columns(table["trace_id"], 16)[1] % BUCKETS
                 table = table.filter(own < buckets)
@@ -338,10 +367,10 @@ def _origin(resource_text: str) -> Origin:
     return Origin.of(service_name(resource), dict(reversed(resource.attributes)))
 
 
-def _facts(table: pa.Table, overflowing: set[str]) -> dict[str, pa.ChunkedArray]:
+def _facts(
+    table: pa.Table, overflowing: set[str], readers: Readers
+) -> dict[str, pa.ChunkedArray]:
     """Return the columns that `convert` describes."""
-    is_failed = table["status"].to_numpy() == StatusCode.ERROR
-    is_call = table["kind"].to_numpy() != SpanKind.SERVER
     scopes, texts = encoded(table["scope"])
     messages, errors = encoded(table["status_message"])
     facts = {
@@ -349,19 +378,20 @@ def _facts(table: pa.Table, overflowing: set[str]) -> dict[str, pa.ChunkedArray]
         "scope": _column(
             scopes, [scope_from_text(t)[0].name for t in texts], scopes >= 0
         ),
-        "error": _column(messages, errors, is_failed),
+        "error": _column(messages, errors, readers.is_failed),
     }
     overflow, present = table[OVERFLOW].combine_chunks(), set(table.schema.names)
     for key, names in _ATTRIBUTES.items():
         sources = [table[name] for name in names if name in present]
-        is_wanted = is_failed if key in ERROR_KEYS else is_call
-        if key in ALWAYS_READ_KEYS:
-            is_wanted = np.ones(len(table), bool)
+        if (
+            not (sources or key in overflowing)
+            or not (is_wanted := readers.of(key)).any()
+        ):
+            continue
         if key in overflowing:
             sources.append(_members(overflow, key, is_wanted))
-        if sources:
-            facts[key] = _first_text(sources, is_wanted)
-    return facts
+        facts[key] = _first_text(sources, is_wanted)
+    return facts | {key: table[key] for key in EVENT_KEYS if key in present}
 
 
 def _first_text(sources: list[pa.ChunkedArray], is_wanted: Array) -> pa.ChunkedArray:

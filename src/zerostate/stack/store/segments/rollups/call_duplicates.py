@@ -6,14 +6,14 @@ import pyarrow as pa
 from zerostate.stack.store.segments.format.json_text import scope_from_text
 from zerostate.stack.store.segments.rollups.rollup import Numbers
 from zerostate.stack.store.segments.rollups.span_columns import encoded, unique_inverse
-from zerostate.trace_analysis.calls import is_connection
+from zerostate.trace_analysis.calls import is_driver_step
 
 
 def are_connections(table: pa.Table, rows: Numbers) -> Numbers:
     """Return whether each of `rows` opens a connection or waits for one."""
     indices, names = encoded(table["operation"])
     used, inverse = unique_inverse(indices[rows])
-    by_name = np.array([is_connection(names[n]) for n in used.tolist()], bool)
+    by_name = np.array([is_driver_step(names[n]) for n in used.tolist()], bool)
     mask: Numbers = by_name[inverse]
     return mask
 

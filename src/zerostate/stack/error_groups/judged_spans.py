@@ -1,0 +1,50 @@
+"""The spans of a trace with an error status on exactly those that have failed."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from zerostate.stack.otlp import Status, StatusCode
+from zerostate.stack.store import StoredSpan
+from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.standard_spans import facts_of, standard_span
+from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
+from zerostate.trace_analysis.requests.model import ABANDONED, MIN_ABANDONED_NS, Outcome
+from zerostate.trace_analysis.senders.standard_form import Ending, ending_of
+
+_ABANDONMENT = Status(code=StatusCode.ERROR, message=ABANDONED)
+
+
+def judged_spans(sent: Sequence[StoredSpan]) -> list[StoredSpan]:
+    """Return spans in standard form, with the outcomes that only their trace reveals. Blocks.
+
+    The errors of a withdrawn request are removed. If no span has failed, abandoned operations do.
+    A span that needs no change is returned itself.
+    """
+    rows = list(map(standard_span, sent))
+    failed = [row for row in rows if row.span.status.code == StatusCode.ERROR]
+    if any(ending_of(facts_of(row)) is Ending.CALLER_LEFT for row in failed):
+        spans = columns_of(sent)
+        is_excused = RequestColumns(spans).is_excused & spans.rows["failed"]
+        ids = spans.span_ids(np.flatnonzero(is_excused))
+        return _with_status(rows, set(ids.tolist()), Status())
+    if failed or all(row.span.duration_ns < MIN_ABANDONED_NS for row in rows):
+        return rows
+    spans = columns_of(sent)
+    requests = RequestColumns(spans)
+    deciding = requests.deciding[requests.outcome == Outcome.FAILED]
+    ids = spans.span_ids(deciding[requests.is_abandoned[deciding]])
+    return _with_status(rows, set(ids.tolist()), _ABANDONMENT)
+
+
+def _with_status(
+    rows: Sequence[StoredSpan], ids: set[int], status: Status
+) -> list[StoredSpan]:
+    """Replace the status of some spans. Their exceptions no longer explain it, and are omitted."""
+    return [
+        replace(row, span=replace(row.span, status=status, events=()))
+        if int.from_bytes(row.span.span_id) in ids
+        else row
+        for row in rows
+    ]

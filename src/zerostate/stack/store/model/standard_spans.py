@@ -1,0 +1,66 @@
+"""Stored spans in the form in which analyses read them; see `senders.standard_form`."""
+
+from dataclasses import replace
+from typing import cast
+
+from zerostate.stack.otlp import Attributes, Event, Span, Status, StatusCode
+from zerostate.stack.store.model.records import StoredSpan
+from zerostate.trace_analysis.conventions import EXCEPTION_EVENT, MIN_WAIT_NS
+from zerostate.trace_analysis.senders.conventions import EVENT_KEYS
+from zerostate.trace_analysis.senders.error_records import (
+    exception_of,
+    is_error_event,
+)
+from zerostate.trace_analysis.senders.standard_form import (
+    SpanFacts,
+    standard_form,
+    with_event_facts,
+)
+
+
+def facts_of(row: StoredSpan) -> SpanFacts:
+    """Return the facts of a span as it was sent."""
+    span = row.span
+    of_events = (pair for event in span.events for pair in event.attributes)
+    return SpanFacts(
+        span.name,
+        span.kind,
+        with_event_facts(dict(span.attributes), of_events),
+        span.status.message if span.status.code == StatusCode.ERROR else None,
+        row.origin.scope.name,
+        is_root=not span.parent_span_id,
+        has_waited=span.duration_ns >= MIN_WAIT_NS,
+    )
+
+
+def standard_span(row: StoredSpan) -> StoredSpan:
+    """Return a span in standard form, which is `row` itself if nothing changes.
+
+    If it failed without an exception, its first event at level ERROR becomes one.
+    """
+    sent = facts_of(row)
+    facts = standard_form(sent)
+    span = row.span
+    if facts is not sent:
+        pairs = (pair for pair in facts.attributes.items() if pair[0] not in EVENT_KEYS)
+        span = replace(
+            span,
+            name=facts.name,
+            kind=facts.kind,
+            attributes=cast("Attributes", tuple(pairs)),
+        )
+    if facts.error != sent.error:
+        span = replace(span, status=Status(code=StatusCode.ERROR))
+    if facts.error is not None and (event := _logged_error(span)):
+        span = replace(span, events=(*span.events, event))
+    return row if span is row.span else replace(row, span=span)
+
+
+def _logged_error(span: Span) -> Event | None:
+    if span.status.message or any(e.name == EXCEPTION_EVENT for e in span.events):
+        return None
+    for event in span.events:
+        if is_error_event(attributes := dict(event.attributes)):
+            exception = exception_of(event.name, attributes)
+            return Event(event.time_ns, EXCEPTION_EVENT, exception)
+    return None

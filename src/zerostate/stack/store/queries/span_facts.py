@@ -1,0 +1,188 @@
+"""The columns from which `Shape.of` reads spans, and their distinct combinations.
+
+Values that cannot affect a shape are removed first, so that few combinations remain.
+"""
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Any, Final, final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.store.capabilities.period_sample import (
+    dictionary_of,
+    recoded,
+    without_unused_values,
+)
+from zerostate.stack.store.capabilities.statement_values import without_values
+from zerostate.stack.traceql.syntax import Attribute, Scope
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.incidents.measure.arrays import combine
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.requests.conventions import (
+    GRAPHQL_NAME,
+    GRAPHQL_PATH,
+    ROLE_KEYS,
+)
+from zerostate.trace_analysis.requests.roles import (
+    FIELD_NAME,
+    ID_IN_NAME,
+    MAX_NAME_CHARS,
+)
+from zerostate.trace_analysis.senders import conventions as senders
+from zerostate.trace_analysis.senders.standard_form import MAX_ERROR_CHARS
+from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
+
+SERVER_KEYS: Final = (
+    *(*keys.STATUS_KEYS, keys.ERROR_TYPE, *senders.THROWN),
+    *(*keys.HTTP_METHOD, *keys.ROUTE, *keys.URL_PATH),
+    *(*ROLE_KEYS, *GRAPHQL_NAME, *senders.DIALECT_KEYS),
+)
+"""The keys that are also read from server spans. Their peer has a new port for each connection."""
+
+SPAN_KEYS: Final = tuple(
+    dict.fromkeys(
+        (
+            *(key for each in keys.PEER_KEYS.values() for key in each),
+            *keys.RELAY,
+            *keys.CALL_KEYS,
+            *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
+            *keys.NETWORK_KEYS.values(),
+            *SERVER_KEYS,
+        )
+    )
+)
+
+_MASKS: Final = {
+    **dict.fromkeys(GRAPHQL_PATH, (FIELD_NAME, "?")),
+    **dict.fromkeys(keys.URL, (r"^(\w+://[^/?#]*)?(?s:.*)", r"\1")),
+}
+"""Replacements that remove the arguments of calls."""
+
+_CANCELLATIONS: Final = f"{senders.CALLER_LEFT_ERRORS}|{senders.INTERRUPTION_ERRORS}"
+
+
+def attribute_of_fact(key: str) -> Attribute:
+    """Return the attribute of a span or of its events that a key of `SpanFacts` stands for."""
+    if key in senders.EVENT_KEYS:
+        return Attribute(Scope.EVENT, key.removeprefix(senders.EVENT_PREFIX))
+    return Attribute(Scope.SPAN, key)
+
+
+@final
+class Readers:
+    """Masks of the spans whose shape may depend on an attribute."""
+
+    def __init__(self, spans: pa.Table, names: pa.ChunkedArray) -> None:
+        self._names = names
+        kinds = spans["kind"].to_numpy()
+        self.is_server: Final[Array] = kinds == SpanKind.SERVER
+        self.is_failed: Final[Array] = spans["status"].to_numpy() == StatusCode.ERROR
+        is_root = spans["parent_id"].is_null().to_numpy()
+        self.is_internal_root: Final[Array] = is_root & (kinds <= SpanKind.INTERNAL)
+        has_waited = spans["duration_ns"].to_numpy() >= keys.MIN_WAIT_NS
+        self.is_slow_call: Final[Array] = has_waited & (kinds == SpanKind.CLIENT)
+
+    def of(self, key: str) -> Array:
+        if key in keys.URL_PATH:
+            return self._may_be_named_by_path
+        if key in senders.THROWN:
+            return self.is_failed | self.is_server | self.is_internal_root
+        return np.ones_like(self.is_server) if key in SERVER_KEYS else ~self.is_server
+
+    @cached_property
+    def _may_be_named_by_path(self) -> Array:
+        is_generic = _matches(self._names, f"^(?:{senders.GENERIC_NAMES})$")
+        return np.asarray(self.is_internal_root | (self.is_server & is_generic))
+
+
+def distinct_facts(
+    spans: pa.Table, facts: Mapping[str, pa.ChunkedArray], readers: Readers
+) -> tuple[Array, Iterator[dict[str, Any]]]:
+    """Like `distinct_rows`, with the fields ``kind``, ``is_root`` and ``has_waited`` added."""
+    present = {k: each for k, each in facts.items() if each.null_count < len(each)}
+    wanted = {key: readers.of(key) for key in present.keys() & senders.THROWN}
+    for key in present.keys() & keys.URL_PATH:
+        is_probe = _matches(present[key], keys.PROBE_WORDS)
+        wanted[key] = readers.of(key) & (is_probe | ~readers.is_server)
+    is_dialect = np.zeros(len(spans), bool)
+    if (methods := present.get(senders.METHOD_KEY)) is not None:
+        is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")
+    wanted |= dict.fromkeys(present.keys() & senders.DIALECT_KEYS, is_dialect)
+    # `Peer` ignores the IP address of a named host.
+    for host in present.keys() & keys.PEER_KEYS["host"]:
+        for address in present.keys() & keys.PEER_KEYS["ip"]:
+            wanted[address] = wanted.get(address, True) & ~_matches(present[host], ".")
+    codes, values = _encoded(present | {"kind": spans["kind"]})
+    for key, is_wanted in wanted.items():
+        codes[key] = np.where(is_wanted, codes[key], -1)
+    flags = {"is_root": readers.is_internal_root, "has_waited": readers.is_slow_call}
+    for name, is_set in flags.items():
+        codes[name] = is_set.astype(np.int32) - 1
+        values[name] = [True]
+    return _combinations(codes, values)
+
+
+def distinct_rows(
+    columns: Mapping[str, pa.ChunkedArray],
+) -> tuple[Array, Iterator[dict[str, Any]]]:
+    """Return the code of each row, and the values that are not null for each code."""
+    return _combinations(*_encoded(columns))
+
+
+def _encoded(
+    columns: Mapping[str, pa.ChunkedArray],
+) -> tuple[dict[str, Array], dict[str, list[Any]]]:
+    codes, values = {}, {}
+    for name, column in columns.items():
+        if column.null_count == len(column):
+            continue
+        encoded = without_unused_values(dictionary_of(column))
+        masked = _masked(name, encoded.dictionary).dictionary_encode()
+        codes[name] = recoded(encoded, masked.indices.to_numpy())
+        values[name] = masked.dictionary.to_pylist()
+    return codes, values
+
+
+def _combinations(
+    codes: Mapping[str, Array], values: Mapping[str, list[Any]]
+) -> tuple[Array, Iterator[dict[str, Any]]]:
+    firsts, groups = combine(*codes.values())
+    rows = zip(*(each[firsts].tolist() for each in codes.values()), strict=True)
+    return groups, (
+        {name: values[name][at] for name, at in zip(codes, row, strict=True) if at >= 0}
+        for row in rows
+    )
+
+
+def _masked(name: str, values: pa.Array) -> pa.Array:
+    """Replace the values of a column with fewer ones that give the same shapes."""
+    if name in keys.STATEMENT:
+        return without_values(values)
+    if name == "operation":
+        # Like `operation_name`, truncate a name before its ids are folded.
+        return _replaced(values, MAX_NAME_CHARS, ID_IN_NAME, r"\1?")
+    if name in keys.URL_PATH or name in senders.PATH_SPELLINGS:
+        paths = _replaced(values, MAX_NAME_CHARS, r"[?#](?s:.*)", "")
+        return pc.replace_substring_regex(paths, senders.VARIABLE_SEGMENT, "/0")
+    if name == senders.THROWN[1]:
+        starts = pc.utf8_slice_codeunits(values, 0, MAX_ERROR_CHARS)
+        is_kept = pc.match_substring_regex(starts, f"{_CANCELLATIONS}|^[0-9]*$")
+        return pc.if_else(is_kept, starts, "?")
+    if name in _MASKS:
+        return _replaced(values, MAX_TEXT_CHARS, *_MASKS[name])
+    return values
+
+
+def _replaced(values: pa.Array, max_chars: int, pattern: str, text: str) -> pa.Array:
+    starts = pc.utf8_slice_codeunits(values, 0, max_chars)
+    return pc.replace_substring_regex(starts, pattern, text)
+
+
+def _matches(column: pa.ChunkedArray, pattern: str) -> Array:
+    encoded = dictionary_of(column)
+    found = pc.match_substring_regex(encoded.dictionary, pattern)
+    return np.asarray(recoded(encoded, np.asarray(found, np.int32)) > 0)

@@ -1,0 +1,226 @@
+"""A span as an instrumentation that follows the semantic conventions would have sent it.
+
+Analyses read spans in this form, and stored spans stay as they are. `conditions` has the same rules as TraceQL.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.call_status import grpc_status, http_status
+from zerostate.trace_analysis.conventions import first_of, first_text
+from zerostate.trace_analysis.requests.conventions import (
+    GRAPHQL_NAME,
+    GRAPHQL_PATH,
+    GRAPHQL_TYPE,
+)
+from zerostate.trace_analysis.requests.roles import MAX_NAME_CHARS, is_health_check
+from zerostate.trace_analysis.senders import conventions as table
+from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
+
+MAX_ERROR_CHARS: Final = 1_000
+"""The part of an error message that is searched for signs of a cancellation."""
+
+_METHOD: Final = re.compile(table.METHODS)
+_GENERIC_NAME: Final = re.compile(table.GENERIC_NAMES)
+_CALLER_LEFT: Final = re.compile(table.CALLER_LEFT_ERRORS)
+_INTERRUPTION: Final = re.compile(table.INTERRUPTION_ERRORS)
+_STREAM: Final = re.compile(f"{keys.LONG_POLL_NAMES}|{table.STREAM_NAMES}")
+_EVENT_KEYS: Final = {k.removeprefix(table.EVENT_PREFIX): k for k in table.EVENT_KEYS}
+
+
+class Ending(IntEnum):
+    """What a span says about whether the caller of its request has left."""
+
+    UNKNOWN = 0
+    """It succeeded, was interrupted, or failed without a reason."""
+    CALLER_LEFT = 1
+    OTHER_ERROR = 2
+
+
+class SpanFacts(NamedTuple):
+    """What is known about a span without its trace.
+
+    Attributes:
+        attributes: Its own, and those that `with_event_facts` adds.
+        error: The status message, or None if the span has not failed.
+        has_waited: Whether it lasted `MIN_WAIT_S`.
+    """
+
+    name: str
+    kind: int
+    attributes: Mapping[str, object]
+    error: str | None = None
+    scope: str = ""
+    is_root: bool = False
+    has_waited: bool = False
+
+
+def with_event_facts(
+    attributes: Mapping[str, object], of_events: Iterable[tuple[str, object]]
+) -> Mapping[str, object]:
+    """Add the `EVENT_KEYS` to the attributes of a span, given those of all its events."""
+    found = [(_EVENT_KEYS[k], value) for k, value in of_events if k in _EVENT_KEYS]
+    return {**attributes, **dict(reversed(found))} if found else attributes
+
+
+def standard_form(span: SpanFacts) -> SpanFacts:
+    """Return a span with standard attributes, and with the kind, name and error that they imply.
+
+    A span that needs no change is returned itself.
+    """
+    if dialect := _dialect_of(span.attributes):
+        span = span._replace(attributes=_translated(span.attributes, dialect))
+    if span.kind <= Kind.INTERNAL and _is_request(span, dialect):
+        span = span._replace(kind=Kind.SERVER, name=_http_name(span, uses_path=True))
+    if span.kind <= Kind.SERVER and (name := _name(span)) != span.name:
+        span = span._replace(name=name)
+    if span.error is None and _has_failed(span):
+        span = span._replace(error="")
+    return span
+
+
+def ending_of(span: SpanFacts) -> Ending:
+    """Classify the error of a span in standard form."""
+    if span.error is None:
+        return Ending.UNKNOWN
+    status = http_status(span.attributes)
+    if status == table.TIMEOUT_STATUS:
+        return Ending.OTHER_ERROR
+    texts = _error_texts(span)
+    if status == table.CALLER_LEFT_STATUS or any(map(_CALLER_LEFT.search, texts)):
+        return Ending.CALLER_LEFT
+    is_server = span.kind == Kind.SERVER
+    if _grpc_name(span) == "CANCELLED" or any(map(_INTERRUPTION.search, texts)):
+        # A server that could still send an error response has not lost its caller.
+        is_own_connection = is_server and not status.startswith("5")
+        return Ending.CALLER_LEFT if is_own_connection else Ending.UNKNOWN
+    has_reason = bool(texts) or span.kind == Kind.CLIENT
+    return Ending.OTHER_ERROR if has_reason else Ending.UNKNOWN
+
+
+def _dialect_of(attributes: Mapping[str, object]) -> table.Dialect | None:
+    method = attributes.get(table.METHOD_KEY)
+    if not (isinstance(method, str) and _METHOD.fullmatch(method)):
+        return None
+    for dialect in table.DIALECTS:
+        if all(
+            re.fullmatch(pattern, first_of(attributes, (key,)))
+            for key, pattern in dialect.marks.items()
+        ):
+            return dialect
+    return None
+
+
+def _translated(
+    attributes: Mapping[str, object], dialect: table.Dialect
+) -> Mapping[str, object]:
+    added = {}
+    for key, spellings in dialect.spellings.items():
+        pattern = table.VALUES.get(key, "(.+)")
+        if value := re.fullmatch(pattern, first_of(attributes, spellings)):
+            added[key] = value[1]
+    if http_status(attributes):
+        added.pop(keys.HTTP_STATUS[0], None)
+    return {**added, **attributes}
+
+
+def _is_request(span: SpanFacts, dialect: table.Dialect | None) -> bool:
+    """Return whether an internal span is a request. Below a root, it may be only a handler."""
+    if dialect:
+        return dialect.serves or span.is_root
+    return (
+        span.is_root
+        and bool(first_text(span.attributes, *keys.HTTP_METHOD))
+        and bool(first_text(span.attributes, *keys.ROUTE, *keys.URL_PATH))
+    )
+
+
+def _name(span: SpanFacts) -> str:
+    attributes = span.attributes
+    if operation_type := first_text(attributes, *GRAPHQL_TYPE):
+        own = first_text(attributes, *GRAPHQL_NAME)
+        if own in span.name or first_text(attributes, *GRAPHQL_PATH):
+            return span.name
+        return f"{operation_type} {own}"
+    return _http_name(span, uses_path=False) if span.kind == Kind.SERVER else span.name
+
+
+def _http_name(span: SpanFacts, *, uses_path: bool) -> str:
+    """Replace a generic name with the method and the route.
+
+    Without `uses_path`, a path stands in for the route only if it is a health check. A proxy
+    would otherwise have an endpoint for each page of its backends.
+    """
+    if not _GENERIC_NAME.fullmatch(span.name):
+        return span.name
+    method = first_text(span.attributes, *keys.HTTP_METHOD)
+    route = first_text(span.attributes, *keys.ROUTE)
+    if not method or route == span.name:
+        return span.name
+    if route:
+        return f"{method} {route.removeprefix(f'{method} ')}"
+    if http_status(span.attributes) in table.UNMATCHED_STATUSES:
+        return span.name
+    target = first_text(span.attributes, *keys.URL_PATH)[:MAX_NAME_CHARS]
+    path = re.sub(table.VARIABLE_SEGMENT, "/?", re.sub(table.AROUND_PATH, "", target))
+    is_usable = path and (uses_path or is_health_check(path))
+    return f"{method} {path}" if is_usable else span.name
+
+
+def _has_failed(span: SpanFacts) -> bool:
+    """Return whether a span without an error status records a failure in another way."""
+    attributes = span.attributes
+    if span.kind not in (Kind.SERVER, Kind.CLIENT) or STATE_ATTRIBUTE in attributes:
+        return False
+    status = http_status(attributes)
+    grpc = _grpc_name(span)
+    if status.startswith("5") or grpc in table.FAILED_GRPC_STATUSES:
+        return True
+    if status == table.CALLER_LEFT_STATUS or grpc == "CANCELLED":
+        is_harmful = span.kind == Kind.SERVER or span.has_waited
+        return is_harmful and not _STREAM.search(span.name)
+    if status or first_of(attributes, keys.RPC_STATUS):
+        return False
+    return _lacks_response(span)
+
+
+def _lacks_response(span: SpanFacts) -> bool:
+    """Return whether a span has no status code because no response was sent."""
+    attributes = span.attributes
+    if span.kind == Kind.SERVER:
+        has_codes = first_text(attributes, *keys.HTTP_METHOD, *keys.RPC_SYSTEM)
+        return bool(
+            has_codes and first_text(attributes, keys.ERROR_TYPE, *table.THROWN)
+        )
+    # The task network records expected outcomes in the same attribute.
+    if span.scope.startswith(keys.NETWORK_SCOPE):
+        return False
+    error_type = first_text(attributes, keys.ERROR_TYPE)
+    if error_type and not _INTERRUPTION.search(error_type):
+        return True
+    # A call that is cancelled at once has lost a race, or its result is no longer needed.
+    if not span.has_waited or _STREAM.search(span.name):
+        return False
+    is_http = first_text(attributes, *keys.HTTP_METHOD)
+    return bool(
+        error_type or (is_http and re.fullmatch(table.RESPONSE_SCOPES, span.scope))
+    )
+
+
+def _grpc_name(span: SpanFacts) -> str:
+    code = grpc_status(span.attributes)
+    return "" if code is None else keys.GRPC_STATUSES[code]
+
+
+def _error_texts(span: SpanFacts) -> list[str]:
+    """Return the descriptions of a span's error, other than a status code."""
+    own = (first_text(span.attributes, k) for k in (keys.ERROR_TYPE, *table.THROWN))
+    return [
+        text[:MAX_ERROR_CHARS]
+        for text in (span.error, *own)
+        if text and not text.isdigit()
+    ]
