@@ -13,6 +13,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Spans,
 )
 from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, Requests
+from zerostate.trace_analysis.senders.standard_form import SpanFacts
 from zerostate.trace_analysis.span_kind import Kind
 
 pytestmark = pytest.mark.property
@@ -37,6 +38,10 @@ _SPANS = [
     ("SELECT", Kind.INTERNAL, {"db.statement": "SELECT 1"}),
     ("POST", Kind.CLIENT, {}),
     ("process", Kind.CLIENT, {"messaging.operation": "process"}),
+    ("GET /items", Kind.SERVER, {"http.status_code": 503}),
+    ("request", Kind.INTERNAL, {"method": "GET", "uri": "/items/7", "status": 500}),
+    ("GET", Kind.CLIENT, {"error.type": "cancelled"}),
+    ("connection", Kind.CLIENT, {"jdbc.datasource.name": "shop"}),
     ("send", Kind.PRODUCER, {}),
     ("process", Kind.CONSUMER, {}),
 ]
@@ -55,7 +60,7 @@ def _trace(rng):
         parent = rng.choice([*[number - 1] * 6, rng.randrange(number), 99])
         service = rng.choice([service, service, "a", "b"])
         failed = rng.random() < 0.3
-        times_ns = at * 10**9, (at + rng.choice([0, 2, 20, 400])) * 10**9
+        times_ns = at * 10**9, (at + rng.choice([0, 0, 1, 2, 20, 400])) * 10**9
         own = bytes([number]), bytes([parent]) if parent else b"", *times_ns
         timed = TimedSpan(
             *own,
@@ -63,12 +68,13 @@ def _trace(rng):
             is_consumer=kind == Kind.CONSUMER,
             is_client=kind == Kind.CLIENT,
         )
-        analysed.append(
-            AnalysedSpan(
-                timed, service, name, attributes, kind == Kind.SERVER, failed, "ariadne"
-            )
+        error = rng.choice(["", "", "context canceled", "boom"]) if failed else None
+        has_waited = timed.duration_ns >= 10**9
+        sent = SpanFacts(
+            name, kind, attributes, error, "ariadne", not parent, has_waited
         )
-        shape = Shape.of(name, kind, attributes, "" if failed else None, "ariadne")
+        analysed.append(AnalysedSpan.of(timed, service, sent))
+        shape = Shape.of_facts(sent)
         records.append(
             SpanRecord(b"trace", *own, shape, Origin.of(service, {}), failed)
         )

@@ -111,6 +111,8 @@ def call_of(
     """Return the call that a span represents, if any. Every client span is a call."""
     if is_client and _ROWS.match(name):
         return Call(CallKind.ROWS, name)
+    if is_client and name == keys.HELD_CONNECTION:
+        return Call(CallKind.CONNECTION, name)
     if _CONNECTION.match(name):
         # The name is too common to suffice on any other span.
         is_known = name.lower().partition(" ")[0] != "connect"
@@ -122,7 +124,7 @@ def call_of(
 
 def is_driver_step(name: str) -> bool:
     """Return whether a database span only accompanies a statement."""
-    return bool(_CONNECTION.match(name) or _ROWS.match(name))
+    return bool(re.match(keys.DRIVER_STEP_NAMES, name))
 
 
 def queue_of(attributes: Mapping[str, object]) -> str:

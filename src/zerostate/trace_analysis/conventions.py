@@ -14,7 +14,12 @@ from zerostate.units import NS_PER_S
 PEER_KEYS: Final = {
     "service": ("service.peer.name", "peer.service"),
     "system": ("db.system.name", "db.system"),
-    "database": ("db.namespace", "db.name", "db.redis.database_index"),
+    "database": (
+        "db.namespace",
+        "db.name",
+        "db.redis.database_index",
+        "jdbc.datasource.name",
+    ),
     "host": ("server.address", "net.peer.name"),
     "port": ("server.port", "net.peer.port", "network.peer.port", "net.sock.peer.port"),
     "authority": ("url.full", "http.url"),
@@ -109,7 +114,12 @@ CONNECTION_NAMES: Final = (
 )
 """The names of spans that open a connection or wait for a pool. Valid in Python and RE2."""
 
-DRIVER_STEP_NAMES: Final = f"{ROW_NAMES}|(?i:{CONNECTION_NAMES.removeprefix('(?i)')})"
+HELD_CONNECTION: Final = "connection"
+"""The name of a database span that lasts until its connection is released, whatever the program does meanwhile."""
+
+DRIVER_STEP_NAMES: Final = (
+    f"{ROW_NAMES}|^{HELD_CONNECTION}$|(?i:{CONNECTION_NAMES.removeprefix('(?i)')})"
+)
 """The spans that accompany a statement, and are no further call to its database."""
 
 MIN_WAIT_S: Final = 0.5

@@ -30,10 +30,3 @@ def any_of(conditions: Iterable[str]) -> str:
 
 def has_any(*keys: str) -> str:
     return any_of(f"{field_of(key)} != nil" for key in keys)
-
-
-def in_range(key: str, numbers: range) -> str:
-    field = field_of(key)
-    if len(numbers) == 1:
-        return f"{field} = {numbers[0]}"
-    return f"({field} >= {numbers[0]} && {field} <= {numbers[-1]})"

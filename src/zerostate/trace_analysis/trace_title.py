@@ -21,7 +21,11 @@ from zerostate.trace_analysis.requests.model import (
     is_abandoned,
 )
 from zerostate.trace_analysis.requests.roles import Role, role_of
-from zerostate.trace_analysis.senders.conventions import DIALECT_KEYS, STATUS_SPELLINGS
+from zerostate.trace_analysis.senders.conventions import (
+    DIALECT_KEYS,
+    EVENT_KEYS,
+    STATUS_SPELLINGS,
+)
 
 MAX_ENTRY_SPANS: Final = 16
 """A request passes fewer proxies than this before it reaches the service that handles it."""
@@ -35,7 +39,7 @@ TITLE_KEYS: Final = (
     *keys.ROUTE,
     *ROLE_KEYS,
     *GRAPHQL_NAME,
-    *(key for key in DIALECT_KEYS if key not in STATUS_SPELLINGS),
+    *(key for key in DIALECT_KEYS if key not in (*STATUS_SPELLINGS, *EVENT_KEYS)),
 )
 """The attributes that are read besides the HTTP and RPC status."""
 

@@ -139,6 +139,7 @@ class RequestCounts:
         parts = [source(spans, requests, names) for source in sources]
         table = np.concatenate(parts, axis=1)
         at, *columns = table.compress(is_counted[table[0]], axis=1)
+        _, _, _, views, _, _ = columns
         rows = spans.rows.take(at)
         # Nobody waits for the rest of an abandoned operation.
         timed = np.where(requests.is_abandoned[at], requests.entries[at], at)
@@ -146,7 +147,12 @@ class RequestCounts:
         is_estimate = (rows["weight"] != 1) | (rows["time_s"] >= MAX_TIME_S)
         recorded = encode((each.recorded_name for each in spans.shapes), names)
         columns += rows["origin"], is_estimate, recorded[rows["shape"]]
-        columns.append(_inferences(spans, requests, at))
+        inferences = _inferences(spans, requests, at)
+        is_call = views == View.CALL
+        inferences[is_call] |= _inferences(
+            spans, requests, requests.parents[at[is_call]]
+        )
+        columns.append(inferences)
         examples, groups = combine(*columns)
         fields = zip(*(each[examples].tolist() for each in columns), strict=True)
         keys: dict[Key, int] = {}
@@ -438,6 +444,7 @@ def _of_calls(spans: Spans, requests: RequestColumns, names: dict[str, int]) -> 
     is_too_late = (spans.rows["failed"] & (kind == Kind.CLIENT))[requests.parents]
     is_too_late &= requests.outcome == Outcome.SUCCEEDED
     outcome = np.where(is_too_late, Outcome.FAILED, requests.outcome)
+    outcome[is_too_late & requests.is_withdrawn[requests.parents]] = Outcome.REJECTED
     is_unclear = np.where(
         has_error_status,
         outcome == Outcome.REJECTED,

@@ -242,7 +242,7 @@ class ErrorHistory(Consumer):
     def _part(self, number: int, now_s: float) -> Part:
         due, earlier = self._due[number], self._digests.get(number)
         if earlier is None or due.is_near_deletion:
-            earlier = Failures()
+            due, earlier = _Due(0), Failures()
         elif _last(number, self._feed).expired > self._sequences.get(number, 0):
             # The record that represents a shape may be gone.
             earlier = earlier.where(~has_mark(earlier.rows, Mark.LOGGED))

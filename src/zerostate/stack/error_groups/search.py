@@ -88,7 +88,7 @@ _DIAGNOSIS: Final = "the diagnosis of an error"
 """If it raises an exception, the cause stays unknown, and the other errors are still found."""
 
 _FAILED: Final = condition_of("status = error")
-_IMPLIED: Final = condition_of(senders.implied_failure())
+_IMPLIED: Final = condition_of(senders.may_imply_failure())
 _MAY_BE_ABANDONED: Final = condition_of(request_conditions.may_be_abandoned())
 
 
@@ -106,6 +106,14 @@ class Part(NamedTuple):
     earlier: Failures = Failures()
     since_ns: int = 0
     effort: int = 1
+
+    @property
+    def healthy_until_ns(self) -> int:
+        """A time before which the range is known to have no failure."""
+        if self.earlier.is_truncated:
+            return self.start_ns
+        first_ns = int(self.earlier.rows["first_ns"].min(initial=self.since_ns))
+        return min(first_ns, self.end_ns - 1)
 
 
 @final
@@ -136,11 +144,7 @@ class FailureSearch:
                 window.spans(_FAILED), MAX_FAILED_TRACES, timeout_s
             )
         if not is_truncated and window.rows:
-            implied, is_truncated = await self._analysis.failed_traces(
-                window.spans(_IMPLIED), MAX_FAILED_TRACES, timeout_s
-            )
-            if len(implied):
-                table = await asyncio.to_thread(merge_failed_traces, [table, implied])
+            table, is_truncated = await self._with_implied(window, parts, table)
         if not is_truncated:
             table, is_truncated = await self._with_abandoned(window, table)
         logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
@@ -171,6 +175,21 @@ class FailureSearch:
             joined = await asyncio.to_thread(Failures.join, [traces, *others])
             found.append(await asyncio.to_thread(joined.without_echoes))
         return found
+
+    async def _with_implied(
+        self, window: Window, parts: Sequence[Part], marked: pa.Table
+    ) -> tuple[pa.Table, bool]:
+        """Add the traces whose spans may have failed without an error status, and say if any are missing."""
+        spans = window.spans(_IMPLIED)
+        # Unlike the status, attributes are costly to search, so known healthy time is skipped.
+        first_ns = min(each.healthy_until_ns for each in parts)
+        spans = spans._replace(first_ns=max(spans.first_ns, first_ns))
+        table, is_cut = await self._analysis.failed_traces(
+            spans, MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
+        )
+        if not len(table):
+            return marked, is_cut
+        return await asyncio.to_thread(merge_failed_traces, [marked, table]), is_cut
 
     async def _with_abandoned(
         self, window: Window, marked: pa.Table

@@ -95,7 +95,8 @@ def _between_services(
     if contents.has_rejections:
         withdrawn = [senders.withdrawn()] if contents.has_withdrawals else []
         rejected = server.spans(any_of([contents.rejected, *withdrawn]))
-        queries["rejected"] = f"{parents} >> {rejected}"
+        left = (f"{sending.spans(each)} > {received.spans()}" for each in withdrawn)
+        queries["rejected"] = union_of([f"{parents} >> {rejected}", *left])
     return queries
 
 

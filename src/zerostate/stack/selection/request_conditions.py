@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from zerostate.stack.selection.trace_sample import quoted
 from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.query_text import any_of, in_range
+from zerostate.trace_analysis.query_text import any_of
 from zerostate.trace_analysis.requests import conventions as role_keys
 from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
 from zerostate.trace_analysis.requests.roles import FIELD_NAME, rejection
@@ -25,8 +25,11 @@ def rejected(*, is_respelled: bool = False) -> str:
     codes = map(str, range(100, int(CALLER_LEFT_STATUS)))
     ranges = _ranges(_rejections(keys.HTTP_STATUS[0], codes)[0])
     http = [any_of(_within(key, ranges)) for key in keys.HTTP_STATUS]
+    if is_respelled:
+        http = [senders.http_status(f">= {e[0]}", f"<= {e[-1]}") for e in ranges]
+        http.append(senders.dropped())
     statuses = [
-        *([senders.http_status(*ranges)] if is_respelled else http),
+        *http,
         *map(_rpc_rejection, keys.RPC_STATUS),
         _unknown_resource(),
     ]
@@ -67,7 +70,7 @@ def may_change_outcome() -> str:
     """Return a condition for at least the spans that give a request another outcome than its status."""
     inner = [
         _operation(),
-        senders.caller_left(),
+        senders.may_be_cancelled(),
         *(f"span.{key} != nil" for key in role_keys.GRAPHQL_PATH),
         f"name =~ {_pattern(role_keys.RESOLVER_BODY_NAMES)}",
     ]
@@ -130,7 +133,13 @@ def _ranges(codes: Iterable[str]) -> list[range]:
 
 
 def _within(key: str, ranges: Iterable[range]) -> list[str]:
-    return [in_range(key, each) for each in ranges]
+    field = f"span.{key}"
+    return [
+        f"({field} >= {each[0]} && {field} <= {each[-1]})"
+        if len(each) > 1
+        else f"{field} = {each[0]}"
+        for each in ranges
+    ]
 
 
 def _rejections(key: str, values: Iterable[str]) -> tuple[list[str], list[str]]:

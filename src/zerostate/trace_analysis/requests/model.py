@@ -75,6 +75,8 @@ class AnalysedSpan:
         if (sent.is_root, sent.has_waited) != (timed.is_root, has_waited):
             sent = sent._replace(is_root=timed.is_root, has_waited=has_waited)
         span = standard_form(sent)
+        if timed.is_client and span.kind != Kind.CLIENT:
+            timed = replace(timed, is_client=False)
         return cls(
             timed,
             service,

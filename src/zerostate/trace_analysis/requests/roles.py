@@ -18,11 +18,15 @@ from zerostate.trace_analysis.conventions import (
     first_text,
 )
 from zerostate.trace_analysis.requests import conventions as keys
+from zerostate.trace_analysis.senders.conventions import LOGGER_KEY, START_LOGGER
 
 MAX_NAME_CHARS: Final = 300
 
 MIN_ANSWERED_WAIT_S: Final = 2
 """Replaces `MIN_WAIT_S` if a handler ran to completion, because its caller left at some earlier time."""
+
+DROPPED: Final = "no response"
+"""The rejection of a request whose span does not say whether its caller left or its handler panicked."""
 
 ID: Final = r"(?:[0-9a-fA-F-]{16,}|[0-9]+)"
 
@@ -97,6 +101,9 @@ def may_poll(call: Call) -> bool:
 
 def rejection(attributes: Mapping[str, object], *, has_error_status: bool) -> str:
     """Return the status with which a server or an operation declined its request, if it did."""
+    is_started = attributes.get(LOGGER_KEY) == START_LOGGER
+    if is_started and not (has_error_status or http_status(attributes)):
+        return DROPPED
     status = rejection_of(attributes)
     return "" if has_error_status and status in OVERLOAD_STATUSES else status
 

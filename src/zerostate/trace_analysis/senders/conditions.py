@@ -1,4 +1,8 @@
-"""The rules of `standard_form` as TraceQL conditions on stored spans. A contract test ties the two."""
+"""The rules of `standard_form` as TraceQL conditions on stored spans. A contract test ties the two.
+
+Each comparison of a value is costly to compile for ClickHouse, unlike a test for ``nil``, so the
+conditions have as few as possible.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -10,7 +14,6 @@ from zerostate.trace_analysis.query_text import (
     escaped,
     field_of,
     has_any,
-    in_range,
     matches,
 )
 from zerostate.trace_analysis.requests.conventions import GRAPHQL_NAME, GRAPHQL_TYPE
@@ -29,63 +32,73 @@ def server() -> str:
     return any_of(["kind = server", _all_of(is_internal, is_request)])
 
 
-def http_status(*ranges: range) -> str:
-    """Return the condition for a status in some ranges, as a number or as text, in any dialect."""
-    pattern = "|".join(map(_digits, ranges))
+def http_status(comparison: str, *further: str) -> str:
+    """Return the condition for a status that passes comparisons such as ``>= 500``, in any dialect."""
 
-    def within(key: str) -> str:
-        numbers = (in_range(key, each) for each in ranges)
-        return " || ".join([*numbers, matches(field_of(key), f"({pattern})( .*)?")])
+    def passes(key: str) -> str:
+        return _all_of(*(f"{field_of(key)} {each}" for each in (comparison, *further)))
 
-    spelled = any_of(map(within, table.STATUS_SPELLINGS))
-    return any_of([*map(within, keys.HTTP_STATUS), _all_of(_has_method(), spelled)])
+    spelled = any_of(map(passes, table.STATUS_SPELLINGS))
+    return any_of(
+        [*map(passes, keys.HTTP_STATUS), _all_of(has_any(table.METHOD_KEY), spelled)]
+    )
+
+
+def no_response() -> str:
+    """Return the condition for the spans without a status code."""
+    return f"!{has_any(*keys.HTTP_STATUS, *keys.RPC_STATUS, *table.STATUS_SPELLINGS)}"
+
+
+def dropped() -> str:
+    """Return the condition for the requests that `roles.rejection` takes for dropped."""
+    is_started = matches(table.LOGGER_KEY, table.START_LOGGER)
+    return _all_of(is_started, no_response(), "status != error")
 
 
 @cache
 def failed_request() -> str:
     """Return the condition under which a `server` span has failed, even without an error status."""
-    has_codes = has_any(*keys.HTTP_METHOD, *keys.RPC_SYSTEM, table.METHOD_KEY)
-    has_error = has_any(keys.ERROR_TYPE, *table.THROWN)
-    return any_of(
-        [
-            _failed_response(),
-            _all_of(_cancelled_response(), f"!({_stream()})"),
-            _all_of(has_codes, no_response(), has_error),
-        ]
-    )
+    return any_of([_failed_response(), _unanswered_request()])
 
 
 @cache
 def failed_call() -> str:
     """Like `failed_request`, for a client span."""
-    is_http = _all_of(
-        has_any(*keys.HTTP_METHOD),
-        matches("instrumentation:name", table.RESPONSE_SCOPES),
-    )
-    has_waited = _all_of(f"duration >= {keys.MIN_WAIT_NS}ns", f"!({_stream()})")
-    is_interrupted = _contains(field_of(keys.ERROR_TYPE), table.INTERRUPTION_ERRORS)
-    has_error = _all_of(
-        has_any(keys.ERROR_TYPE), any_of([has_waited, f"!({is_interrupted})"])
-    )
-    is_network = matches("instrumentation:name", f"{escaped(keys.NETWORK_SCOPE)}.*")
-    is_unanswered = any_of([has_error, _all_of(has_waited, is_http)])
-    return any_of(
-        [
-            _failed_response(),
-            _all_of(has_waited, _cancelled_response()),
-            _all_of(no_response(), is_unanswered, f"!({is_network})"),
-        ]
-    )
+    return any_of([_failed_response(), _unanswered_call()])
 
 
 @cache
-def implied_failure() -> str:
-    """Return the condition for the spans that have failed without an error status."""
-    failures = (
-        _all_of(server(), failed_request()),
-        _all_of("kind = client", failed_call()),
-    )
+def may_imply_failure() -> str:
+    """Return a condition for at least the spans that have failed without an error status."""
+    is_unanswered = _all_of("kind = client", _unanswered_call())
+    failures = _failed_response(), _unanswered_request(), is_unanswered
     return _all_of("status != error", any_of(failures))
+
+
+def _failed_response() -> str:
+    is_cancelled = _all_of(_grpc(["CANCELLED"]), f"!({_stream()})")
+    http = http_status(f">= {table.CALLER_LEFT_STATUS}")
+    phrase = matches(field_of(table.STATUS_SPELLINGS[0]), "5[0-9][0-9] .*")
+    return any_of([http, phrase, _grpc(table.FAILED_GRPC_STATUSES), is_cancelled])
+
+
+def _unanswered_request() -> str:
+    has_codes = has_any(*keys.HTTP_METHOD, *keys.RPC_SYSTEM, table.METHOD_KEY)
+    return _all_of(has_any(keys.ERROR_TYPE, *table.THROWN), has_codes, no_response())
+
+
+def _unanswered_call() -> str:
+    has_waited = _all_of(f"duration >= {keys.MIN_WAIT_NS}ns", f"!({_stream()})")
+    is_interrupted = _contains(field_of(keys.ERROR_TYPE), table.INTERRUPTION_ERRORS)
+    is_network = matches("instrumentation:name", f"{escaped(keys.NETWORK_SCOPE)}.*")
+    has_error = _all_of(
+        has_any(keys.ERROR_TYPE),
+        any_of([has_waited, f"!({is_interrupted})"]),
+        f"!({is_network})",
+    )
+    records_responses = matches("instrumentation:name", table.RESPONSE_SCOPES)
+    is_silent = _all_of(has_any(*keys.HTTP_METHOD), has_waited, records_responses)
+    return _all_of(any_of([has_error, is_silent]), no_response())
 
 
 def says_caller_left() -> str:
@@ -93,25 +106,32 @@ def says_caller_left() -> str:
     return _has_error(table.CALLER_LEFT_ERRORS)
 
 
-@cache
-def caller_left() -> str:
-    """Return the condition for the spans that show in any way that the caller has left."""
-    is_interrupted = _all_of(
-        "kind = server",
-        _has_error(table.INTERRUPTION_ERRORS),
-        f"!{http_status(range(500, 600))}",
-    )
-    return any_of([_cancelled_response(), says_caller_left(), is_interrupted])
+def may_be_cancelled() -> str:
+    """Return a condition for at least the failed spans that show that the caller has left."""
+    pattern = f"{table.CALLER_LEFT_ERRORS}|{table.INTERRUPTION_ERRORS}"
+    return any_of([_cancelled_response(), _has_error(pattern)])
 
 
 @cache
 def withdrawn() -> str:
-    """Return the condition for a server span that shows by itself that its caller left early."""
-    is_answered = _all_of(
-        f"duration < {MIN_ANSWERED_WAIT_S}s", http_status(range(200, 400))
+    """Return the condition for a span that shows by itself that its caller left early."""
+    is_interrupted = _all_of(
+        _has_error(table.INTERRUPTION_ERRORS), f"!{_standard_status('>= 500')}"
     )
-    is_brief = any_of([f"duration < {keys.MIN_WAIT_NS}ns", is_answered])
-    return _all_of(is_brief, caller_left())
+    has_left = any_of([_cancelled_response(), says_caller_left(), is_interrupted])
+    is_answered = _all_of(
+        f"duration < {MIN_ANSWERED_WAIT_S}s", "status = error", http_status("< 400")
+    )
+    return _all_of(any_of([f"duration < {keys.MIN_WAIT_NS}ns", is_answered]), has_left)
+
+
+def _cancelled_response() -> str:
+    http = _standard_status(f"= {table.CALLER_LEFT_STATUS}")
+    return any_of([http, _grpc(["CANCELLED"])])
+
+
+def _standard_status(comparison: str) -> str:
+    return any_of(f"{field_of(key)} {comparison}" for key in keys.HTTP_STATUS)
 
 
 def _has_error(pattern: str) -> str:
@@ -143,12 +163,9 @@ def keeps_name(operation: str) -> str:
     """Return the further condition for the spans that are named like an operation, if it needs one."""
     if not re.fullmatch(table.GENERIC_NAMES, operation):
         return ""
-    by_path = any_of(
-        [
-            _all_of("kind != server", _at_path("/.*")),
-            _at_path(f"[^?#]*(?:{keys.PROBE_WORDS})(/[^?#]*)?"),
-        ]
-    )
+    probe = f"[^?#]*(?:{keys.PROBE_WORDS})([/?#].*)?"
+    is_probe = _any_matches((*keys.URL_PATH, *table.PATH_SPELLINGS), probe)
+    by_path = _all_of(any_of(["kind != server", is_probe]), _at_path("/.*"))
     return f"!{any_of([_routed('.+'), by_path, has_any(*GRAPHQL_NAME)])}"
 
 
@@ -158,15 +175,11 @@ def _routed(pattern: str) -> str:
 
 def _at_path(pattern: str) -> str:
     url = f"([a-z]+://[^/?#]*)?{pattern}([?#].*)?"
-    first, last = map(int, table.UNMATCHED_STATUSES)
+    is_unmatched = http_status(f"= {table.UNMATCHED_STATUS}")
     return _all_of(
         _any_matches((*keys.URL_PATH, *table.PATH_SPELLINGS), url),
-        f"!{http_status(range(first, last + 1))}",
+        f"!{is_unmatched}",
     )
-
-
-def _has_method() -> str:
-    return matches(field_of(table.METHOD_KEY), table.METHODS)
 
 
 def _dialect(dialects: Sequence[table.Dialect] = table.DIALECTS) -> str:
@@ -174,24 +187,7 @@ def _dialect(dialects: Sequence[table.Dialect] = table.DIALECTS) -> str:
         _all_of(*(matches(field_of(key), text) for key, text in each.marks.items()))
         for each in dialects
     )
-    return _all_of(_has_method(), any_of(marks))
-
-
-def _failed_response() -> str:
-    return any_of([http_status(range(500, 600)), _grpc(table.FAILED_GRPC_STATUSES)])
-
-
-def _cancelled_response() -> str:
-    code = int(table.CALLER_LEFT_STATUS)
-    return any_of([http_status(range(code, code + 1)), _grpc(["CANCELLED"])])
-
-
-def no_response() -> str:
-    """Return the condition for the spans without a status code."""
-    spelled = _all_of(_has_method(), http_status(range(100, 600)))
-    numbers = (f"{field_of(key)} > 0" for key in keys.HTTP_STATUS)
-    texts = _any_matches(keys.HTTP_STATUS, "[1-9].*")
-    return f"!{any_of([*numbers, texts, has_any(*keys.RPC_STATUS), spelled])}"
+    return _all_of(matches(field_of(table.METHOD_KEY), table.METHODS), any_of(marks))
 
 
 def _grpc(names: Sequence[str]) -> str:
@@ -199,26 +195,15 @@ def _grpc(names: Sequence[str]) -> str:
     # Go and Connect spell the names in other cases, without underscores, and with one L.
     words = (name.replace("_", "_?").replace("LL", "LL?") for name in names)
     pattern = f"(?i){'|'.join([*words, *map(str, codes)])}"
-    named = (key for key in keys.RPC_STATUS if key != keys.JSON_RPC_CODE)
+    named = (
+        k for k in keys.RPC_STATUS if k not in (keys.JSON_RPC_CODE, keys.GRPC_CODE)
+    )
     numbers = (f"{field_of(keys.GRPC_CODE)} = {code}" for code in codes)
     return any_of([*numbers, _any_matches(named, pattern)])
 
 
 def _stream() -> str:
     return _contains("name", f"{keys.LONG_POLL_NAMES}|{table.STREAM_NAMES}")
-
-
-def _digits(codes: range) -> str:
-    """Return a pattern for the numbers of a range, which have three digits."""
-    parts = []
-    code = codes.start
-    while code < codes.stop:
-        free = max(
-            n for n in range(3) if not code % 10**n and code + 10**n <= codes.stop
-        )
-        parts.append(f"{code // 10**free}{'.' * free}")
-        code += 10**free
-    return "|".join(parts)
 
 
 def _contains(field: str, pattern: str) -> str:

@@ -76,11 +76,15 @@ VALUES: Final = {
 }
 """Captures the value of a standard key. Others, such as ``none``, stand for a missing one."""
 
+LOGGER_KEY: Final = f"{EVENT_PREFIX}target"
+START_LOGGER: Final = "tower_http::trace::on_request"
+"""A span whose first event is from this logger also has one for its response, if that was sent."""
+
 DIALECT_KEYS: Final = tuple(
     dict.fromkeys(
         key
         for dialect in DIALECTS
-        for keys in (dialect.marks, *dialect.spellings.values())
+        for keys in (dialect.marks, *dialect.spellings.values(), [LOGGER_KEY])
         for key in keys
     )
 )
@@ -91,7 +95,7 @@ EVENT_KEYS: Final = tuple(
 GENERIC_NAMES: Final = r"[A-Za-z_-]*|/|(?i:http[ .](?:server\.)?[a-z]+)"
 """The names that a server gives to all of its requests, or to all with one method."""
 
-UNMATCHED_STATUSES: Final = ("404", "405")
+UNMATCHED_STATUS: Final = "404"
 """The path of such a request is the caller's invention, unless it has a route."""
 
 AROUND_PATH: Final = r"^[a-z]+://[^/?#]*|[?#](?s:.*)"

@@ -80,6 +80,8 @@ def standard_form(span: SpanFacts) -> SpanFacts:
         span = span._replace(name=name)
     if span.error is None and _has_failed(span):
         span = span._replace(error="")
+    if _holds_connection(span):
+        span = span._replace(kind=Kind.INTERNAL)
     return span
 
 
@@ -139,6 +141,14 @@ def _is_request(span: SpanFacts, dialect: table.Dialect | None) -> bool:
     )
 
 
+def _holds_connection(span: SpanFacts) -> bool:
+    return (
+        (span.name, span.kind, span.error) == (keys.HELD_CONNECTION, Kind.CLIENT, None)
+        and not span.is_root
+        and bool(first_text(span.attributes, *keys.PEER_KEYS["database"]))
+    )
+
+
 def _name(span: SpanFacts) -> str:
     attributes = span.attributes
     if operation_type := first_text(attributes, *GRAPHQL_TYPE):
@@ -163,7 +173,7 @@ def _http_name(span: SpanFacts, *, uses_path: bool) -> str:
         return span.name
     if route:
         return f"{method} {route.removeprefix(f'{method} ')}"
-    if http_status(span.attributes) in table.UNMATCHED_STATUSES:
+    if http_status(span.attributes) == table.UNMATCHED_STATUS:
         return span.name
     target = first_text(span.attributes, *keys.URL_PATH)[:MAX_NAME_CHARS]
     path = re.sub(table.VARIABLE_SEGMENT, "/?", re.sub(table.AROUND_PATH, "", target))

@@ -3,7 +3,7 @@
 `evaluation.values` defines the semantics.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -163,15 +163,9 @@ def condition(  # noqa: C901, PLR0911  # a table
         case TagCondition() as tag:
             return fields.has_tag(tag)
         case Unary(operand=operand):
-            return exp.not_(condition(operand, fields), copy=False)
-        case Binary(operator="&&", left=left, right=right):
-            return exp.and_(
-                condition(left, fields), condition(right, fields), copy=False
-            )
-        case Binary(operator="||", left=left, right=right):
-            return exp.or_(
-                condition(left, fields), condition(right, fields), copy=False
-            )
+            return _negated(condition(operand, fields))
+        case Binary(operator="&&" | "||" as sign, left=left, right=right):
+            return joined(sign, (condition(side, fields) for side in (left, right)))
         case Binary(operator=sign, left=Literal() as left, right=right) if (
             not isinstance(right, Literal)
         ):
@@ -191,6 +185,29 @@ def condition(  # noqa: C901, PLR0911  # a table
                 exp.false(),
             )
     raise TypeError(f"{expression} is not a boolean expression")
+
+
+def joined(operator: str, terms: Iterable[exp.Expr]) -> exp.Expr:
+    """Join conditions with ``&&`` or ``||``, and stop at a constant that decides the result.
+
+    A backend compiles an attribute that no span has to a constant, so the alternative spellings
+    in a query cost almost nothing.
+    """
+    is_any = operator == "||"
+    kept = []
+    for term in terms:
+        if not isinstance(term, exp.Boolean):
+            kept.append(term)
+        elif term.this == is_any:
+            return term
+    join = exp.or_ if is_any else exp.and_
+    return join(*kept, copy=False) if kept else exp.convert(not is_any)
+
+
+def _negated(term: exp.Expr) -> exp.Expr:
+    if isinstance(term, exp.Boolean):
+        return exp.convert(not term.this)
+    return exp.not_(term, copy=False)
 
 
 def _comparison(sign: str, left: exp.Expr, right: exp.Expr) -> exp.Expr:
@@ -313,7 +330,7 @@ def _compare_with_literal(
             if isinstance(left, (Attribute, Field))
             else not_null(_first_value(left, Type.NUMBER, fields))
         )
-        return exists if sign == "!=" else exp.not_(exists)
+        return exists if sign == "!=" else _negated(exists)
     kind = _storage_type(right.type)
     positive = {"!=": "=", "!~": "=~"}.get(sign, sign)
 
@@ -335,7 +352,7 @@ def _compare_with_literal(
             coerced = fields.any(
                 left, Type.STRING, lambda text: test(_coerce(text, kind, fields))
             )
-            matches = exp.or_(matches, coerced, copy=False)
+            matches = joined("||", (matches, coerced))
         return _restrict(left, matches, fields)
 
     matches = any_value(test)

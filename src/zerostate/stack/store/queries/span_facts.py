@@ -83,6 +83,7 @@ class Readers:
         self.is_failed: Final[Array] = spans["status"].to_numpy() == StatusCode.ERROR
         is_root = spans["parent_id"].is_null().to_numpy()
         self.is_internal_root: Final[Array] = is_root & (kinds <= SpanKind.INTERNAL)
+        self.is_unserved_root: Final[Array] = is_root & ~self.is_server
         has_waited = spans["duration_ns"].to_numpy() >= keys.MIN_WAIT_NS
         self.is_slow_call: Final[Array] = has_waited & (kinds == SpanKind.CLIENT)
 
@@ -119,7 +120,7 @@ def distinct_facts(
     codes, values = _encoded(present | {"kind": spans["kind"]})
     for key, is_wanted in wanted.items():
         codes[key] = np.where(is_wanted, codes[key], -1)
-    flags = {"is_root": readers.is_internal_root, "has_waited": readers.is_slow_call}
+    flags = {"is_root": readers.is_unserved_root, "has_waited": readers.is_slow_call}
     for name, is_set in flags.items():
         codes[name] = is_set.astype(np.int32) - 1
         values[name] = [True]

@@ -22,6 +22,7 @@ from zerostate.stack.store.queries.expressions import (
     call,
     indexable,
     indexable_unless,
+    joined,
     not_null,
     substitute,
 )
@@ -122,7 +123,7 @@ class SegmentFields:
     def has(self, field: Attribute | Field) -> exp.Expr:
         if isinstance(field, Field):
             return self.any(field, _kind(field), not_null)
-        return exp.or_(*(self.any(field, kind, not_null) for kind in SCALARS))
+        return joined("||", (self.any(field, kind, not_null) for kind in SCALARS))
 
     def first_value(self, field: Attribute | Field, kind: Type) -> exp.Expr:
         if isinstance(field, Field):
