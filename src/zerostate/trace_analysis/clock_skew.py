@@ -55,17 +55,23 @@ def host_of(resource: Mapping[str, object]) -> str | None:
     return None
 
 
-def parents_first(spans: Sequence[TimedSpan]) -> dict[int, int | None]:
+def parents_first(
+    spans: Sequence[TimedSpan], parent_ids: Mapping[int, Hashable] | None = None
+) -> dict[int, int | None]:
     """Map each span's index to its parent's index, in topological order.
 
-    Spans with a duplicate id and spans in a parent cycle are omitted.
+    Spans with a duplicate id and spans in a parent cycle are omitted. `parent_ids`
+    overrides the parents of the spans at some indexes.
     """
     by_id: dict[Hashable, int] = {}
     for index, span in enumerate(spans):
         by_id.setdefault(span.span_id, index)
     children: defaultdict[int | None, list[int]] = defaultdict(list)
     for index in by_id.values():
-        children[by_id.get(spans[index].parent_id)].append(index)
+        parent_id = spans[index].parent_id
+        if parent_ids:
+            parent_id = parent_ids.get(index, parent_id)
+        children[by_id.get(parent_id)].append(index)
     del by_id  # It is larger than the result.
     parents: dict[int, int | None] = dict.fromkeys(children[None])
     queue = children[None]

@@ -7,7 +7,6 @@ handler of the task request. Releases up to 0.6.0 record it there.
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Hashable, Sequence
-from dataclasses import replace
 from typing import Final
 
 from zerostate.trace_analysis.clock_skew import TimedSpan, parents_first
@@ -32,13 +31,13 @@ def causal_parents(spans: Sequence[TimedSpan]) -> dict[int, int | None]:
     if not executions:
         return parents
     transfers = _transfers(spans, parents)
-    nested = list(spans)
+    handler_ids: dict[int, Hashable] = {}
     for index in executions:
         span = spans[index]
         own = transfers.get((parents[index], span.clock), [])
         if earlier := bisect_right(own, span.start_ns, key=lambda each: each.start_ns):
-            nested[index] = replace(span, parent_id=own[earlier - 1].parent_id)
-    return parents_first(nested)
+            handler_ids[index] = own[earlier - 1].parent_id
+    return parents_first(spans, handler_ids)
 
 
 def _transfers(

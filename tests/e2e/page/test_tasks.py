@@ -86,7 +86,9 @@ def test_paid_task_fields_are_confirmed(page: Page, ui: str, paid: str) -> None:
     price = verdict.locator("[data-figure=price]")
     expect(price.get_by_role("cell")).to_have_text(["1,026"] * 3 + ["Confirmed"])
     accessible(page)
-    page.get_by_role("link", name="Payment", exact=True).click()
+    with page.expect_response(re.compile("/critical-path")) as path:
+        page.get_by_role("link", name="Payment", exact=True).click()
+    assert path.value.ok
     expect(page).to_have_url(re.compile(f"/trace/{paid}[?]span="))
 
 

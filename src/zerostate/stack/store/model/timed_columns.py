@@ -15,7 +15,8 @@ from zerostate.trace_analysis.clock_skew import TimedSpan
 def timed_spans_in(table: pa.Table) -> Sequence[TimedSpan]:
     """Return a view with the values of `SpanOutline.timed` for each row of `table`.
 
-    It keeps no reference to the table, and does not support slices.
+    It keeps no reference to the table, and does not support slices. Its rows are not
+    dataclasses, so they can be read but not copied.
     """
     return cast("Sequence[TimedSpan]", _Columns(table))
 

@@ -53,3 +53,17 @@ def test_unknown_trace_is_404():
 
     assert response.status_code == 404
     assert response.json()["error"]["message"] == "No traces found"
+
+
+def test_execution_of_task_is_on_path():
+    requester = of_service("alice", span(1, 1, "task.run", duration_ms=100))
+    executor = of_service(
+        "bob",
+        span(1, 2, "p2p.handle", parent=1, start_ms=10, duration_ms=80),
+        span(1, 3, "task.transfer.input", parent=2, start_ms=10, duration_ms=10),
+        span(1, 4, "execution.task", parent=1, start_ms=20, duration_ms=60),
+    )
+
+    segments = _get(_HEX1, requester, executor).json()["segments"]
+
+    assert [int(each["spanId"], 16) for each in segments] == [1, 3, 4, 2, 1]
