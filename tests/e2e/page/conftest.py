@@ -91,4 +91,9 @@ def _checked(page: Page, watch: Watch) -> Iterator[Page]:
     # Reuse the page: a new one would start a renderer with a cold module cache.
     page.mouse.move(0, 0)
     page.goto("about:blank")
-    assert watch.problems == []
+    assert watch.problems == [], "\n".join([*watch.problems, *_stack_logs()])
+
+
+def _stack_logs() -> Iterator[str]:
+    for stack in StackProcess.running:
+        yield f"log of the stack at {stack.ready['ui']}:\n{stack.process.stderr_tail()}"

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from playwright.sync_api import Page
+from playwright.sync_api import ConsoleMessage, Page
 
 
 @dataclass
@@ -12,13 +12,15 @@ class Watch:
     problems: list[str] = field(default_factory=list)
 
     def attach(self, page: Page) -> None:
-        page.on("console", lambda m: self._console(m.type, m.text))
+        page.on("console", self._console)
         page.on("pageerror", lambda error: self.problems.append(f"error {error}"))
         page.on("dialog", self._dialog)
 
-    def _console(self, kind: str, text: str) -> None:
-        if kind in {"error", "warning"}:
-            self.problems.append(f"console {kind}: {text}")
+    def _console(self, message: ConsoleMessage) -> None:
+        if message.type in {"error", "warning"}:
+            # For a failed request, the location is its URL.
+            url = message.location["url"]
+            self.problems.append(f"console {message.type}: {message.text} ({url})")
 
     def _dialog(self, dialog) -> None:
         self.problems.append(f"dialog {dialog.message}")

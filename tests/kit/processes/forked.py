@@ -93,6 +93,12 @@ class ForkedProcess:
     def returncode(self) -> int | None:
         return self._process.exitcode
 
+    def stderr_tail(self, max_bytes: int = 16_000) -> str:
+        """Return the end of standard error, without moving the offset that the process shares."""
+        descriptor = self._errors.fileno()
+        offset = max(0, os.fstat(descriptor).st_size - max_bytes)
+        return os.pread(descriptor, max_bytes, offset).decode(errors="replace")
+
     def poll(self) -> int | None:
         return self._process.exitcode
 

@@ -4,7 +4,7 @@ import json
 import signal
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Self
+from typing import ClassVar, Self
 
 import httpx
 
@@ -17,6 +17,9 @@ FREE_PORTS = ("--otlp-http", "0", "--otlp-grpc", "0", "--ui", "0")
 
 class StackProcess:
     """``python -m zerostate.stack`` on free ports; killed on exit."""
+
+    running: ClassVar[set["StackProcess"]] = set()
+    """The open stacks, whose logs may explain a failed test."""
 
     def __init__(
         self,
@@ -40,9 +43,11 @@ class StackProcess:
                 f"the stack exited during start-up: {code}, {errors!r}"
             )
         self.ready = json.loads(line)
+        self.running.add(self)
         return self
 
     def __exit__(self, *_error: object) -> None:
+        self.running.discard(self)
         self._client.close()
         self.process.__exit__()
 
