@@ -129,6 +129,7 @@ MIN_WAIT_NS: Final = round(MIN_WAIT_S * NS_PER_S)
 
 # HTTP and RPC.
 ERROR_TYPE: Final = "error.type"
+ERROR_MESSAGE: Final = "error.message"
 HTTP_METHOD: Final = ("http.request.method", "http.method")
 URL: Final = PEER_KEYS["authority"]
 URL_PATH: Final = ("http.target", "url.path")

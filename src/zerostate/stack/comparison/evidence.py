@@ -283,7 +283,7 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
     found = {}
     for trace in traces:
         rows = sorted(
-            map(standard_span, trace.spans),
+            trace.spans,
             key=lambda row: (row.span.start_ns, -row.span.end_ns),
         )
         keys = keys_of([(row.span.trace_id, row.span.span_id) for row in rows])
@@ -299,9 +299,10 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
                     attributes,
                 )
             origin, resource = resources[id(row.origin)]
-            failed = row.span.status.code == StatusCode.ERROR
+            standard = standard_span(row).span
+            failed = standard.status.code == StatusCode.ERROR
             events = [
-                (e.name, _values(e.attributes, row.origin)) for e in row.span.events
+                (e.name, _values(e.attributes, row.origin)) for e in standard.events
             ]
             spans.append(
                 SpanDetail(
@@ -314,7 +315,8 @@ def _details(traces: Iterable[Trace], flags: _Flags) -> dict[int, list[SpanDetai
                     resource,
                     events,
                     flags.get((row.span.trace_id, row.span.span_id), ()),
-                    is_request=row.span.kind == SpanKind.SERVER,
+                    is_request=standard.kind == SpanKind.SERVER,
+                    is_implied_failure=standard.status.code != row.span.status.code,
                 )
             )
         found[int.from_bytes(rows[0].span.trace_id[-8:])] = spans

@@ -20,6 +20,7 @@ from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.incidents.measure.spans import MAX_TIME_S, Array, Spans
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
 from zerostate.trace_analysis.requests.model import Outcome, Work
+from zerostate.trace_analysis.requests.roles import DROPPED
 from zerostate.trace_analysis.service_names import qualified_name
 from zerostate.trace_analysis.span_kind import Kind
 from zerostate.units import NS_PER_S
@@ -390,7 +391,7 @@ def _keys(
 
 def _inferences(spans: Spans, requests: RequestColumns, at: Array) -> Array:
     of_shapes = [
-        Inference.RESPELLED * each.is_respelled
+        Inference.RESPELLED * (each.is_respelled or each.rejection == DROPPED)
         | Inference.IMPLIED_FAILURE * each.is_implied_failure
         for each in spans.shapes
     ]

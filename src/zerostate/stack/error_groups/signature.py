@@ -27,7 +27,7 @@ from zerostate.stack.selection.trace_sample import Window, quoted
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.stack.store.model.standard_spans import facts_of
+from zerostate.trace_analysis.call_status import http_status
 from zerostate.trace_analysis.conventions import (
     STATUS_KEYS,
     URL,
@@ -40,11 +40,9 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     message_pattern,
     root_cause,
 )
-from zerostate.trace_analysis.query_text import field_of
 from zerostate.trace_analysis.requests.model import ABANDONED
 from zerostate.trace_analysis.requests.roles import operation_name
 from zerostate.trace_analysis.senders import conditions as senders
-from zerostate.trace_analysis.senders.conventions import STATUS_SPELLINGS
 from zerostate.trace_analysis.senders.error_records import is_error_event
 from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 
@@ -81,7 +79,7 @@ class Signature(NamedTuple):
     @classmethod
     def of(cls, cause: TraceError) -> Self:
         row = cause.stored or cause.row
-        span, attributes = row.span, facts_of(row).attributes
+        span, attributes = row.span, dict(row.span.attributes)
         service = Service.of(row.origin.resource)._replace(environment="")
         if cause.row.span.status.message == ABANDONED and cause.stored:
             return cls(
@@ -91,8 +89,8 @@ class Signature(NamedTuple):
             f"status {'=' if span.status.code == StatusCode.ERROR else '!='} error"
         ]
         terms += (
-            f"{field_of(key)} = {quoted(code) if isinstance(code, str) else code}"
-            for key in (*STATUS_KEYS, *(STATUS_SPELLINGS if cause.stored else ()))
+            f"span.{key} = {quoted(code) if isinstance(code, str) else code}"
+            for key in STATUS_KEYS
             if isinstance(code := attributes.get(key), int | str)
             and not isinstance(code, bool)
         )
@@ -154,8 +152,11 @@ def _terms_of_standard_form(standard: Span, stored: Span) -> Iterator[str]:
     """Yield the conditions that tell a span from others with its stored name and status."""
     if standard.name != stored.name:
         yield from filter(None, [senders.renamed_to(operation_name(standard.name))])
+    status = http_status(dict(standard.attributes))
+    if status != http_status(dict(stored.attributes)):
+        yield senders.spelled_status(status)
     has_code = first_text(dict(standard.attributes), *STATUS_KEYS)
-    if standard.status != stored.status and not has_code:
+    if standard.status.code != stored.status.code and not has_code:
         is_call = stored.kind == SpanKind.CLIENT
         yield senders.failed_call() if is_call else senders.no_response()
 

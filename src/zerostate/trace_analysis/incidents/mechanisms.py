@@ -1,11 +1,9 @@
 """The mechanism of an incident, if its spans prove one, and the facts that describe it."""
 
-import re
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.conventions import PROBE_NAMES
 from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
 from zerostate.trace_analysis.incidents.measure.charges import (
@@ -38,6 +36,7 @@ from zerostate.trace_analysis.incidents.wording.facts import (
     listed,
     shorten,
 )
+from zerostate.trace_analysis.requests.roles import is_health_check
 
 _MIN_STOP_S: Final = 15
 _MIN_TIMEOUT_S: Final = 1
@@ -234,7 +233,7 @@ def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
         state = "missing a periodic job" if len(strays) else "silent"
     else:
         is_stray = [
-            not re.search(PROBE_NAMES, timeline.series[code].operation)
+            not is_health_check(timeline.series[code].operation)
             for code in strays["series"].tolist()
         ]
         symptom, state = describe_silence(main, has_strays=any(is_stray)), "silent"

@@ -15,10 +15,12 @@ from zerostate.trace_analysis.conventions import (
     OVERLOAD_STATUSES,
     PROBE_NAMES,
     RPC_SYSTEM,
+    STATUS_KEYS,
+    first_of,
     first_text,
 )
 from zerostate.trace_analysis.requests import conventions as keys
-from zerostate.trace_analysis.senders.conventions import LOGGER_KEY, START_LOGGER
+from zerostate.trace_analysis.senders.conventions import RESPONSE_RECORDERS
 
 MAX_NAME_CHARS: Final = 300
 
@@ -101,8 +103,10 @@ def may_poll(call: Call) -> bool:
 
 def rejection(attributes: Mapping[str, object], *, has_error_status: bool) -> str:
     """Return the status with which a server or an operation declined its request, if it did."""
-    is_started = attributes.get(LOGGER_KEY) == START_LOGGER
-    if is_started and not (has_error_status or http_status(attributes)):
+    has_outcome = has_error_status or first_of(attributes, STATUS_KEYS)
+    if not has_outcome and any(
+        attributes.get(k) == v for k, v in RESPONSE_RECORDERS.items()
+    ):
         return DROPPED
     status = rejection_of(attributes)
     return "" if has_error_status and status in OVERLOAD_STATUSES else status

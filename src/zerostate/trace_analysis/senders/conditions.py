@@ -44,6 +44,12 @@ def http_status(comparison: str, *further: str) -> str:
     )
 
 
+def spelled_status(status: str) -> str:
+    """Return the condition for a status in a dialect, which a phrase may follow."""
+    numbers = (f"{field_of(key)} = {status}" for key in table.STATUS_SPELLINGS)
+    return any_of([*numbers, _any_matches(table.STATUS_SPELLINGS, f"{status} .*")])
+
+
 def no_response() -> str:
     """Return the condition for the spans without a status code."""
     return f"!{has_any(*keys.HTTP_STATUS, *keys.RPC_STATUS, *table.STATUS_SPELLINGS)}"
@@ -51,7 +57,8 @@ def no_response() -> str:
 
 def dropped() -> str:
     """Return the condition for the requests that `roles.rejection` takes for dropped."""
-    is_started = matches(table.LOGGER_KEY, table.START_LOGGER)
+    recorders = table.RESPONSE_RECORDERS.items()
+    is_started = any_of(matches(field_of(key), text) for key, text in recorders)
     return _all_of(is_started, no_response(), "status != error")
 
 
@@ -165,7 +172,10 @@ def keeps_name(operation: str) -> str:
         return ""
     probe = f"[^?#]*(?:{keys.PROBE_WORDS})([/?#].*)?"
     is_probe = _any_matches((*keys.URL_PATH, *table.PATH_SPELLINGS), probe)
-    by_path = _all_of(any_of(["kind != server", is_probe]), _at_path("/.*"))
+    has_crashed = _all_of(has_any(*table.THROWN), no_response())
+    by_path = _all_of(
+        any_of(["kind != server", is_probe, has_crashed]), _at_path("/.*")
+    )
     return f"!{any_of([_routed('.+'), by_path, has_any(*GRAPHQL_NAME)])}"
 
 

@@ -76,20 +76,24 @@ VALUES: Final = {
 }
 """Captures the value of a standard key. Others, such as ``none``, stand for a missing one."""
 
-LOGGER_KEY: Final = f"{EVENT_PREFIX}target"
-START_LOGGER: Final = "tower_http::trace::on_request"
-"""A span whose first event is from this logger also has one for its response, if that was sent."""
+RESPONSE_RECORDERS: Final = {
+    f"{EVENT_PREFIX}target": "tower_http::trace::on_request",
+    "target": "otel::tracing",
+}
+"""A server span with one of these values has the status of its response, if that was sent."""
 
 DIALECT_KEYS: Final = tuple(
     dict.fromkeys(
         key
         for dialect in DIALECTS
-        for keys in (dialect.marks, *dialect.spellings.values(), [LOGGER_KEY])
+        for keys in (dialect.marks, *dialect.spellings.values())
         for key in keys
     )
 )
 EVENT_KEYS: Final = tuple(
-    key for key in (*DIALECT_KEYS, *THROWN) if key.startswith(EVENT_PREFIX)
+    key
+    for key in (*DIALECT_KEYS, *THROWN, *RESPONSE_RECORDERS)
+    if key.startswith(EVENT_PREFIX)
 )
 
 GENERIC_NAMES: Final = r"[A-Za-z_-]*|/|(?i:http[ .](?:server\.)?[a-z]+)"

@@ -78,6 +78,8 @@ def standard_form(span: SpanFacts) -> SpanFacts:
         span = span._replace(kind=Kind.SERVER, name=_http_name(span, uses_path=True))
     if span.kind <= Kind.SERVER and (name := _name(span)) != span.name:
         span = span._replace(name=name)
+    if span.error == "" and (text := first_text(span.attributes, keys.ERROR_MESSAGE)):
+        span = span._replace(error=text)
     if span.error is None and _has_failed(span):
         span = span._replace(error="")
     if _holds_connection(span):
@@ -162,8 +164,8 @@ def _name(span: SpanFacts) -> str:
 def _http_name(span: SpanFacts, *, uses_path: bool) -> str:
     """Replace a generic name with the method and the route.
 
-    Without `uses_path`, a path stands in for the route only if it is a health check. A proxy
-    would otherwise have an endpoint for each page of its backends.
+    Without `uses_path`, a path stands in for the route only for a health check, or after an
+    exception that skipped the naming of the span. A proxy would otherwise have an endpoint for each page of its backends.
     """
     if not _GENERIC_NAME.fullmatch(span.name):
         return span.name
@@ -173,11 +175,12 @@ def _http_name(span: SpanFacts, *, uses_path: bool) -> str:
         return span.name
     if route:
         return f"{method} {route.removeprefix(f'{method} ')}"
-    if http_status(span.attributes) == table.UNMATCHED_STATUS:
+    if (status := http_status(span.attributes)) == table.UNMATCHED_STATUS:
         return span.name
     target = first_text(span.attributes, *keys.URL_PATH)[:MAX_NAME_CHARS]
     path = re.sub(table.VARIABLE_SEGMENT, "/?", re.sub(table.AROUND_PATH, "", target))
-    is_usable = path and (uses_path or is_health_check(path))
+    has_crashed = not status and first_text(span.attributes, *table.THROWN)
+    is_usable = path and (uses_path or has_crashed or is_health_check(path))
     return f"{method} {path}" if is_usable else span.name
 
 

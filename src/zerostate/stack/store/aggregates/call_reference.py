@@ -140,7 +140,9 @@ def _calls(ends: Sequence[_End]) -> Iterator[_Call]:
             kind = Connection.DATABASE if end.peer.is_database else Connection.EXTERNAL
             yield _Call(own, Service(end.peer.name), kind, *alone)
         elif end.topic and end.kind == SpanKind.PRODUCER:
-            yield _Call(own, topic, Connection.PUBLISH, *alone)
+            # A wrapper and its client library may both record one message.
+            if all(child.kind != SpanKind.PRODUCER for child in children[end.id]):
+                yield _Call(own, topic, Connection.PUBLISH, *alone)
         elif end.topic and end.kind == SpanKind.CONSUMER:
             yield _Call(topic, own, Connection.CONSUME, *alone)
 

@@ -4,8 +4,8 @@ A trace's shape is the sum of the distinct hashes of its failed spans, so the sh
 parts of a trace can be summed to a shape of the whole. Each level refines the one before it:
 
 - ``by_operation``: service, operation, kind, callee, status code and exception type.
-- ``by_frames``: also the service's version and environment, the frames of the stack trace, and
-  the error classes in a program's standard error.
+- ``by_frames``: also the service's version and environment, the frames of the stack trace,
+  the error classes in a program's standard error, and whether a caller who left had waited.
 - ``by_message``: also the message and the URL of a call, without their variable parts,
   but with the names of tables, columns and constraints.
 
@@ -25,7 +25,9 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.trace_analysis.conventions import (
+    MIN_WAIT_NS,
     PEER_KEYS,
+    ROUTE,
     STATUS_KEYS,
     URL,
     USER,
@@ -37,6 +39,11 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     FRAME_LINE,
     SCHEMA_OBJECT,
     normalise_message,
+)
+from zerostate.trace_analysis.senders.conventions import (
+    PATH_SPELLINGS,
+    ROUTE_SPELLINGS,
+    STATUS_SPELLINGS,
 )
 from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
 
@@ -61,6 +68,10 @@ MAX_USER_CHARS: Final = 100
 """Longer user ids are ignored, which limits the memory of a listing."""
 
 CALLEE_KEYS: Final = (*PEER_KEYS["service"], *PEER_KEYS["host"])
+CODE_KEYS: Final = (*STATUS_KEYS, STATUS_SPELLINGS[0])
+TARGET_KEYS: Final = (ROUTE[0], ROUTE_SPELLINGS[0], PATH_SPELLINGS[0])
+"""These take the place of a call's URL, for the requests that share one name."""
+
 URL_ORIGIN: Final = "^[a-z]+://[^/?#]*"
 VERSION_KEY: Final = "service.version"
 
@@ -108,7 +119,8 @@ def _hashes(row: StoredSpan) -> list[int]:
     events = [event.attributes for event in span.events if event.name == "exception"]
     exception = dict(events[-1] if events else ())
     call = attributes if span.kind == SpanKind.CLIENT else {}
-    url = first_text(call, *URL).partition("?")[0]
+    targets = URL if span.kind == SpanKind.CLIENT else TARGET_KEYS
+    url = first_text(attributes, *targets).partition("?")[0]
     by_operation = (
         row.origin.service_name,
         first_text(resource, NAMESPACE_KEY),
@@ -117,12 +129,13 @@ def _hashes(row: StoredSpan) -> list[int]:
         not span.parent_span_id,
         first_text(call, *CALLEE_KEYS),
         *re.findall(URL_ORIGIN, url),
-        first_text(attributes, *STATUS_KEYS),
+        first_text(attributes, *CODE_KEYS),
         first_text(exception, "exception.type") or first_text(attributes, "error.type"),
     )
     stacktrace = first_text(exception, "exception.stacktrace")
     by_frames = (
         by_operation,
+        span.duration_ns >= MIN_WAIT_NS,
         first_text(resource, VERSION_KEY),
         *(first_text(resource, key) for key in ENVIRONMENT_KEYS),
         *re.findall(FRAME_LINE, stacktrace),

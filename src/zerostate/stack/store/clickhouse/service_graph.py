@@ -142,6 +142,7 @@ SELECT if(is_child, node_parent, id) AS family,
     anyIf(node_parent, NOT is_child) AS parent,
     anyIf(node_head, NOT is_child) AS head, anyIf(node_tail, NOT is_child) AS tail,
     groupArrayIf(node_head, is_child) AS children,
+    max(is_child AND {_field("node_head", "kind")} = {_PRODUCER}) AS has_producer_child,
     max(is_child AND {_field("node_head", "target")} = {_DATABASE}) AS has_database_child,
     max(is_child AND {_field("node_head", "target")} = {_HOST}) AS has_host_child
 """
@@ -172,7 +173,7 @@ _ROLES: Final = _let(
 and two pairs of a flag and the id of the span that `_NEIGHBOURS` reports it to."""
 
 _CALLEES: Final = f"""
-SELECT head, tail, has_database_child, has_host_child,
+SELECT head, tail, has_database_child, has_host_child, has_producer_child,
     {_let(_ROLES, own="family", up="parent", first="head", last="tail", below="children")}
         AS roles
 """
@@ -185,16 +186,17 @@ SELECT (head, tail, roles, has_database_child, has_host_child,
     max(roles.4) OVER (PARTITION BY roles.5), max(roles.6) OVER (PARTITION BY roles.7),
     right({_REACH}, 8) != right(max({_REACH}) OVER (
         PARTITION BY {_field("head", "siblings")}
-        ORDER BY {_field("head", "earliness")} DESC), 8)
+        ORDER BY {_field("head", "earliness")} DESC), 8),
+    has_producer_child AND {_field("head", "kind")} = {_PRODUCER}
 ) AS node
 """
 """Adds whether a child that names no peer has a callee, whether the parent is a database
-call, and whether the span repeats a sibling; see `duplicate_calls`."""
+call, whether the span repeats a sibling (see `duplicate_calls`), and whether it wraps a producer."""
 
 _CALLS: Final = _let(
     f"""arrayConcat(arrayMap(callee -> (it.2, callee, true), callees),
     if(has_twin, [(it.1, it.2, true)], []),
-    if(target = {_TOPIC} OR target != 0 AND NOT (has_twin OR notEmpty(callees)
+    if(target = {_TOPIC} AND NOT it.9 OR target IN ({_HOST}, {_DATABASE}) AND NOT (has_twin OR notEmpty(callees)
         OR it.4 OR it.6 OR it.8
         OR target = {_HOST} AND (it.5 OR it.7)), [(it.1, it.1, false)], []))
     """,

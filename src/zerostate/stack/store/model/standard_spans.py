@@ -50,7 +50,7 @@ def standard_span(row: StoredSpan) -> StoredSpan:
             attributes=cast("Attributes", tuple(pairs)),
         )
     if facts.error != sent.error:
-        span = replace(span, status=Status(code=StatusCode.ERROR))
+        span = replace(span, status=Status(facts.error or "", StatusCode.ERROR))
     if facts.error is not None and (event := _logged_error(span)):
         span = replace(span, events=(*span.events, event))
     return row if span is row.span else replace(row, span=span)

@@ -15,9 +15,11 @@ from zerostate.stack.store.aggregates.exception_shapes import (
 )
 from zerostate.stack.store.aggregates.failure_shapes import (
     CALLEE_KEYS,
+    CODE_KEYS,
     HASH_RANGE,
     LEVELS,
     MAX_USER_CHARS,
+    TARGET_KEYS,
     URL_ORIGIN,
     VERSION_KEY,
 )
@@ -25,7 +27,7 @@ from zerostate.stack.store.model.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Dialect
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
-from zerostate.trace_analysis.conventions import STATUS_KEYS, URL, USER
+from zerostate.trace_analysis.conventions import MIN_WAIT_NS, URL, USER
 from zerostate.trace_analysis.error_groups.fingerprint import (
     ERROR_CLASS,
     FRAME_LINE,
@@ -53,11 +55,27 @@ _SHARED: Final = {
 """The columns whose long sources many spans have in common."""
 
 _STORED: Final = (
-    *("trace_id", "parent_id", "start_ns", "service", "operation", "kind"),
+    *(
+        "trace_id",
+        "parent_id",
+        "start_ns",
+        "duration_ns",
+        "service",
+        "operation",
+        "kind",
+    ),
     *("status_message", "resource", "trace_state", "events", "attributes"),
     *(
         f"{key}:{suffix}"
-        for key in (*CALLEE_KEYS, *URL, *STATUS_KEYS, *USER, "error.type", STDERR)
+        for key in (
+            *CALLEE_KEYS,
+            *URL,
+            *TARGET_KEYS,
+            *CODE_KEYS,
+            *USER,
+            "error.type",
+            STDERR,
+        )
         for suffix in "si"
     ),
 )
@@ -180,13 +198,13 @@ def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
 
 def _own_fields(dialect: Dialect, first: Callable[..., str]) -> str:
     """Return the fields of a span; `first` yields the first of some attributes as text."""
-    callee, url = (
-        f"CASE WHEN kind = {int(SpanKind.CLIENT)} THEN {first(*keys)} ELSE '' END"
-        for keys in (CALLEE_KEYS, URL)
-    )
+    is_call = f"kind = {int(SpanKind.CLIENT)}"
+    callee = f"CASE WHEN {is_call} THEN {first(*CALLEE_KEYS)} ELSE '' END"
+    url = f"CASE WHEN {is_call} THEN {first(*URL)} ELSE {first(*TARGET_KEYS)} END"
     return f"""
         service, operation, kind, parent_id IS NULL AS is_root, {callee} AS callee,
-        {url} AS url, {first(*STATUS_KEYS)} AS code, {first("error.type")} AS error_type,
+        duration_ns >= {MIN_WAIT_NS} AS has_waited,
+        {url} AS url, {first(*CODE_KEYS)} AS code, {first("error.type")} AS error_type,
         {_matches(dialect, first(STDERR), ERROR_CLASS)} AS classes"""
 
 
@@ -198,7 +216,7 @@ def _hashes(dialect: Dialect) -> str:
         {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,
             callee, code, {_matches(dialect, "url", URL_ORIGIN)},
             coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
-        {hash_of}(hash0, version, environment, older_environment, classes,
+        {hash_of}(hash0, has_waited, version, environment, older_environment, classes,
             {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
         {hash_of}(hash1, {_normalised(dialect, message)}, {url},
             {_matches(dialect, message, SCHEMA_OBJECT)}) AS hash2"""

@@ -37,9 +37,9 @@ from zerostate.trace_analysis.senders.standard_form import MAX_ERROR_CHARS
 from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
 
 SERVER_KEYS: Final = (
-    *(*keys.STATUS_KEYS, keys.ERROR_TYPE, *senders.THROWN),
+    *(*keys.STATUS_KEYS, keys.ERROR_TYPE, keys.ERROR_MESSAGE, *senders.THROWN),
     *(*keys.HTTP_METHOD, *keys.ROUTE, *keys.URL_PATH),
-    *(*ROLE_KEYS, *GRAPHQL_NAME, *senders.DIALECT_KEYS),
+    *(*ROLE_KEYS, *GRAPHQL_NAME, *senders.DIALECT_KEYS, *senders.RESPONSE_RECORDERS),
 )
 """The keys that are also read from server spans. Their peer has a new port for each connection."""
 
@@ -90,6 +90,8 @@ class Readers:
     def of(self, key: str) -> Array:
         if key in keys.URL_PATH:
             return self._may_be_named_by_path
+        if key == keys.ERROR_MESSAGE:
+            return self.is_failed
         if key in senders.THROWN:
             return self.is_failed | self.is_server | self.is_internal_root
         return np.ones_like(self.is_server) if key in SERVER_KEYS else ~self.is_server
@@ -106,9 +108,14 @@ def distinct_facts(
     """Like `distinct_rows`, with the fields ``kind``, ``is_root`` and ``has_waited`` added."""
     present = {k: each for k, each in facts.items() if each.null_count < len(each)}
     wanted = {key: readers.of(key) for key in present.keys() & senders.THROWN}
+    has_thrown = np.zeros(len(spans), bool)
+    for key in wanted:
+        has_thrown |= present[key].is_valid().to_numpy()
+    for key in present.keys() & senders.RESPONSE_RECORDERS:
+        wanted[key] = _matches(present[key], senders.RESPONSE_RECORDERS[key])
     for key in present.keys() & keys.URL_PATH:
         is_probe = _matches(present[key], keys.PROBE_WORDS)
-        wanted[key] = readers.of(key) & (is_probe | ~readers.is_server)
+        wanted[key] = readers.of(key) & (is_probe | has_thrown | ~readers.is_server)
     is_dialect = np.zeros(len(spans), bool)
     if (methods := present.get(senders.METHOD_KEY)) is not None:
         is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")

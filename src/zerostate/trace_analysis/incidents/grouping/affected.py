@@ -252,9 +252,13 @@ class ImpactCounter:
             return entries[:0]
         keys = np.concatenate([each.rows["request"] for each in failing])
         on_path = self._rows["series"][users.with_callers(users.find(keys))]
-        is_near = np.isin(origins["series"], on_path) | self._at_servers(
-            origins, failing
-        )
+        # The first request of an outage may fail in a call, and the others before they make it.
+        operations = encode((each[:3] for each in self._timeline.series), {})
+        own = [each.code for each in failing if each.series.signal is Signal.OWN]
+        beside = np.flatnonzero(np.isin(operations, operations[own]))
+        is_near = np.isin(
+            origins["series"], np.append(on_path, beside)
+        ) | self._at_servers(origins, failing)
         # For the series of its symptoms, detection has decided when the fault ends.
         is_followed = np.isin(origins["series"], [each.code for each in failing])
         is_near &= ~is_followed | (origins["start_s"] <= fault.end_s)

@@ -207,7 +207,7 @@ class Shape(NamedTuple):
             return shape
         if span.name != sent.name:
             shape = shape._replace(recorded_name=roles.operation_name(sent.name))
-        if span.error != sent.error and not shape.rejection:
+        if sent.error is None and span.error is not None and not shape.rejection:
             error = shape.error or NO_RESPONSE
             shape = shape._replace(is_implied_failure=True, error=error)
         is_respelled = span._replace(error=sent.error) != sent

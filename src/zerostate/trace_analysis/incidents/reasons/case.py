@@ -27,6 +27,7 @@ from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S, STEP_S
 from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+from zerostate.trace_analysis.senders.conditions import may_imply_failure
 from zerostate.trace_analysis.service_names import (
     environment_condition,
     qualified_name,
@@ -53,6 +54,7 @@ class SpanDetail(NamedTuple):
     events: Sequence[tuple[str, Mapping[str, object]]]
     logged_flags: Sequence[Mapping[str, object]] = ()
     is_request: bool = False
+    is_implied_failure: bool = False
 
 
 class LogChange(NamedTuple):
@@ -273,6 +275,9 @@ class Case:
     def _condition(self, symptom: Symptom) -> str:
         service = of_service(self.timeline.origins[symptom.rows["origin"][0]])
         if symptom.effect is Effect.FAILING:
+            traces = self.spans_of(self.sample.affected)
+            if any(each.is_implied_failure for spans in traces for each in spans):
+                return f"{service} && (status = error || {may_imply_failure()})"
             return f"{service} && status = error"
         if symptom.series.signal is Signal.QUEUE or symptom.effect in _UNTIMED:
             return service

@@ -60,6 +60,19 @@ def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
         )
 
 
+def status_message(case: Case) -> Reason | None:
+    """Return the error that the summary quotes, for failures without an exception or a log record."""
+    labels = case.timeline.labels
+    errors = Counter(labels[code].error for code in case.main.rows["label"].tolist())
+    if not (case.is_failure and errors):
+        return None
+    [(error, hits)] = errors.most_common(1)
+    if 2 * hits <= errors.total():
+        return None
+    proof = case.of_failed(hits, errors.total())
+    return Reason("exception", fact("exception", error=error), proof, case.query())
+
+
 def _has_address(text: str, server: str) -> bool:
     port = server.rpartition(":")[2]
     return port.isdigit() and {host_of(server), port} <= set(_WORD.findall(text))

@@ -9,7 +9,10 @@ from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
 from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value
 from zerostate.trace_analysis.incidents.reasons.blockers import blocking_call
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.reasons.dependencies import named_dependency
+from zerostate.trace_analysis.incidents.reasons.dependencies import (
+    named_dependency,
+    status_message,
+)
 from zerostate.trace_analysis.incidents.reasons.exceptions import root_exception
 from zerostate.trace_analysis.incidents.reasons.lines import slower_line
 from zerostate.trace_analysis.incidents.reasons.logs import new_message, operator_action
@@ -58,7 +61,7 @@ def reasons_of(case: Case) -> list[Reason]:
     for source in (recorded_fault,) if is_network else SOURCES:
         for reason in source(case):
             found.setdefault(reason.kind, _with_period(case, reason))
-    if error := found.get("exception") or found.get("log"):
+    if error := found.get("exception") or found.get("log") or status_message(case):
         found |= {each.kind: each for each in named_dependency(case, error)}
     # What the deliveries of a message or the requests of a surge share only identifies them.
     if "message" in found or "surge" in found:

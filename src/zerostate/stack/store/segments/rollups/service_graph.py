@@ -222,6 +222,11 @@ def _topic_calls(table: pa.Table, ends: CallEnds, names: Names) -> CallEnds:
     """Return the calls from producers to topics and from topics to consumers."""
     kinds = ends["kind"]
     rows = np.flatnonzero(is_either(kinds, (SpanKind.PRODUCER, SpanKind.CONSUMER)))
+    # A wrapper and its client library may both record one message.
+    wrappers = ends["parent"][kinds == SpanKind.PRODUCER]
+    rows = rows[
+        (kinds[rows] != SpanKind.PRODUCER) | ~np.isin(ends["id"][rows], wrappers)
+    ]
     index, texts = topics_of(table, rows)
     rows, index = rows[index != 0], index[index != 0]
     topics = intern([Service(text) for text in texts], names)[index]
