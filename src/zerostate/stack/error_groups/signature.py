@@ -24,9 +24,11 @@ from zerostate.stack.otlp import Span, SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.trace_sample import Window, quoted
+from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.call_status import http_status
 from zerostate.trace_analysis.conventions import (
     STATUS_KEYS,
@@ -41,10 +43,12 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     root_cause,
 )
 from zerostate.trace_analysis.requests.model import ABANDONED
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.requests.roles import operation_name, patience_s
 from zerostate.trace_analysis.senders import conditions as senders
 from zerostate.trace_analysis.senders.error_records import is_error_event
+from zerostate.trace_analysis.senders.standard_form import Ending, ending_of
 from zerostate.trace_analysis.service_names import NAMESPACE_KEY
+from zerostate.units import NS_PER_S
 
 _UNTYPED: Final = (
     "",
@@ -94,7 +98,7 @@ class Signature(NamedTuple):
             if isinstance(code := attributes.get(key), int | str)
             and not isinstance(code, bool)
         )
-        terms += _terms_of_standard_form(cause.row.span, span)
+        terms += _terms_of_standard_form(cause.row, span)
         field, message = "statusMessage", span.status.message
         events = [dict(event.attributes) for event in exception_events(span)]
         if message and events:
@@ -148,8 +152,14 @@ class Signature(NamedTuple):
         return list(filter(None, [*terms, self.error, self.message]))
 
 
-def _terms_of_standard_form(standard: Span, stored: Span) -> Iterator[str]:
+def _terms_of_standard_form(row: StoredSpan, stored: Span) -> Iterator[str]:
     """Yield the conditions that tell a span from others with its stored name and status."""
+    standard = row.span
+    if ending_of(facts_of(row)) is Ending.CALLER_LEFT:
+        # Withdrawn requests have the same error.
+        limit_ns = round(patience_s(dict(standard.attributes)) * NS_PER_S)
+        if stored.duration_ns >= limit_ns:
+            yield f"duration >= {limit_ns}ns"
     if standard.name != stored.name:
         yield from filter(None, [senders.renamed_to(operation_name(standard.name))])
     status = http_status(dict(standard.attributes))

@@ -1,6 +1,5 @@
 """The endpoints whose durations are compared, and the spans that stand for their requests."""
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache
@@ -8,10 +7,11 @@ from typing import Final, TypeAlias
 
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
-from zerostate.stack.selection.trace_sample import Window, quoted
+from zerostate.stack.selection.request_queries import Scope
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Durations, OperationMetrics
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.requests.roles import ID, operation_name
+from zerostate.trace_analysis.requests.roles import operation_name
 
 _MIN_REQUEST_RATIO: Final = 0.9
 """Queries select spans by name, so this share of them must be requests of the endpoint."""
@@ -50,10 +50,11 @@ def endpoint_durations(
 def endpoint_condition(window: Window, operation: Operation) -> str:
     """Return the TraceQL condition for an endpoint's spans without an error status."""
     service, name, kind = operation
-    has_name = f"name = {quoted(name)}"
-    if "?" in name:
-        pattern = rf"(?:{ID}|\?)".join(map(re.escape, name.split("?")))
-        has_name = f"name =~ {quoted(pattern)}"
+    is_recorded = any(
+        row.identity == service and operation_name(row.operation) == name
+        for row in window.rows
+    )
+    has_name = Scope("", is_respelled=not is_recorded).named(name)
     return (
         f"{window.of_service(service)} && {has_name}"
         f" && kind = {kind_name(kind)} && status != error"

@@ -17,6 +17,7 @@ from zerostate.stack.store import StoredSpan, Trace
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.stack.store.model.standard_spans import standard_span
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Spans, keys_of
@@ -127,8 +128,9 @@ def _suspects(
 
 
 def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
-    span = trace.rows[trace.tree.requests.of(index).naming].span
-    return trace.services[index], operation_name(span.name), span.kind
+    naming = trace.tree.requests.of(index).naming
+    name = operation_name(trace.tree.spans[naming].name)
+    return trace.services[index], name, trace.rows[naming].span.kind
 
 
 def _requests(traces: Iterable[AnalysedTrace]) -> tuple[_ByOperation, _ByOperation]:
@@ -153,7 +155,7 @@ def _by_operation(
         firsts = {
             (
                 Service.of(row.origin.resource),
-                operation_name(row.span.name),
+                operation_name(standard_span(row).span.name),
                 row.span.kind,
             ): row
             for row in reversed(rows)

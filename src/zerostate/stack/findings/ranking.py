@@ -303,7 +303,8 @@ def _ranked(
             # Span metrics lack an operation that is named by its attributes.
             count = calls[service, operation] or own.weight
             total = max(total, count * problem.weight / own.weight)
-            precision = "estimated"
+            if calls[service, operation] or own.weight > own.analysed:
+                precision = "estimated"
         if kind == FindingKind.INCOMPLETE_TRACE:
             analysed = _trace_count(tally, rows)
         ranked.append(

@@ -125,9 +125,10 @@ class Scope(NamedTuple):
         limit = _MAX_RESPELLED_NAMES if self.is_respelled else _MAX_NAMES
         if len(operations) > limit or OTHER_OPERATIONS in operations:
             return self.where(otherwise, caveat=_TOO_MANY_NAMES)
-        return self.where(any_of(map(self._named, sorted(operations))))
+        return self.where(any_of(map(self.named, sorted(operations))))
 
-    def _named(self, operation: str) -> str:
+    def named(self, operation: str) -> str:
+        """Return the condition for the spans that name the requests of an operation."""
         literal = _operation_condition(operation)
         if not self.is_respelled:
             return literal

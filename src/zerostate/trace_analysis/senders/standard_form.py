@@ -81,7 +81,9 @@ def standard_form(span: SpanFacts) -> SpanFacts:
     if span.error == "" and (text := first_text(span.attributes, keys.ERROR_MESSAGE)):
         span = span._replace(error=text)
     if span.error is None and _has_failed(span):
-        span = span._replace(error="")
+        span = span._replace(
+            error="" if http_status(span.attributes) else _grpc_name(span)
+        )
     if _holds_connection(span):
         span = span._replace(kind=Kind.INTERNAL)
     return span
