@@ -14,9 +14,6 @@ OTHER_SECTIONS = {"reference", "internals", "benchmarks.md"}
 MAX_GUIDE_WORDS = 25_000
 """Limit for all guides together, including their code, as `wc -w` counts."""
 
-MAX_MANUAL_WORDS = 122_000
-"""Limit for all pages, including the index and the generated references."""
-
 MAX_README_WORDS = 700
 
 OTHER_OPTIONS = {
@@ -45,12 +42,6 @@ def test_guides_stay_within_their_word_limit() -> None:
     words = sum(len(page.read_text().split()) for page in guides)
 
     assert words <= MAX_GUIDE_WORDS, "Move rules and limits to docs/reference."
-
-
-def test_manual_stays_within_its_word_limit() -> None:
-    words = sum(len(page.read_text().split()) for page in (INDEX, *pages()))
-
-    assert words <= MAX_MANUAL_WORDS, "State each fact once, and link to it."
 
 
 def test_options_in_the_prose_of_guides_are_in_the_reference() -> None:

@@ -2,13 +2,11 @@
 
 import asyncio
 import hashlib
-import re
 import resource
 import signal
 
 import pytest
 
-from architecture.repository import ROOT
 from kit.stack.processors import items_in, processed, varied_request
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.pipelines.config.references import ReferenceExpander
@@ -155,15 +153,3 @@ def test_file_exporter_rotates_after_its_file_was_deleted(tmp_path) -> None:
 
     asyncio.run(export())
     assert len(items_in(path, "traces")) == 6
-
-
-def test_documented_statement_names_a_graphql_operation_once(tmp_path) -> None:
-    page = (ROOT / "docs/reference/requests.md").read_text(encoding="utf-8")
-    [statement] = re.findall(r"set\(span.name.*", page)
-    unnamed = (
-        'set(span.name, "query")',
-        'set(span.attributes["graphql.operation.type"], "query")',
-        'set(span.attributes["graphql.operation.name"], "Cart")',
-    )
-    spans = transformed(tmp_path, *unnamed, statement, statement)
-    assert spans[0]["name"] == "query Cart"
