@@ -33,18 +33,13 @@ class Rows:
     or of the process, ends it too.
     """
 
-    __slots__ = ("_pid", "ends_ns", "span")
+    __slots__ = ("ends_ns", "pid", "span")
 
-    def __init__(self, span: RecordedSpan) -> None:
-        parent = get_context().get(SPAN_KEY)
-        if type(parent) is RecordedSpan and parent.end_time is None:
-            self.ends_ns = parent.unfinished_children()
-        else:
-            self.ends_ns = _WITHOUT_PARENT
-        self.span, self._pid = span, _pid
-        self.ends_ns[span] = time_ns()
-        # An idle cursor must not be reported as a statement that hangs.
-        span.origin.open_spans.pop(span, None)
+    # Set by `await_rows`, which is faster than a constructor.
+    span: RecordedSpan
+    ends_ns: dict[Span, int]
+    """The end times of the parent's unfinished children."""
+    pid: int
 
     def add_time_since(self, start_ns: int) -> None:
         elapsed_ns = time_ns() - start_ns
@@ -61,7 +56,9 @@ class Rows:
 
     def end(self) -> None:
         end_ns = self.ends_ns.pop(self.span, None)
-        if end_ns is not None and self._pid == _pid:
+        if end_ns is not None and self.pid == _pid:
+            # `end` expects it there, and its exception would be slow.
+            self.span.origin.open_spans[self.span] = None
             self.span.end(end_ns)
 
     __del__ = end
@@ -70,10 +67,20 @@ class Rows:
 def await_rows(span: Any) -> Rows | None:
     """Keep the span of a successful statement open, or end it if that is unsafe."""
     # A finalizer must not call a span processor, whose lock its thread may hold.
-    if type(span) is RecordedSpan and not span.origin.core.processors:
-        return Rows(span)
-    span.__exit__(None, None, None)
-    return None
+    if type(span) is not RecordedSpan or span.origin.core.processors:
+        span.__exit__(None, None, None)
+        return None
+    parent = get_context().get(SPAN_KEY)
+    if type(parent) is RecordedSpan and parent.end_time is None:
+        ends_ns = parent.unfinished_children()
+    else:
+        ends_ns = _WITHOUT_PARENT
+    ends_ns[span] = time_ns()
+    rows = Rows()
+    rows.span, rows.ends_ns, rows.pid = span, ends_ns, _pid
+    # An idle cursor must not be reported as a statement that hangs.
+    span.origin.open_spans.pop(span, None)
+    return rows
 
 
 def timed_fetch(kind: type, name: str) -> Callable[..., Any]:
