@@ -134,6 +134,13 @@ def test_parents_gap_ignores_untraced_callers_and_spans_in_flight(ask, now_s, ex
     assert kinds_of(ask(recording, now_s=now_s, kinds="parents")) == expected
 
 
+def test_exceptions_gap_finds_an_old_failure_without_error_status(ask):
+    recording = Recording().serve("shop GET /report", range(10, 40), 0.2, facts=GET)
+    recording.add("shop GET /report", 1, facts=GET | {STATUS: 503})
+
+    assert kinds_of(ask(recording, kinds="exceptions")) == {"shop": ["exceptions"]}
+
+
 def test_search_beyond_its_limit_covers_the_busiest_services(ask, monkeypatch):
     monkeypatch.setattr(search, "MAX_SERVICES", 1)
     recording = Recording().serve("api GET", [1]).serve("shop GET", [1, 2])

@@ -3,25 +3,26 @@
 from typing import Final
 
 from zerostate.stack.selection.request_conditions import served
-from zerostate.stack.selection.request_queries import any_of
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import RESOURCE_KEYS
+from zerostate.trace_analysis.query_text import any_of, field_of, has_any, matches
+from zerostate.trace_analysis.senders.conventions import METHOD_KEY, ROUTE_SPELLINGS
 
-
-def _has(scope: str, *names: str) -> str:
-    return any_of(f"{scope}.{name} != nil" for name in names)
-
-
-def _has_text(scope: str, *names: str) -> str:
-    return any_of(f'{scope}.{name} =~ ".+"' for name in names)
-
+# Some routers record an empty route for an unknown path.
+_HAS_ROUTE: Final = any_of(
+    matches(field_of(key), ".+") for key in (*keys.ROUTE, *ROUTE_SPELLINGS)
+)
+_HAS_METHOD: Final = has_any(*keys.HTTP_METHOD, *keys.RPC_METHOD, METHOD_KEY)
 
 REFUTATIONS: Final = {
     GapKind.SERVER_SPANS: served(),
-    GapKind.ROUTES: f"kind = server && {_has_text('span', *keys.ROUTE)}",
-    GapKind.QUERIES: _has("span", *keys.DB_SYSTEM, *keys.STATEMENT),
-    GapKind.STATEMENTS: _has("span", *keys.STATEMENT),
-    GapKind.CALLS: f"kind = client && {_has('span', *keys.HTTP_METHOD, *keys.RPC_METHOD)}",
-    **{kind: _has("resource", *names) for kind, names in RESOURCE_KEYS.items()},
+    GapKind.ROUTES: f"kind != client && {_HAS_ROUTE}",
+    GapKind.QUERIES: has_any(*keys.DB_SYSTEM, *keys.STATEMENT),
+    GapKind.STATEMENTS: has_any(*keys.STATEMENT),
+    GapKind.CALLS: f"kind = client && {_HAS_METHOD}",
+    **{
+        kind: any_of(f"resource.{name} != nil" for name in names)
+        for kind, names in RESOURCE_KEYS.items()
+    },
 }

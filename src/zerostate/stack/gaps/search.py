@@ -9,7 +9,7 @@ from typing import Final, final
 
 from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.findings.trace_findings import AnalysedTrace
-from zerostate.stack.gaps.failures import unexplained_operation
+from zerostate.stack.gaps.failures import UNMARKED_FAILURES, unexplained_operation
 from zerostate.stack.gaps.refutations import REFUTATIONS
 from zerostate.stack.gaps.schemas import Gap, Gaps
 from zerostate.stack.otlp import StatusCode
@@ -117,9 +117,13 @@ class GapSearch:
             key=lambda row: (row.status != StatusCode.ERROR, -row.durations.weight)
         )
         exemplars = [row.slowest.trace_id for row in rows[:_MAX_EXEMPLARS]]
-        spans = window.spans(condition_of(window.of_service(service)))
-        newest = await analysis.newest_traces(spans, _NEWEST_TRACES)
-        alternating = chain.from_iterable(zip_longest(exemplars, newest))
+        own = condition_of(window.of_service(service))
+        newest = await analysis.newest_traces(window.spans(own), _NEWEST_TRACES)
+        unmarked = []
+        if GapKind.EXCEPTIONS in self._kinds:
+            spans = window.spans(own, condition_of(UNMARKED_FAILURES))
+            unmarked = await analysis.newest_traces(spans, _NEWEST_TRACES)
+        alternating = chain.from_iterable(zip_longest(exemplars, newest, unmarked))
         ids = list(dict.fromkeys(filter(None, alternating)))
         sizes = await analysis.sizes(ids)
         chosen = list(within_budget(ids, sizes, max_spans))
@@ -177,7 +181,7 @@ def _gap(kind: GapKind, service: str, seen: Observations) -> Gap:
     return {
         "service": service,
         "kind": kind.value,
-        "text": describe_gap(kind, service, operations),
+        "text": describe_gap(kind, service, seen),
         "remedy": remedy_for(kind, seen.scopes, seen.language),
         "operations": operations,
     }

@@ -10,6 +10,9 @@ MIN_BROKEN_TRACES: Final = 3
 MIN_BROKEN_RATIO: Final = 0.25
 """Fewer traces lose spans to a crash or an aborted request, which no setting prevents."""
 
+MIN_DROPPED: Final = 3
+"""A caller may also leave at once, but rarely does so repeatedly from one operation."""
+
 _PROXY_SCOPE: Final = re.compile(r"(?i)\b(?:traefik|nginx|envoy|haproxy|kong|apisix)\b")
 _BROWSER: Final = "webjs"
 
@@ -21,7 +24,7 @@ def suspected_gaps(seen: Observations) -> list[GapKind]:
     kinds = seen.expected - seen.received
     if seen.unknown_callers - seen.drivers:
         kinds.discard(GapKind.CALLS)
-    if seen.unexplained:
+    if seen.unexplained or max(seen.dropped.values(), default=0) >= MIN_DROPPED:
         kinds.add(GapKind.EXCEPTIONS)
     limit = max(MIN_BROKEN_TRACES, MIN_BROKEN_RATIO * seen.settled_traces)
     if seen.broken_traces >= limit:

@@ -1,9 +1,9 @@
 """The description of each gap: what was not received, and what is lost by that."""
 
-from collections.abc import Sequence
 from typing import Final
 
 from zerostate.trace_analysis.gaps.kinds import GapKind
+from zerostate.trace_analysis.gaps.observation import Observations
 
 _MAX_NAMED_OPERATIONS: Final = 3
 """Keeps a sentence readable."""
@@ -20,10 +20,14 @@ _SENTENCES: Final = {
     GapKind.VERSION: "{service} sends no version, so errors and incidents cannot be attributed to a deployment.",
     GapKind.INSTANCES: "{service} sends no instance id, so incidents cannot name a faulty replica or a restart.",
 }
+_DROPPED: Final = "{service} sends requests of {operations} with neither a response nor an exception, so a panic counts as a caller that left."
 
 
-def describe_gap(kind: GapKind, service: str, operations: Sequence[str] = ()) -> str:
+def describe_gap(kind: GapKind, service: str, seen: Observations) -> str:
+    is_dropped = kind is GapKind.EXCEPTIONS and not seen.unexplained
+    sentence = _DROPPED if is_dropped else _SENTENCES[kind]
+    operations = sorted(seen.unexplained or seen.dropped)
     named = ", ".join(operations[:_MAX_NAMED_OPERATIONS])
     if others := len(operations[_MAX_NAMED_OPERATIONS:]):
         named += f" and {others} more"
-    return _SENTENCES[kind].format(service=service, operations=named)
+    return sentence.format(service=service, operations=named)
