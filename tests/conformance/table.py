@@ -1,0 +1,97 @@
+"""The command that writes the suite's results into the manual."""
+
+import asyncio
+import re
+from collections import defaultdict
+
+from conformance.answers import Result, examine
+from conformance.recorded import Recorded
+from conformance.setups import ROOT, SERVICE, Setup, load_setups
+from conformance.views import views_of
+
+PAGE = ROOT / "docs/reference/frameworks.md"
+COMMAND = "PYTHONPATH=tests .venv/bin/python -m conformance.table"
+HEADING = "## Results\n"
+
+COLUMNS = {
+    "requests": "services/|proxy/",
+    "endpoints": "endpoints/",
+    "errors": "errors/(?!consumer|source line)",
+    "source lines": "errors/source line",
+    "queries": "queries/|graph/database",
+    "calls": "graph/(rates|proxy)",
+    "consumer": "consumer/|errors/consumer|graph/queue",
+    "logs": "logs/",
+    "outage": "outage/(?!cause)",
+    "cause": "outage/cause",
+}
+"""The names of the answers behind each column."""
+
+
+async def gaps_of(setup: Setup) -> list[dict]:
+    """Return the gaps of the application and its proxy."""
+    recorded = Recorded(setup)
+    async with views_of(recorded, recorded.phases["scenario"]) as views:
+        response = await views.get("gaps")
+    assert response["complete"]
+    return response["gaps"]
+
+
+async def render() -> str:
+    """Return the page, with current results after its introduction."""
+    setups = sorted(load_setups().values(), key=lambda setup: setup.title.lower())
+    results = []
+    titles = defaultdict(list)
+    for setup in setups:
+        if setup.remedies:
+            continue
+        result = await examine(setup)
+        cells = [_cell(result, pattern) for pattern in COLUMNS.values()]
+        results.append([setup.title, setup.versions, *cells])
+        for remedy in (await _remedies(setup, setups)).items():
+            titles[remedy].append(setup.title)
+    remedies = [
+        ["; ".join(names), f"`{kind}`", text] for (kind, text), names in titles.items()
+    ]
+    remedies.sort(key=lambda row: (";" in row[0], row[0].lower()))
+    return "\n".join(
+        [
+            PAGE.read_text().partition(HEADING)[0] + HEADING,
+            _table(["setup", "versions", *COLUMNS], results),
+            "## Remedies\n",
+            _table(["setup", "not sent", "remedy"], remedies),
+        ]
+    )
+
+
+async def _remedies(setup: Setup, setups: list[Setup]) -> dict[str, str]:
+    """Return the stack's remedies, and those of a variant for what the stack cannot notice."""
+    remedies = {}
+    for variant in setups:
+        if variant.remedies == setup.name:
+            remedies |= variant.remedy
+    for gap in await gaps_of(setup):
+        if gap["service"] == SERVICE:
+            remedies[gap["kind"]] = gap["remedy"]
+    return remedies
+
+
+def _cell(result: Result, pattern: str) -> str:
+    answers = [each for each in result.answers if re.match(pattern, each.name)]
+    verdicts = set(map(result.verdict, answers))
+    if not answers:
+        return "not tested"
+    if verdicts == {"right"}:
+        return "yes"
+    if verdicts <= {"right", "gap"}:
+        return "gap"
+    return "partly" if "right" in verdicts else "no"
+
+
+def _table(header: list[str], rows: list[list[str]]) -> str:
+    lines = [header, ["---"] * len(header), *rows]
+    return "".join(f"| {' | '.join(line)} |\n" for line in lines)
+
+
+if __name__ == "__main__":
+    PAGE.write_text(asyncio.run(render()))

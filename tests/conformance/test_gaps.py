@@ -1,0 +1,74 @@
+"""Each setup has the gaps that its telemetry shows, and their remedies close them."""
+
+import asyncio
+import json
+import re
+from functools import cache
+
+import pytest
+
+from conformance import table
+from conformance.recorded import Recorded
+from conformance.setups import SERVICE, load_setups
+
+SETUPS = load_setups()
+
+EVIDENCE = {
+    "routes": r'"(http\.route|rpc\.method)"|/items/\{id\}',
+    "exceptions": "report store is unavailable",
+    "queries": "SELECT name FROM items",
+    "calls": r'"key": "(url\.full|http\.url|server\.port)", [^}]*\b9000\b',
+    "logs": '"severityNumber"',
+    "version": r'"(service\.version|vcs\.ref\.head\.revision)"',
+    "instances": r'"(service\.instance\.id|process\.pid)"',
+}
+"""The text that each fact leaves in OTLP/JSON, independently of how the stack reads spans."""
+
+
+@cache
+def remedies_of(name):
+    gaps = asyncio.run(table.gaps_of(SETUPS[name]))
+    assert {gap["service"] for gap in gaps} <= {SERVICE}, "a proxy has a gap"
+    return {gap["kind"]: gap["remedy"] for gap in gaps}
+
+
+def telemetry_text(setup):
+    recorded = Recorded(setup)
+    return json.dumps(
+        [
+            resource
+            for export in recorded.exports(recorded.phases["scenario"])
+            for resources in export.values()
+            for resource in resources
+            if {"key": "service.name", "value": {"stringValue": SERVICE}}
+            in resource["resource"]["attributes"]
+        ]
+    )
+
+
+@pytest.mark.parametrize("name", SETUPS)
+def test_gaps_are_the_facts_that_the_recording_lacks(name):
+    text = telemetry_text(SETUPS[name])
+    absent = {kind for kind, mark in EVIDENCE.items() if not re.search(mark, text)}
+    if "card declined" not in text:
+        absent.add("exceptions")
+
+    assert set(remedies_of(name)) == absent
+
+
+@pytest.mark.parametrize("name", [name for name in SETUPS if SETUPS[name].remedies])
+def test_recommended_remedies_close_all_gaps(name):
+    variant = SETUPS[name]
+    recommended = remedies_of(variant.remedies)
+
+    for kind in recommended.keys() & variant.remedy.keys():
+        # A sentence of its own must name the same packages and settings.
+        quoted = re.findall(r"`(.+?)(?:=[A-Z]+)?`", variant.remedy[kind])
+        names = [part for each in quoted for part in each.split("=")]
+        for text in names or [variant.remedy[kind]]:
+            assert text in recommended[kind]
+    assert remedies_of(name) == {}
+
+
+def test_manual_has_the_current_results():
+    assert table.PAGE.read_text() == asyncio.run(table.render()), f"run {table.COMMAND}"
