@@ -6,6 +6,7 @@ from typing import Final
 from sqlglot import exp
 
 from zerostate.stack.store.clickhouse.fields import LISTS, MAPS, ClickHouseFields
+from zerostate.stack.store.clickhouse.long_conditions import compile_condition
 from zerostate.stack.store.queries.expressions import condition
 from zerostate.stack.traceql.syntax import Expression, operands
 from zerostate.stack.traceql.tags import TagCondition
@@ -32,17 +33,19 @@ def conditions(
         for term in operands(expression, "&&", "||")
         if isinstance(term, TagCondition)
     ]
+    if not tags:
+        yield exp.and_(in_range, compile_condition(expression, columns))
+        return
     indexed = {tag: exp.or_(*_indexed(tag, columns)) for tag in tags}
     yield exp.and_(in_range, condition(expression, ClickHouseFields(columns, indexed)))
-    if tags:
-        nested = {tag: exp.or_(*_nested(tag)) for tag in tags}
-        # A single tag is implied by `nested`, which saves reading the attribute maps.
-        anywhere: dict[TagCondition, exp.Expr] = {
-            tag: exp.or_(indexed[tag], nested[tag]) if len(nested) > 1 else exp.true()
-            for tag in nested
-        }
-        matches = condition(expression, ClickHouseFields(columns, anywhere))
-        yield exp.and_(in_range, exp.or_(*nested.values()), matches)
+    nested = {tag: exp.or_(*_nested(tag)) for tag in tags}
+    # A single tag is implied by `nested`, which saves reading the attribute maps.
+    anywhere: dict[TagCondition, exp.Expr] = {
+        tag: exp.or_(indexed[tag], nested[tag]) if len(nested) > 1 else exp.true()
+        for tag in nested
+    }
+    matches = condition(expression, ClickHouseFields(columns, anywhere))
+    yield exp.and_(in_range, exp.or_(*nested.values()), matches)
 
 
 def started_between(first_ns: int, last_ns: int) -> exp.Expr:

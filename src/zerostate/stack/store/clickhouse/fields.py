@@ -5,7 +5,7 @@ values of such an attribute are its text, followed by its elements.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, final
 
 from sqlglot import exp, parse_one
@@ -39,6 +39,9 @@ _ITEM_COLUMNS: Final = {
     Scope.EVENT: ("Attributes", "Name", "Timestamp"),
     Scope.LINK: ("Attributes", "SpanId", "TraceId"),
 }
+SPAN_VALUES: Final = exp.column("span_values")
+"""The name for the result of `span_values`."""
+
 _ITEM: Final = exp.column("one")
 _START: Final = "toUnixTimestamp64Nano(Timestamp)"
 KIND: Final = f"transform(SpanKind, {list(KINDS)}, {list(KINDS.values())}, 0)"
@@ -110,8 +113,14 @@ class ClickHouseFields:
         self,
         columns: frozenset[str],
         tags: Mapping[TagCondition, exp.Expr] | None = None,
+        *,
+        has_span_values: bool = False,
     ) -> None:
-        """Take the table's column names, and precompiled SQL for each tag condition."""
+        """Take the table's column names, and precompiled SQL for each tag condition.
+
+        With `has_span_values`, comparisons read `SPAN_VALUES`, which the caller must bind.
+        """
+        self._has_span_values = has_span_values
         self._columns = columns
         self._tags = tags or {}
 
@@ -128,11 +137,22 @@ class ClickHouseFields:
             return exp.false()
         if (direct := _column_test(field, test)) is not None:
             return direct
+        return self._any_value(field, kind, test)
+
+    def _any_value(self, field: Attribute | Field, kind: Type, test: Test) -> exp.Expr:
+        if isinstance(field, Attribute) and MAPS.get(field.scope) in self._columns:
+            key = exp.convert(field.name)
+            if test is not_null:
+                return call("mapContains", exp.column(MAPS[field.scope]), key)
+            if self._has_span_values and field.scope is Scope.SPAN:
+                lookup = exp.Bracket(this=SPAN_VALUES.copy(), expressions=[key])
+                return _any_of(lookup, test)
         may_be_array = isinstance(field, Attribute) and test is not not_null
         if (values := self._list(field)) is not None:
+            if test is not_null:
+                return call("notEmpty", values)
             if may_be_array:
-                nested = _array_function("arrayMap", _elements(_ITEM), values)
-                values = call("arrayConcat", values, call("arrayFlatten", nested))
+                values = call("arrayFlatten", _values_of_each(values))
             return _any_of(values, test)
         value = self.first_value(field, kind)
         matches = _null_as_false(test(value.copy()))
@@ -213,8 +233,25 @@ class ClickHouseFields:
         )
 
 
+def span_values(keys: Iterable[str]) -> exp.Expr:
+    """Return a map from those of `keys` that a span has to the arrays of their values."""
+    attributes, key = exp.column(MAPS[Scope.SPAN]), exp.column("map_key")
+    all_keys, all_texts = call("mapKeys", attributes), call("mapValues", attributes)
+    is_wanted = exp.Lambda(
+        this=key.isin(*sorted(keys)), expressions=[_ITEM.this.copy(), key.this.copy()]
+    )
+    names = call("arrayFilter", is_wanted, all_keys, all_keys)
+    texts = call("arrayFilter", is_wanted, all_texts, all_keys)
+    return call("mapFromArrays", names, _values_of_each(texts))
+
+
+def _values_of_each(texts: exp.Expr) -> exp.Expr:
+    values = call("arrayPushFront", _elements(_ITEM), _ITEM)
+    return _array_function("arrayMap", values, texts)
+
+
 def _column_test(field: Attribute | Field, test: Test) -> exp.Expr | None:
-    """Return a condition that can use an index, if the field's column has one."""
+    """Return a condition on the stored column, which can use an index, if there is one."""
     match field:
         case Attribute(Scope.RESOURCE, "service.name"):
             service = exp.column("ServiceName")
@@ -223,12 +260,29 @@ def _column_test(field: Attribute | Field, test: Test) -> exp.Expr | None:
             )
         case Field(Intrinsic.NAME):
             return indexable(exp.column("SpanName"), test)
+        case Field(Intrinsic.KIND):
+            return _enum_test("SpanKind", KINDS, test)
+        case Field(Intrinsic.STATUS):
+            return _enum_test("StatusCode", STATUSES, test)
         case Field(Intrinsic.DURATION):
             duration = exp.column("Duration")
             return indexable_unless(
                 duration >= 2**63, duration, _sql(_EXACT_DURATION), test
             )
     return None
+
+
+def _enum_test(column: str, codes: Mapping[str, int], test: Test) -> exp.Expr | None:
+    """Compare the stored names if possible, which is cheaper than converting them to codes."""
+    if test is not_null:
+        return exp.true()
+    comparison = test(_ITEM.copy())
+    if not (isinstance(comparison, exp.EQ) and comparison.right.is_int):
+        return None
+    wanted = int(comparison.right.name)
+    names = [name for name, code in codes.items() if code == wanted]
+    # Unknown names have the code 0 too.
+    return exp.column(column).isin(*names) if wanted and names else None
 
 
 def _scoped(field: Attribute) -> Iterator[Attribute]:

@@ -21,6 +21,7 @@ from zerostate.stack.store.clickhouse.fields import (
     to_clickhouse_sql,
 )
 from zerostate.stack.store.clickhouse.intervals import Intervals
+from zerostate.stack.store.clickhouse.long_conditions import compile_condition
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema
 from zerostate.stack.store.model.records import (
     END_OF_TIME_NS,
@@ -39,7 +40,7 @@ from zerostate.stack.store.queries.backend import (
     references_clients,
     with_ctes,
 )
-from zerostate.stack.store.queries.expressions import compile_column
+from zerostate.stack.store.queries.expressions import Column, compile_column
 from zerostate.stack.traceql.syntax import Attribute, Type
 
 _SPANS: Final = f"""
@@ -145,10 +146,12 @@ class ClickHouseSelection:
         return {CLIENTS: f"SELECT TraceId, SpanId FROM {table} WHERE {where}"}  # noqa: S608  # our names
 
     def _computed(self, columns: Columns) -> dict[str, exp.Expr]:
-        fields = ClickHouseFields(self.schema.columns)
-        return {
-            name: compile_column(column, fields) for name, column in columns.items()
-        }
+        return {name: self._compile(column) for name, column in columns.items()}
+
+    def _compile(self, column: Column) -> exp.Expr:
+        if column.type is Type.BOOLEAN and column.expression is not None:
+            return compile_condition(column.expression, self.schema.columns)
+        return compile_column(column, ClickHouseFields(self.schema.columns))
 
     def _spans(
         self,
