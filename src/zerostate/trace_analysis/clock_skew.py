@@ -173,6 +173,8 @@ def _bounds(child: TimedSpan, parent: TimedSpan) -> Iterator[_Bound]:
     # Assume that network latency is symmetric.
     centred_ns = early_ns + max(0, parent.duration_ns - child.duration_ns) // 2
     yield _Bound(1, early_ns, centred_ns, tolerance_ns)
+    if not parent.duration_ns:
+        return  # It may be unfinished.
     # A call that waited for more than its server may have been cancelled without an error status.
     if parent.has_response and parent.duration_ns - child.duration_ns < MIN_WAIT_NS:
         yield _Bound(-1, early_ns + parent.duration_ns, centred_ns, tolerance_ns)

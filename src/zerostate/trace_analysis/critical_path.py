@@ -12,6 +12,7 @@ from typing import Final, NamedTuple, TypeAlias, final
 
 from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets
 from zerostate.trace_analysis.task_nesting import causal_parents
+from zerostate.trace_analysis.unfinished import elapsed_times_ns
 
 _MAX_OVERRUN_NS: Final = 50_000_000
 """Longest time by which an awaited span may outlive its parent."""
@@ -87,7 +88,8 @@ def critical_path(spans: Sequence[TimedSpan]) -> tuple[PathSegment, ...]:
     parent counts as awaited by the nearest ancestor that ends later, but the path still
     continues at the parent that started it. Time not covered by a span on the path is
     attributed to the nearest ancestor. A span that outlives its parent only briefly is
-    truncated to the parent's end (see `_is_synchronous`).
+    truncated to the parent's end (see `_is_synchronous`). An unfinished span lasts until
+    its last child ends.
 
     Returns:
         Non-overlapping segments on the first root's clock (see `clock_offsets`). Gaps
@@ -161,6 +163,8 @@ def _times(
     """Return skew-corrected start and end times, clamped to the parent's if synchronous."""
     starts = column(map(add, (span.start_ns for span in spans), offsets))
     own_ends = column(map(add, (span.duration_ns for span in spans), starts))
+    for index, elapsed_ns in elapsed_times_ns(spans, parents, offsets).items():
+        own_ends[index] += elapsed_ns
     ends, waits = own_ends[:], _result_waits(spans, parents, offsets)
     for index, parent in parents.items():
         if parent is None:

@@ -1,5 +1,7 @@
 """Tests for the critical path endpoint."""
 
+from dataclasses import replace
+
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import query_client
 from zerostate.stack.otlp import SpanKind
@@ -67,3 +69,38 @@ def test_execution_of_task_is_on_path():
     segments = _get(_HEX1, requester, executor).json()["segments"]
 
     assert [int(each["spanId"], 16) for each in segments] == [1, 3, 4, 2, 1]
+
+
+def test_spans_without_end_time_last_until_their_children_end():
+    spans = of_service(
+        "agent",
+        replace(span(1, 1, "workflow"), end_ns=0),
+        replace(span(1, 2, "step", parent=1, start_ms=1), end_ns=0),
+        span(1, 3, "ask", parent=2, start_ms=2, duration_ms=90),
+        span(1, 4, "save", parent=1, start_ms=97, duration_ms=3),
+    )
+    client = query_client(batch(spans))
+
+    path = client.get("/api/zs/traces/1/critical-path?form=columns").json()
+    outline = client.get("/api/zs/traces/1/outline").json()
+
+    assert path["summary"]["spanId"] == span_id(3).hex()
+    assert path["summary"]["pathDuration"] == 100 * MS_NS
+    assert outline["unfinishedNs"] == {"0": 100 * MS_NS, "1": 91 * MS_NS}
+
+
+def test_instantaneous_producer_is_not_unfinished():
+    send = span(1, 1, duration_ms=0, kind=SpanKind.PRODUCER)
+    receive = span(1, 2, parent=1, start_ms=50, kind=SpanKind.CONSUMER)
+    client = query_client(batch(of_service("web", send, receive)))
+
+    assert "unfinishedNs" not in client.get("/api/zs/traces/1/outline").json()
+
+
+def test_server_of_unfinished_call_has_no_clock_skew():
+    call = replace(span(1, 1, kind=SpanKind.CLIENT), end_ns=0)
+    serve = span(1, 2, parent=1, start_ms=300, duration_ms=50, kind=SpanKind.SERVER)
+
+    body = _get(_HEX1, of_service("web", call), of_service("db", serve)).json()
+
+    assert list(map(_times, body["segments"])) == [(0, 300), (300, 350)]

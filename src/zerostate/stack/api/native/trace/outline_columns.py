@@ -10,6 +10,7 @@ from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.store.model.timed_columns import timed_spans_in
 from zerostate.stack.store.queries.span_ids import span_ids
 from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
+from zerostate.trace_analysis.unfinished import unfinished_spans
 
 
 def outline_columns(trace_id: bytes, spans: pa.Table) -> Outline:
@@ -58,6 +59,10 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> Outline:
     }
     if plain:
         outline["plainNames"] = plain
+    # The search is expensive, and few traces have a parent without a duration.
+    may_be_unfinished = pc.min(column["duration_ns"].take(parents)).as_py() == 0
+    if may_be_unfinished and (unfinished := unfinished_spans(timed_spans_in(spans))):
+        outline["unfinishedNs"] = unfinished
     return outline
 
 

@@ -34,10 +34,13 @@ const WARNINGS_KEY = "@jaeger@warnings";
  * @typedef {{onClose: () => void, onSelect: (spanId: string) => void}} Listener
  */
 
+const NO_DURATION_NOTE = "instantaneous, or sent without an end time";
+
 /** @type {Record<string, string>} */
 const STATE_NOTES = {
   running: "still running",
   abandoned: "at its last report; its process may have died",
+  unfinished: "sent without an end time",
 };
 
 /**
@@ -185,7 +188,7 @@ function facts({ trace, span, path }, onSelect) {
   add(
     span.state in STATE_NOTES ? "Elapsed" : "Duration",
     h("span", { class: "elapsed" }, elapsedText(span)),
-    h("small", {}, STATE_NOTES[span.state] ?? ""),
+    h("small", {}, STATE_NOTES[span.state] ?? (span.durationNs ? "" : NO_DURATION_NOTE)),
   );
   if (span.children.length && !span.state)
     add("Self time", duration(selfNs(span)), h("small", {}, "excluding children"));

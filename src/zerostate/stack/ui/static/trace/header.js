@@ -170,8 +170,8 @@ function viewLinks(trace) {
 function facts(trace, root) {
   const outlastsRoot =
     root && !root.parentSpanId && root.durationNs < trace.durationNs * (1 - TOTAL_DURATION_SHARE);
-  const [running, abandoned] = ["running", "abandoned"].map(
-    (state) => trace.unfinished.filter((span) => span.state === state).length,
+  const [running, abandoned, unfinished] = ["running", "abandoned", "unfinished"].map(
+    (state) => trace.spans.filter((span) => span.state === state).length,
   );
   return h(
     "dl",
@@ -182,7 +182,7 @@ function facts(trace, root) {
       ? fact(root.kind === "SERVER" ? "Request" : "Root span", duration(root.durationNs))
       : null,
     fact(
-      running ? "Elapsed" : outlastsRoot ? "Total duration" : "Duration",
+      running || unfinished ? "Elapsed" : outlastsRoot ? "Total duration" : "Duration",
       duration(trace.durationNs),
     ),
     fact("Services", number(trace.services.size), "minor"),
@@ -192,6 +192,7 @@ function facts(trace, root) {
     trace.tokens ? fact("Tokens", trace.tokens.text, "minor") : null,
     running ? fact("Running", number(running)) : null,
     abandoned ? fact("Abandoned", number(abandoned), "warn") : null,
+    unfinished ? fact("Unfinished", number(unfinished), "warn") : null,
     trace.orphanCount ? fact("Orphans", number(trace.orphanCount), "warn") : null,
   );
 }

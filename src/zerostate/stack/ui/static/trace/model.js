@@ -21,7 +21,7 @@ const ID_DIGITS = 16;
  * @property {string} service
  * @property {string} kind
  * @property {"UNSET" | "OK" | "ERROR"} status
- * @property {SpanState | ""} state Empty for an exported span. Otherwise the duration is the elapsed time.
+ * @property {SpanState | "unfinished" | ""} state Empty for a span that was exported with its end. Otherwise the duration is the elapsed time.
  * @property {number} offsetNs Since the trace's start.
  * @property {number} durationNs
  * @property {number} [recordedWaitNs] The time in the queue, as its worker measured it.
@@ -64,7 +64,7 @@ const ID_DIGITS = 16;
  * @property {number} depth
  * @property {number} errorCount
  * @property {number} orphanCount
- * @property {Span[]} unfinished Spans that have a `state`.
+ * @property {Span[]} unfinished Spans that have not been exported.
  * @property {SkewedClock[]} clocks Skewed clocks.
  * @property {boolean} isUnadjusted Whether clock skew adjustment is disabled.
  *
@@ -119,7 +119,7 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
     depth,
     errorCount: spans.reduce((count, span) => count + Number(span.status === "ERROR"), 0),
     orphanCount,
-    unfinished: outline.states ? spans.filter((span) => span.state) : [],
+    unfinished: outline.states ? read.filter((_, at) => outline.states?.[at]) : [],
     clocks: outline.clocks,
     isUnadjusted,
   };
@@ -155,9 +155,9 @@ function readSpans(outline, isUnadjusted) {
       service: outline.services[outline.service[at]],
       kind: kindName(outline.kind[at]),
       status: statusName({ code: outline.status[at] }),
-      state: outline.states?.[at] ?? "",
+      state: outline.states?.[at] ?? (outline.unfinishedNs?.[at] ? "unfinished" : ""),
       offsetNs: outline.start[at] + (isUnadjusted ? 0 : clockOffsetNs),
-      durationNs: outline.duration[at],
+      durationNs: outline.unfinishedNs?.[at] ?? outline.duration[at],
       clockOffsetNs,
       depth: 0,
       parent: null,

@@ -221,7 +221,10 @@ export class SpanRow {
 
 /** @param {Span} span */
 export function elapsedText({ state, durationNs }) {
-  return `${state === "abandoned" ? "≥ " : ""}${duration(durationNs)}${state === "running" ? "…" : ""}`;
+  if (state === "abandoned" || state === "unfinished") return `≥ ${duration(durationNs)}`;
+  // An instantaneous span is stored like one without an end time.
+  if (!state && !durationNs) return "–";
+  return `${duration(durationNs)}${state === "running" ? "…" : ""}`;
 }
 
 /** @param {Span} fold */
