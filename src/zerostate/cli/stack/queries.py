@@ -73,9 +73,13 @@ def _details(query: RankedQuery, total_ns: int) -> Iterator[str]:
         f" in {_name(query['database'] or 'a database')}: {format_count(query['calls'], 'call')},"
         f"{repeats} {query['errors']:,} failed"
     )
-    if half := len(trend) // 2:
+    if len(trend) > 1 and any(trend):
+        # The middle one of an odd number of steps belongs to both halves.
+        half_steps = [each for each in trend for _ in range(2)]
+        half = len(trend)
         early, late = (
-            format_duration(sum(e) // half) for e in (trend[:half], trend[-half:])
+            format_duration(sum(e) // half)
+            for e in (half_steps[:half], half_steps[half:])
         )
         yield f"trend: {early} per minute in the first half, {late} in the second"
     for line in query["locations"][:_MAX_CALLERS]:
