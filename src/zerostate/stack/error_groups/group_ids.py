@@ -1,15 +1,17 @@
 """The id of an error's group, and the ids that earlier releases gave it.
 
 `_details` has the rules of release 0.4.0, and `_database_details` those that 0.5.0 added.
+Release 0.6.0 applied `identity` to the results of `_as_released` and `_released_root`.
 Their results must not change, because links and states refer to them.
 """
 
 import hashlib
 import re
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
+from dataclasses import replace
 from typing import Final, NamedTuple
 
-from zerostate.stack.error_groups.messages import WRAPPER_NOTE, exception_fields
+from zerostate.stack.error_groups.messages import WRAPPER_NOTE, sent_fields
 from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.otlp import AnyValue, SpanKind
 from zerostate.stack.store.aggregates.failure_shapes import CALLEE_KEYS
@@ -29,6 +31,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     message_key,
     normalise_message,
     root_cause,
+    skip_blank_lines,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import (
     BROWSER_FRAME,
@@ -79,19 +82,41 @@ def identity(cause: TraceError, root: RootCause) -> Identity:
     return Identity(_id(cause, tuple(details)), ignores_message)
 
 
+def former_ids(cause: TraceError, exception: Mapping[str, AnyValue]) -> tuple[str, ...]:
+    """Return the ids that the releases 0.6.0, 0.5.0 and 0.4.0 gave an error."""
+    kind, message, stacktrace = sent_fields(exception)
+    root = _released_root(kind, message, "" if cause.caller else stacktrace)
+    return identity(_as_released(cause), root).group_id, *released_ids(cause, root)
+
+
 def released_ids(cause: TraceError, root: RootCause) -> tuple[str, str]:
     """Return the ids that the releases 0.5.0 and 0.4.0 gave an error with the cause `root`."""
-    former = cause.former or cause
-    kind, message, stacktrace = exception_fields(former.exception)
-    unparsed = root_cause(kind, message, "")
+    former = _as_released(cause.former or cause)
+    kind, message, stacktrace = sent_fields(former.exception)
+    unparsed = _released_root(kind, message, "")
     text = stacktrace[:MAX_HASHED_CHARS]
     if former.caller or not text or TRANSLATED_FRAME.search(text):
         root = unparsed
     elif cause.former:
-        root = root_cause(kind, message, stacktrace)
+        root = _released_root(kind, message, stacktrace)
     newer = _database_details(former, root) or _details(former, root)
     older = _details(former, unparsed if BROWSER_FRAME.search(text) else root)
     return _id(former, newer), _id(former, older)
+
+
+def _released_root(kind: str, message: str, stacktrace: str) -> RootCause:
+    return root_cause(kind, _released_message(message), stacktrace, as_released=True)
+
+
+def _as_released(cause: TraceError) -> TraceError:
+    span = cause.row.span
+    status = replace(span.status, message=_released_message(span.status.message))
+    return cause._replace(row=replace(cause.row, span=replace(span, status=status)))
+
+
+def _released_message(message: str) -> str:
+    """Omit the text after leading blank lines, which the releases up to 0.6.0 did not read."""
+    return message.removesuffix(skip_blank_lines(message)) or message
 
 
 def _id(cause: TraceError, details: tuple[Hashable, ...]) -> str:
@@ -108,7 +133,7 @@ def _call_attributes(cause: TraceError) -> dict[str, AnyValue]:
 
 def _first_line(cause: TraceError, root: RootCause) -> str:
     message = root.message or cause.row.span.status.message
-    return message[:MAX_LINE_CHARS].partition("\n")[0]
+    return skip_blank_lines(message)[:MAX_LINE_CHARS].partition("\n")[0]
 
 
 def _missing_column(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     RootCause,
     class_name,
     dependency_message,
+    named_type,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
 
@@ -50,6 +51,12 @@ def exception_events(span: Span) -> list[Event]:
 
 
 def exception_fields(attributes: Mapping[str, AnyValue]) -> list[str]:
+    """Return the type, the message and the stack trace, with a name for a numeric type."""
+    kind, message, stacktrace = sent_fields(attributes)
+    return [named_type(kind, stacktrace), message, stacktrace]
+
+
+def sent_fields(attributes: Mapping[str, AnyValue]) -> list[str]:
     return [first_text(attributes, key) for key in keys.EXCEPTION]
 
 

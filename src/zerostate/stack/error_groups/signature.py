@@ -1,26 +1,26 @@
 """The parts of a diagnosis that group it with others and find them with TraceQL."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, Self
 
 from zerostate.semconv.attributes import STDERR
 from zerostate.stack.error_groups.group_ids import (
     MAX_HASHED_CHARS,
+    former_ids,
     identity,
-    released_ids,
     stable_hash,
 )
 from zerostate.stack.error_groups.impact import HANDLED_NOTE
 from zerostate.stack.error_groups.messages import (
     MAX_MESSAGE_CHARS,
     exception_events,
-    exception_fields,
+    sent_fields,
     shortened,
 )
 from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
-from zerostate.stack.otlp import Span, SpanKind, StatusCode
+from zerostate.stack.otlp import AnyValue, Span, SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.trace_sample import Window, quoted
@@ -38,7 +38,6 @@ from zerostate.trace_analysis.conventions import (
 from zerostate.trace_analysis.error_groups.fingerprint import (
     ERROR_CLASS,
     RootCause,
-    class_name,
     message_pattern,
     root_cause,
 )
@@ -49,17 +48,6 @@ from zerostate.trace_analysis.senders.error_records import is_error_event
 from zerostate.trace_analysis.senders.standard_form import Ending, ending_of
 from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 from zerostate.units import NS_PER_S
-
-_UNTYPED: Final = (
-    "",
-    "errorString",
-    "wrapError",
-    "wrapErrors",
-    "joinError",
-    "fundamental",
-    "withStack",
-)
-"""The types that Go's libraries give to all errors."""
 
 _NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
 _ERROR_CLASS: Final = re.compile(ERROR_CLASS)
@@ -239,17 +227,13 @@ class Failure(NamedTuple):
     def _of_span(cls, cause: TraceError) -> Self:
         span, resource = cause.row.span, cause.row.origin.resource
         own = Service.of(resource)
-        is_own = cause.origin["service"] in (own.name, own.qualified_name)
-        # A callee's failure is one group, whichever exceptions its callers make of it.
-        exception = cause.exception or dict(cause.outer if is_own else ())
-        kind, message, stacktrace = exception_fields(exception)
+        is_own = _is_own(cause)
+        kind, message, stacktrace = sent_fields(_exception_of(cause))
         # The frames of a call without a response are the caller's, which is not at fault.
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
         group_id, ignores_message = identity(cause, root)
-        released = dict.fromkeys(released_ids(cause, root))
-        if cause.literal:
-            literal = cls._of_span(cause.literal)
-            released = dict.fromkeys((literal.group_id, *literal.former_ids))
+        literal = cause.literal or cause
+        released = dict.fromkeys(former_ids(literal, _exception_of(literal)))
         return cls(
             group_id=group_id,
             former_ids=tuple(each for each in released if each != group_id),
@@ -282,6 +266,16 @@ class Failure(NamedTuple):
         )
 
 
+def _is_own(cause: TraceError) -> bool:
+    reporter = Service.of(cause.row.origin.resource)
+    return cause.origin["service"] in (reporter.name, reporter.qualified_name)
+
+
+def _exception_of(cause: TraceError) -> Mapping[str, AnyValue]:
+    # A callee's failure is one group, whichever exceptions its callers make of it.
+    return cause.exception or dict(cause.outer if _is_own(cause) else ())
+
+
 def user_hash(user: str) -> int:
     """Return 64 bits that stand for a user id, or 0 without one."""
     return int(stable_hash(user), 16) if user else 0
@@ -295,7 +289,7 @@ def _content_hash(cause: TraceError) -> str:
     """
     span, attributes = cause.row.span, dict(cause.row.span.attributes)
     exception = cause.exception or dict(cause.outer)
-    texts = (span.name, span.status.message, *exception_fields(exception))
+    texts = (span.name, span.status.message, *sent_fields(exception))
     parts = (
         cause.row.origin.service_name,
         cause.origin["service"] if span.kind == SpanKind.CLIENT else "",
@@ -310,5 +304,4 @@ def _content_hash(cause: TraceError) -> str:
 def _title(cause: TraceError, root: RootCause, *, is_own: bool) -> str:
     if not is_own or cause.caller:
         return cause.origin["headline"].removesuffix(HANDLED_NOTE)
-    name = class_name(root.type)
-    return f"{'Error' if name in _UNTYPED else name} in {cause.origin['service']}"
+    return f"{root.name} in {cause.origin['service']}"

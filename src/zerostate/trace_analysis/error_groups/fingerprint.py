@@ -44,14 +44,18 @@ SCHEMA_OBJECT: Final = (
 )
 """A quoted name in a database's message, without a partition's number, for `re` and RE2."""
 
-# The web UI has a copy of the next two patterns, which a test compares.
-LIBRARY_FILE: Final = re.compile(
+BLANK_LINES: Final = r"[ \t\r\n]*\n"
+"""The lines before a message's text, as Prisma writes them, for `re` and RE2."""
+
+_BEFORE_TEXT: Final = re.compile(rf"{BLANK_LINES}(?=[ \t\r]*[^ \t\r\n])")
+
+_RELEASED_FILE: Final = re.compile(
     r"/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg/mod|go/src"
     r"|lib(?:64)?/(?:python|ruby)[\d.t]*|Python\d*/Lib)/|^(?:node:|internal/.*\.js$|<)"
     r"|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)/.*\.(?:go|s)$"
     r"|^[A-Za-z]:.*/Lib/.*\.py$"
 )
-LIBRARY_FUNCTION: Final = re.compile(
+_RELEASED_FUNCTION: Final = re.compile(
     r"^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka"
     r"|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)"
     r"|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients"
@@ -61,6 +65,25 @@ LIBRARY_FUNCTION: Final = re.compile(
     r"|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$"
     r"|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#"
 )
+"""With `_RELEASED_FILE`, the libraries of release 0.6.0, on which former group ids depend."""
+
+# The web UI has a copy of the next two patterns, which a test compares.
+LIBRARY_FILE: Final = re.compile(
+    _RELEASED_FILE.pattern + r"|/\.?cargo/(?:registry|git)/|^/rustc/|/rustlib/src/"
+)
+LIBRARY_FUNCTION: Final = re.compile(
+    _RELEASED_FUNCTION.pattern
+    + r"|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$"
+    + r"|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]"
+)
+
+_NO_SOURCE: Final = ("Unknown Source", "Native Method")
+"""What the JVM prints instead of the file of generated and native code."""
+
+_UNTYPED: Final = re.compile(
+    r"\.?string|(?:\*\w+\.)?(?:errorString|wrapErrors?|joinError|fundamental|withStack)"
+)
+"""The types that Go's libraries give to all errors, and that of a panic with a string."""
 
 _COMPREHENSIONS: Final = ("<listcomp>", "<dictcomp>", "<setcomp>")
 """Python has frames for these only before version 3.12."""
@@ -146,7 +169,16 @@ class RootCause(NamedTuple):
 
     @property
     def text(self) -> str:
+        if self.message and _UNTYPED.fullmatch(self.type):
+            return self.message
         return ": ".join(filter(None, (self.type, self.message)))
+
+    @property
+    def name(self) -> str:
+        """The class, or ``Error`` if the type does not describe the error."""
+        name = class_name(self.type)
+        is_vague = not name or _is_code(name) or _UNTYPED.fullmatch(name)
+        return "Error" if is_vague else name
 
     @property
     def is_ambiguous(self) -> bool:
@@ -161,6 +193,24 @@ class RootCause(NamedTuple):
 def class_name(kind: str) -> str:
     """Omit the module, which stack traces and attributes include inconsistently."""
     return re.split(r"[.\\]", kind[:MAX_MESSAGE_CHARS])[-1]
+
+
+def named_type(kind: str, stacktrace: str) -> str:
+    """Return an exception's type, or the class in its stack trace if the type is a number."""
+    if not _is_code(kind):
+        return kind
+    header = _HEADER.match(stacktrace[:MAX_LINE_CHARS].partition("\n")[0])
+    return header[1] if header else kind
+
+
+def _is_code(kind: str) -> bool:
+    return kind.lstrip("-").isdigit()
+
+
+def skip_blank_lines(message: str) -> str:
+    """Return a message from its first line with text, or unchanged if it has none."""
+    blank = _BEFORE_TEXT.match(message, 0, MAX_LINE_CHARS)
+    return message[blank.end() :] if blank else message
 
 
 def dependency_message(error: str, wrappers: Iterable[str]) -> str:
@@ -182,7 +232,7 @@ def dependency_message(error: str, wrappers: Iterable[str]) -> str:
 
 
 def normalise_message(message: str) -> str:
-    """Return the first line of a message with ``*`` in place of ids, numbers and quoted text."""
+    """Return a message's first line of text with ``*`` in place of ids, numbers and quoted text."""
     return "*".join(_constant_parts(message)[0])
 
 
@@ -197,12 +247,13 @@ def message_pattern(message: str) -> str:
     parts, is_truncated = _constant_parts(message)
     escaped = (re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", part) for part in parts)
     rest = "(?s:.*)" if is_truncated else r"(?:\n(?s:.*))?"
-    return f"(?:{VARIABLE})".join(escaped) + rest
+    start = "" if skip_blank_lines(message) == message else BLANK_LINES
+    return start + f"(?:{VARIABLE})".join(escaped) + rest
 
 
 def _constant_parts(message: str) -> tuple[list[str], bool]:
     """Return the text around the variable parts, and whether it is truncated."""
-    line = message.partition("\n")[0]
+    line = skip_blank_lines(message).partition("\n")[0]
     parts = re.split(VARIABLE, line[:MAX_LINE_CHARS])
     # Counted without the variable parts, so that their length does not move the cut.
     remaining = MAX_MESSAGE_CHARS
@@ -213,23 +264,32 @@ def _constant_parts(message: str) -> tuple[list[str], bool]:
     return parts, len(line) > MAX_LINE_CHARS
 
 
-def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
-    """Return the root cause of an exception, given its type, message and stack trace."""
+def root_cause(
+    kind: str, message: str, stacktrace: str, *, as_released: bool = False
+) -> RootCause:
+    """Return the root cause of an exception, given its type, message and stack trace.
+
+    `as_released` applies the rules of the releases up to 0.6.0.
+    """
+    is_after_blank = not as_released and skip_blank_lines(message) != message
+    if is_after_blank:
+        message = skip_blank_lines(message)
     chain = parse_stack_trace(stacktrace)
     # Node.js records the numeric code of a DOMException as its type, and Celery logs a wrapper.
-    is_placeholder = kind.lstrip("-").isdigit() or kind.endswith(
-        "ExceptionWithTraceback"
-    )
+    is_placeholder = _is_code(kind) or kind.endswith("ExceptionWithTraceback")
     if (
         chain
         and (len(chain) > 1 or not kind or is_placeholder)
         and (own := _HEADER.match(chain[0].header))
     ):
-        kind, message = own[1], own[2] or ""
+        kind = own[1]
+        # A header has only the first line of its message.
+        if len(chain) > 1 or not is_after_blank:
+            message = own[2] or ""
     wrappers = tuple(thrown.header for thrown in chain[1:])
     root = RootCause(kind, message, [], (), is_located=False, wrappers=wrappers)
     for thrown in chain:
-        candidates = [*_application_frames(thrown.frames)]
+        candidates = _application_frames(thrown.frames, as_released=as_released)
         if _OVERFLOW.search(kind) or _OVERFLOW.match(message):
             candidates = _cycle(candidates) or candidates
         if candidates:
@@ -273,12 +333,24 @@ def _package_entries(frames: dict[str, Frame]) -> Iterator[str]:
             yield name
 
 
-def _application_frames(frames: list[Frame]) -> Iterator[Frame]:
+def _application_frames(
+    frames: list[Frame], *, as_released: bool = False
+) -> list[Frame]:
+    if as_released:
+        return list(_frames_outside(frames, _RELEASED_FILE, _RELEASED_FUNCTION))
+    own = list(_frames_outside(frames, LIBRARY_FILE, LIBRARY_FUNCTION))
+    # In a build without debug information, no frame has a source.
+    return [frame for frame in own if frame.path not in _NO_SOURCE] or own
+
+
+def _frames_outside(
+    frames: list[Frame], files: re.Pattern[str], functions: re.Pattern[str]
+) -> Iterator[Frame]:
     for frame in frames:
         path = frame.path.replace("\\", "/")
         if not (
-            LIBRARY_FILE.search(path)
-            or LIBRARY_FUNCTION.search(frame.function)
+            files.search(path)
+            or functions.search(frame.function)
             or frame.function in _COMPREHENSIONS
         ):
             yield frame._replace(path=path)

@@ -17,7 +17,11 @@ from zerostate._base.run_files import (
 from zerostate.trace_analysis.call_status import status_of
 from zerostate.trace_analysis.calls import call_of
 from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.error_groups.fingerprint import root_cause
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    named_type,
+    root_cause,
+    skip_blank_lines,
+)
 from zerostate.trace_analysis.findings.detectors import MANY_CALLS, find_problems
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.requests.model import (
@@ -403,14 +407,15 @@ def _without_time(tree: SpanTree) -> SpanTree:
 def _error(failed: RunSpan, call: Subject | None, stack: Stack) -> Problem:
     span = failed.span
     details = {name: values for name, _, values in failed.events}.get("exception", {})
+    stacktrace = first_text(details, "exception.stacktrace")
     title = (
-        first_text(details, "exception.type")
+        named_type(first_text(details, "exception.type"), stacktrace)
         or status_of(span.attributes).text
         or first_text(span.attributes, "error.type")
         or "Error"
     )
     name = THE_TEST if TEST_NAME in span.attributes else stable_text(span.name)
-    frames = root_cause(title, "", first_text(details, "exception.stacktrace")).frames
+    frames = root_cause(title, "", stacktrace).frames
     raised = [Frame(_short_path(f.path), str(f.line), f.function) for f in frames]
     message = first_text(details, "exception.message") or failed.status_message
     # The function that raises an error stays the same when its route is renamed.
@@ -418,7 +423,7 @@ def _error(failed: RunSpan, call: Subject | None, stack: Stack) -> Problem:
     return Problem(
         title,
         call or Subject(name, family),
-        message.partition("\n")[0],
+        skip_blank_lines(message).partition("\n")[0],
         Site(stack.frames or tuple(raised[:1]), 0),
         is_timed=name != THE_TEST and bool(_TIMEOUT.search(f"{title} {message}")),
         full_path=frames[0].path if frames and not stack.frames else "",

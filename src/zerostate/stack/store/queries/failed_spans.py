@@ -29,6 +29,7 @@ from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis.conventions import MIN_WAIT_NS, URL, USER
 from zerostate.trace_analysis.error_groups.fingerprint import (
+    BLANK_LINES,
     ERROR_CLASS,
     FRAME_LINE,
     SCHEMA_OBJECT,
@@ -258,5 +259,7 @@ def _matches(dialect: Dialect, text: str, pattern: str) -> str:
 
 def _normalised(dialect: Dialect, text: str, end: str = r"\n") -> str:
     pattern = f"{end}(?s:.*)|{VARIABLE}".replace("[^ /]", f"[^ /{end}]")
-    start = f"substring({text}, 1, {MAX_LINE_CHARS})"
-    return _FUNCTIONS[dialect][2].format(f"{start}, {_literal(dialect, pattern)}, '*'")
+    replaced = _FUNCTIONS[dialect][2].format
+    blank = _literal(dialect, f"^{BLANK_LINES}")
+    start = replaced(f"substring({text}, 1, {MAX_LINE_CHARS}), {blank}, ''")
+    return replaced(f"{start}, {_literal(dialect, pattern)}, '*'")

@@ -10,9 +10,9 @@
 
 // Copies of the patterns in trace_analysis/error_groups/fingerprint.py, which a test compares.
 const LIBRARY_FILE =
-  /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$|^[A-Za-z]:.*\/Lib\/.*\.py$/;
+  /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$|^[A-Za-z]:.*\/Lib\/.*\.py$|\/\.?cargo\/(?:registry|git)\/|^\/rustc\/|\/rustlib\/src\//;
 const LIBRARY_FUNCTION =
-  /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#/;
+  /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]/;
 
 /** The first line of a frame in Python, V8, .NET, the JVM, PHP, Ruby, Firefox and Safari. */
 const FRAMES = [
@@ -95,7 +95,10 @@ function indent(line) {
 function framePart(lines, path, name) {
   const unix = path.replaceAll("\\", "/");
   const isLibrary =
-    LIBRARY_FILE.test(unix) || LIBRARY_FUNCTION.test(name) || /^(?:index \d+|native)$/.test(path);
+    LIBRARY_FILE.test(unix) ||
+    LIBRARY_FUNCTION.test(name) ||
+    /\((?:Unknown Source|Native Method)\)/.test(lines[0]) ||
+    /^(?:index \d+|native)$/.test(path);
   // The last directory is kept, unless it has a digit, as that of a release does.
   const short = INSTALLATION.test(unix)
     ? unix.replace(INSTALLATION, "")

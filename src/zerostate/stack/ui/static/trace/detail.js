@@ -310,13 +310,16 @@ function warnings(raw) {
 /** @param {KeyValue[]} attributes */
 function exceptionItem(attributes) {
   const stack = attribute(attributes, "exception.stacktrace");
+  const type = attribute(attributes, "exception.type") ?? "";
+  // Node.js records the numeric code of a DOMException as its type.
+  const name = /^-?\d+$/.test(type) && /^[\w$.]+(?=:)/.exec(stack ?? "")?.[0];
   return h(
     "div",
     { class: "exception" },
     h(
       "p",
       {},
-      h("code", {}, untrustedText(attribute(attributes, "exception.type") || "exception")),
+      h("code", {}, untrustedText(name || type || "exception")),
       " ",
       longText(attribute(attributes, "exception.message") ?? "", "no message"),
     ),

@@ -1,0 +1,115 @@
+"""Blank lines, meaningless types and generated frames in the errors of frameworks."""
+
+import re
+
+import pytest
+
+from kit.stack.spans import batch, of_service, span
+from kit.stack.temp_store import query_client
+from unit.stack.error_groups.test_triage import exception, with_stack
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    message_pattern,
+    root_cause,
+)
+
+__all__ = ["with_stack"]
+
+_PAY = "Oops: no\n\tat org.acme.Shop.pay(Shop.java:14)\n\tat org.acme."
+_RUST = "   0: a\n      at {}:1:5\n   1: b\n      at ./src/main.rs:9:5"
+
+REGROUPED = {
+    "9b993cd9e17ddeb6": ("PrismaError", "\nInvalid call", ""),
+    "58484bd36df3c74e": (
+        "Error",
+        " \r\n\nInvalid call",
+        "Error: \n    at pay (/app/pay.js:2:9)",
+    ),
+    "dbeea6b4b9fc2b3b": (
+        "7",
+        "\nno such column: age",
+        "Oops: \n    at pay (/app/pay.js:2:9)",
+    ),
+    "047ad098046db452": (
+        "Oops",
+        "no",
+        _PAY + "Shop$quarkusrestinvoker$pay_b7.invoke(Unknown Source)",
+    ),
+    "2c22ea9656aa4304": (
+        "Oops",
+        "no",
+        _PAY + "Shop_Subclass.pay$$superforward(Shop_Subclass.zig:3)",
+    ),
+    "7f3b61110d0643fa": (
+        "Oops",
+        "no",
+        _PAY + "$Shop$Definition$Exec.dispatch(Unknown Source)",
+    ),
+    "0bb33b13fbdaf196": ("Oops", "no", _PAY + "Stub.call(Unknown Source)"),
+    "eee35c05422d5796": (
+        "Oops",
+        "no",
+        _RUST.format("/home/ann/.cargo/registry/src/axum-0.8.1/src/lib.rs"),
+    ),
+    "fca1378cdf91ffb7": (
+        "Oops",
+        "no",
+        _RUST.format("/rustc/4d91de4e/library/core/src/ops.rs"),
+    ),
+}
+"""Errors with at most one application frame, by the id that release 0.6.0 gives them."""
+
+
+@pytest.mark.parametrize("released_id", REGROUPED)
+def test_regrouped_error_keeps_its_released_id(with_stack, released_id):
+    async def scenario(stack):
+        await stack.fail(*REGROUPED[released_id])
+        [group] = await stack.groups()
+        assert released_id in group["formerIds"]
+
+    with_stack(scenario)
+    assert len(root_cause(*REGROUPED[released_id]).frames) <= 1
+
+
+def test_build_without_debug_information_has_application_frames():
+    assert root_cause("Oops", "", "Oops\n\tat org.acme.Shop.pay(Unknown Source)").frames
+
+
+def test_messages_after_blank_line_are_separate_groups(with_stack):
+    async def scenario(stack):
+        for text in ("no user 1", "no user 2", "no stock"):
+            await stack.fail("Oops", f"\n{text}\nmore", "")
+        first, second = await stack.groups()
+        assert (first["count"], second["message"]) == (2, "Oops: no stock")
+
+    with_stack(scenario)
+
+
+def test_message_pattern_skips_blank_lines():
+    pattern = message_pattern("\nno user 1")
+
+    assert re.fullmatch(pattern, "\nno user 2\nmore")
+    assert not re.fullmatch(pattern, "\nno stock")
+
+
+@pytest.mark.parametrize("kind", [".string", "*errors.errorString"])
+def test_plain_go_error_is_shown_without_type(with_stack, kind):
+    async def scenario(stack):
+        await stack.fail(kind, "card declined", "")
+        [group] = await stack.groups()
+        assert group["title"].startswith("Error in ")
+        assert group["message"] == "card declined"
+
+    with_stack(scenario)
+
+
+def test_numeric_type_of_unanswered_call_is_named():
+    thrown = exception("23", "late", "TimeoutError: late\n    at f (node:timers:5:7)")
+    url = ("url.full", "http://rates/"), ("http.request.method", "GET")
+    call = span(1, 1, kind=SpanKind.CLIENT, error=True, attributes=url, events=thrown)
+    client = query_client(batch(of_service("web", call)))
+
+    origin = client.get("/api/zs/traces/1/error-origin").json()["origin"]
+
+    assert origin["headline"].startswith("No response")
+    assert origin["message"] == "TimeoutError: late"
