@@ -1,8 +1,8 @@
 """Rendering of a trace as a text tree."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 from zerostate.cli.cells import cell_len
@@ -14,11 +14,15 @@ from zerostate.trace_analysis.critical_path import (
     critical_path,
     time_on_path,
 )
+from zerostate.trace_analysis.error_groups.fingerprint import named_type
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.requests.model import AnalysedSpan
+from zerostate.trace_analysis.senders.standard_form import SpanFacts, with_event_facts
+from zerostate.trace_analysis.span_kind import Kind
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_summary import summary_of, token_usage, tokens_text
 from zerostate.trace_analysis.trace_title import title_of
+from zerostate.trace_analysis.unfinished import unfinished_spans
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 
@@ -37,6 +41,9 @@ MAX_SERVICE_CHARS: Final = 40
 _MAX_MESSAGE_CHARS: Final = 160
 
 _MAX_SUMMARY_CHARS: Final = 100
+
+_UNFINISHED: Final = "unfinished"
+"""The state that `mark_unfinished` sets. The stack does not report it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +97,7 @@ def render_tree(
     trace: Trace, shares: Mapping[str, float] | None = None
 ) -> list[tuple[str, bool]]:
     """Render the tree as ``(line, is_error)`` pairs, with a column for `path_shares` if set."""
+    trace = mark_unfinished(trace)
     groups = repeated_calls(trace)
     rows = list(tree_rows(fold(trace, groups)))
     if shares is not None:
@@ -108,13 +116,33 @@ def render_tree(
 
 def lines_with_ids(trace: Trace, shares: Mapping[str, float]) -> list[str]:
     """Render every row of the tree, followed by its span id."""
-    rows = list(tree_rows(trace))
+    rows = list(tree_rows(mark_unfinished(trace)))
     return [
         f"{line}  {row.span.span_id}" if row.span else line
         for row, (line, _) in zip(
             rows, _aligned(rows, shares, trace.trace_id), strict=True
         )
     ] + token_lines(trace)
+
+
+def mark_unfinished(trace: Trace) -> Trace:
+    """Give the spans without an end time a state, and their minimum duration."""
+    if all(span.duration_ns for span in trace.spans):
+        return trace
+    spans = list(trace.spans)
+    for index, elapsed_ns in unfinished_spans(list(map(timed_span, spans))).items():
+        attributes = {STATE_ATTRIBUTE: _UNFINISHED, **spans[index].attributes}
+        spans[index] = replace(
+            spans[index], duration_ns=elapsed_ns, attributes=attributes
+        )
+    return replace(trace, spans=tuple(spans))
+
+
+def duration_text(span: TraceSpan) -> str:
+    """Return a span's duration, or a dash if it is instantaneous or its end is unknown."""
+    if span.attributes.get(STATE_ATTRIBUTE) == _UNFINISHED:
+        return f"≥ {format_duration(span.duration_ns)}"
+    return format_duration(span.duration_ns) if span.duration_ns else "-"
 
 
 def title_text(name: str, status: str, *, failed: bool = False) -> str:
@@ -232,7 +260,7 @@ def _line(
     if span is None:
         return row.branch + row.name, row.is_error
     label = fill(row.branch + _name(row), width)
-    duration = format_duration(span.duration_ns).rjust(8)
+    duration = duration_text(span).rjust(8)
     parts = [label, duration]
     if shares is not None:
         parts.append(share_text(shares, span).rjust(4))
@@ -247,6 +275,8 @@ def _line(
         parts.append("RUNNING")
     elif state == SpanState.ABANDONED:
         parts.append("ABANDONED (no further report; its process may have died)")
+    elif state == _UNFINISHED:
+        parts.append("UNFINISHED (no end time)")
     if span.status == "ERROR":
         parts.append(_error(span))
     linked = [link.trace_id for link in span.links if link.trace_id != trace_id]
@@ -262,22 +292,29 @@ def _error(span: TraceSpan) -> str:
         kind = exceptions[-1].get("exception.type") or kind
         message = str(exceptions[-1].get("exception.message", ""))
     if isinstance(kind, str) and kind:
-        text += f" {one_line(kind)}"
+        text += f" {one_line(_type_name(kind, exceptions))}"
     if message:
-        text += f": {one_line(message)[:_MAX_MESSAGE_CHARS]}"
+        text += f": {one_line(message.lstrip())[:_MAX_MESSAGE_CHARS]}"
     return text
 
 
+def _type_name(kind: str, exceptions: Sequence[Mapping[str, object]]) -> str:
+    # Any other numeric ``error.type`` is a status code.
+    if exceptions and exceptions[-1].get("exception.type") == kind:
+        return named_type(kind, str(exceptions[-1].get("exception.stacktrace", "")))
+    return kind
+
+
 def analysed_span(span: TraceSpan) -> AnalysedSpan:
-    return AnalysedSpan(
-        timed_span(span),
-        span.service,
+    of_events = (pair for event in span.events for pair in event.attributes.items())
+    sent = SpanFacts(
         span.name,
-        span.attributes,
-        is_server=span.kind == "SERVER",
-        is_failed=span.status == "ERROR",
-        scope=span.scope,
+        Kind.__members__.get(span.kind, Kind.INTERNAL),
+        with_event_facts(span.attributes, of_events),
+        span.status_message if span.status == "ERROR" else None,
+        span.scope,
     )
+    return AnalysedSpan.of(timed_span(span), span.service, sent)
 
 
 def timed_span(span: TraceSpan) -> TimedSpan:

@@ -78,9 +78,9 @@ def test_orphans_are_grouped_under_missing_parent_row():
 
     assert text.splitlines()[1:] == [
         "missing parent dead: not exported yet, or its process crashed",
-        "├─ execution.wasm.compile      0 ns  executor",
-        "│  └─ inner                    0 ns  executor",
-        "└─ execution.wasm.execute      0 ns  executor",
+        "├─ execution.wasm.compile         -  executor",
+        "│  └─ inner                       -  executor",
+        "└─ execution.wasm.execute         -  executor",
     ]
 
 
@@ -227,3 +227,25 @@ def test_interleaved_queries_are_folded_except_for_a_failed_one():
     assert re.search(r"6 . SELECT +60(\.0)? ms .* FROM items", items)
     assert re.search(r"5 . SELECT +50(\.0)? ms .* FROM tags", tags)
     assert failed.endswith("id = 3  ERROR")
+
+
+def test_span_without_end_time_is_unfinished():
+    text = text_of(span("01", None, "run"), span("02", "01", "ask", duration_ns=9 * MS))
+
+    assert "≥ 9 ms  requester  UNFINISHED" in text.splitlines()[0]
+
+
+def test_numeric_exception_type_is_named():
+    thrown = {"exception.type": "23", "exception.stacktrace": "TimeoutError: late"}
+    event = SpanEvent(name="exception", time_ns=0, attributes=thrown)
+
+    text = text_of(span("01", None, "GET", status="ERROR", events=(event,)))
+
+    assert text.endswith("ERROR TimeoutError")
+
+
+def test_title_reads_request_in_standard_form():
+    http = {"http.method": "GET", "http.route": "/books", "http.status_code": 500}
+    trace = Trace("ab" * 16, (span("01", None, "request", attributes=http),))
+
+    assert title_lines(trace) == ["Request: GET /books (500)"]

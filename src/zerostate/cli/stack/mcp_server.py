@@ -41,10 +41,15 @@ from zerostate.cli.trace.error_origin import fetch_error_origin, origin_line
 from zerostate.cli.trace.findings import fetch_trace_findings, trace_finding_lines
 from zerostate.cli.trace.running import fetch_running, running_lines
 from zerostate.cli.trace.search import Conditions, lines_of, search_page
-from zerostate.cli.tree import lines_with_ids, path_shares
+from zerostate.cli.tree import (
+    duration_text,
+    lines_with_ids,
+    mark_unfinished,
+    path_shares,
+)
 from zerostate.errors import ZeroStateError
 from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
+from zerostate.units import NS_PER_MS, NS_PER_S
 from zerostate.verification.traces import Trace
 
 MAX_TRACES: Final = 100
@@ -327,12 +332,12 @@ class TraceTools:
         time on the path, excluding its children. trace_id: trace id or unique prefix.
         """
         trace = await self._trace(trace_id)
-        spans = {span.span_id: span for span in reversed(trace.spans)}
+        spans = {span.span_id: span for span in reversed(mark_unfinished(trace).spans)}
         shares = path_shares(trace)
         rows = [
             (
                 f"{share:.1%}".rjust(6),
-                format_duration(spans[span_id].duration_ns).rjust(8),
+                duration_text(spans[span_id]).rjust(8),
                 display_name(readable_name(spans[span_id].name), _MAX_NAME_COLUMNS),
                 display_name(spans[span_id].service, _MAX_NAME_COLUMNS),
                 span_id,

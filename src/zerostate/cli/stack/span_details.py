@@ -10,7 +10,7 @@ from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack.logs import lines_of
 from zerostate.cli.text import display_name, value_text
-from zerostate.cli.tree import MAX_NAME_CHARS
+from zerostate.cli.tree import MAX_NAME_CHARS, duration_text
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Logs
 from zerostate.trace_analysis.profiles import PROFILE_EVENT
@@ -55,7 +55,7 @@ def detail_lines(spans: Sequence[TraceSpan], logs: Logs | None) -> Iterator[str]
     """Yield the details of spans. A resource is listed for the first of its spans."""
     resources: set[str] = set()
     for span in spans:
-        yield f"{one_line(span.name)}, {one_line(span.service)}, {format_duration(span.duration_ns)}"
+        yield f"{one_line(span.name)}, {one_line(span.service)}, {duration_text(span)}"
         parent = f", parent {span.parent_span_id}" if span.parent_span_id else ""
         message = span.status_message and f": {span.status_message}"
         yield "  " + one_line(

@@ -64,7 +64,6 @@ class Outline(OutlineSummaries):
     plainNames: NotRequired[dict[str, str]]
     states: NotRequired[Annotated[Mapping[int, str], dict[int, SpanState]]]
     unfinishedNs: NotRequired[dict[int, int]]
-    """the minimum duration of each span that was exported without an end time, by index"""
     unshared: NotRequired[list[str]]
 
 
