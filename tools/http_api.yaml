@@ -229,6 +229,7 @@ fields:
   storedIds: original span IDs where they differ, by span index
   clockOffset: clock skew adjustment in ns, by span index
   states: by span index; an `ended` span has not been exported yet
+  unfinishedNs: minimum duration of each span that was sent without an end time, by span index
   summaries: statement, URL, model or topic, by span ID
   templates: by span ID; equal for calls that differ only in their arguments
   OutlineSummaries.events: offsets in ns from the span's start and names, by span ID

@@ -1,7 +1,5 @@
 """Browser test of a trace whose spans lack an end time."""
 
-from dataclasses import replace
-
 import pytest
 from playwright.sync_api import Page, expect
 
@@ -16,7 +14,7 @@ def test_span_without_end_time_is_marked(
     page: Page, ui: str, stack: StackProcess
 ) -> None:
     trace = 0xE0D0
-    root = replace(span(trace, 1, "workflow"), end_ns=0)
+    root = span(trace, 1, "workflow", duration_ms=0)  # as it is stored
     send(stack, of_service("alice", root, span(trace, 2, parent=1, duration_ms=90)))
 
     page.goto(f"{ui}/trace/{trace_id(trace).hex()}")

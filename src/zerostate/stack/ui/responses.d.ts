@@ -961,6 +961,8 @@ export interface Outline extends OutlineSummaries {
   plainNames?: Record<string, string>;
   /** by span index; an `ended` span has not been exported yet */
   states?: Record<string, "running" | "abandoned" | "ended">;
+  /** minimum duration of each span that was sent without an end time, by span index */
+  unfinishedNs?: Record<string, number>;
   unshared?: string[];
 }
 
