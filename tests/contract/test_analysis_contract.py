@@ -88,6 +88,19 @@ def test_failed_traces_have_users_and_distinguish_constraints(query_store):
     assert table.sort_by("trace_id")["end_user"].to_pylist() == ["", "", "", "7", "zoë"]
 
 
+def test_shapes_skip_leading_blank_lines(query_store):
+    texts = ("\nno user 1\na", " \n\nno user 2\nb", "\nno stock")
+    spans = [_failed(number, text) for number, text in enumerate(texts, 1)]
+    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
+
+    table, _ = query_store(
+        [batch(of_service("shop", *spans))],
+        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+    )
+
+    assert _partition(table, "by_message") == [[1, 2], [3]]
+
+
 def test_shapes_ignore_only_the_variable_parts_of_failures(query_store):
     spans = [
         _failed(1, "order 17 is late\nfirst"),

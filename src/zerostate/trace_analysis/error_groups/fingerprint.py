@@ -284,7 +284,7 @@ def root_cause(
     ):
         kind = own[1]
         # A header has only the first line of its message.
-        if len(chain) > 1 or not is_after_blank:
+        if own[2] or len(chain) > 1 or not is_after_blank:
             message = own[2] or ""
     wrappers = tuple(thrown.header for thrown in chain[1:])
     root = RootCause(kind, message, [], (), is_located=False, wrappers=wrappers)

@@ -15,6 +15,9 @@ from zerostate.cli.stack.queries import _details
 )
 def test_halves_cover_every_step(trend, lines):
     query = {"totalNano": sum(trend), "trend": trend, "calls": 1, "errors": 0}
-    query |= {"database": "shop", "endpoints": [], "locations": []}
+    query |= {"traceId": "ab" * 16, "spanId": "cd" * 8}
+    query |= {"database": "shop", "endpoints": [], "endpointCount": 0, "locations": []}
 
-    assert list(_details(query, sum(trend)))[1:] == lines
+    details = _details(query, sum(trend))
+
+    assert [line for line in details if line.startswith("trend")] == lines

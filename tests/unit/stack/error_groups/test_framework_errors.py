@@ -5,8 +5,8 @@ import re
 import pytest
 
 from kit.stack.spans import batch, of_service, span
-from kit.stack.temp_store import query_client
 from unit.stack.error_groups.test_triage import exception, with_stack
+from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.error_groups.fingerprint import (
     message_pattern,
@@ -103,13 +103,14 @@ def test_plain_go_error_is_shown_without_type(with_stack, kind):
     with_stack(scenario)
 
 
-def test_numeric_type_of_unanswered_call_is_named():
+def test_numeric_type_of_unanswered_call_is_named(with_stack):
     thrown = exception("23", "late", "TimeoutError: late\n    at f (node:timers:5:7)")
     url = ("url.full", "http://rates/"), ("http.request.method", "GET")
     call = span(1, 1, kind=SpanKind.CLIENT, error=True, attributes=url, events=thrown)
-    client = query_client(batch(of_service("web", call)))
 
-    origin = client.get("/api/zs/traces/1/error-origin").json()["origin"]
+    async def scenario(stack):
+        await stack.store.write(batch(of_service("web", call)))
+        error = await ErrorDiagnoser(None, stack.store.reader).diagnose(call.trace_id)
+        assert (error.caller, error.origin["message"]) == ("web", "TimeoutError: late")
 
-    assert origin["headline"].startswith("No response")
-    assert origin["message"] == "TimeoutError: late"
+    with_stack(scenario)
