@@ -5,14 +5,11 @@ from typing import Final
 from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
-from zerostate.trace_analysis.gaps.observation import MAX_PANIC_NS
 from zerostate.trace_analysis.query_text import any_of
 from zerostate.trace_analysis.requests.roles import is_health_check, operation_name
 from zerostate.trace_analysis.senders.conditions import dropped, may_imply_failure
 
-UNMARKED_FAILURES: Final = any_of(
-    [may_imply_failure(), f"({dropped()} && duration < {MAX_PANIC_NS}ns)"]
-)
+UNMARKED_FAILURES: Final = any_of([may_imply_failure(), dropped()])
 """The condition for the failures that rollups count as successes, and thus have no exemplar of."""
 
 

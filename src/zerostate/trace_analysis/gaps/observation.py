@@ -11,22 +11,17 @@ from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings.detectors import missing_spans
-from zerostate.trace_analysis.gaps.conventions import IDLE_NS
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, Request, Work
 from zerostate.trace_analysis.requests.roles import DROPPED, is_health_check, rejection
 from zerostate.trace_analysis.span_tree import SpanTree
-from zerostate.units import NS_PER_MS
 
 RESOURCE_KEYS: Final = {
     GapKind.VERSION: ORIGIN_KEYS["version"],
     GapKind.INSTANCES: (*ORIGIN_KEYS["instance"], *ORIGIN_KEYS["process"]),
 }
 """The resource attributes of which any one supplies a fact."""
-
-MAX_PANIC_NS: Final = 20 * NS_PER_MS
-"""A request that is dropped later has more likely lost its caller than panicked."""
 
 _OF_EVERY_SERVER: Final = (GapKind.QUERIES, GapKind.CALLS, GapKind.LOGS, *RESOURCE_KEYS)
 _REMOTE_CALLS: Final = (CallKind.HTTP, CallKind.RPC, CallKind.MODEL)
@@ -48,7 +43,8 @@ class Observations:
         forwards: Whether it passed a request on to another service under the same path.
         broken_traces: Those of the `settled_traces` in which it lost a parent span.
         unexplained: The operations that failed with neither an exception nor a message.
-        dropped: The requests that ended at once without a response or an error, by operation.
+        dropped: The requests that ended without a response or an error, by operation.
+        records_panics: Whether a request ended with an error instead of a response.
     """
 
     expected: set[GapKind] = field(default_factory=set)
@@ -63,6 +59,7 @@ class Observations:
     broken_traces: int = 0
     unexplained: set[str] = field(default_factory=set)
     dropped: Counter[str] = field(default_factory=Counter)
+    records_panics: bool = False
 
     def add_resource(self, attributes: Mapping[str, object]) -> None:
         language = first_text(attributes, *ORIGIN_KEYS["language"])
@@ -122,9 +119,10 @@ class Observations:
         attributes = span.attributes
         if first_text(attributes, *keys.ROUTE) or _ROUTE_IN_NAME.search(span.name):
             self.received.add(GapKind.ROUTES)
-        is_dropped = rejection(attributes, has_error_status=span.is_failed) == DROPPED
-        if is_dropped and _lifetime_ns(span) < MAX_PANIC_NS:
+        if rejection(attributes, has_error_status=span.is_failed) == DROPPED:
             self.dropped[request.operation] += 1
+        elif span.is_server and span.is_failed:
+            self.records_panics |= not first_text(attributes, *keys.STATUS_KEYS)
         # These requests may never reach the router or the application's code.
         if request.outcome is Outcome.REJECTED or is_health_check(request.operation):
             return
@@ -132,11 +130,6 @@ class Observations:
         is_http = span.is_server and first_text(attributes, *keys.HTTP_METHOD)
         if is_http and not (is_named or first_text(attributes, *keys.RPC_METHOD)):
             self.expected.add(GapKind.ROUTES)
-
-
-def _lifetime_ns(span: AnalysedSpan) -> float:
-    idle_ns = first_text(span.attributes, *IDLE_NS)
-    return max(span.timed.duration_ns, float(idle_ns) if idle_ns.isdecimal() else 0)
 
 
 def _is_lone_call(tree: SpanTree, own: set[int], root: int) -> bool:

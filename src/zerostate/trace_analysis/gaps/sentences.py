@@ -20,7 +20,7 @@ _SENTENCES: Final = {
     GapKind.VERSION: "{service} sends no version, so errors and incidents cannot be attributed to a deployment.",
     GapKind.INSTANCES: "{service} sends no instance id, so incidents cannot name a faulty replica or a restart.",
 }
-_DROPPED: Final = "{service} sends requests of {operations} with neither a response nor an exception, so a panic counts as a caller that left."
+_DROPPED: Final = "{service} sends requests of {operations} with neither a response nor an exception, so an unrecorded panic would count as a caller that left."
 
 
 def describe_gap(kind: GapKind, service: str, seen: Observations) -> str:
