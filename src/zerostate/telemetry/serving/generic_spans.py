@@ -1,4 +1,4 @@
-"""The span and the duration metric of a request that no framework traces.
+"""The span of a request that no framework traces.
 
 OpenTelemetry's ASGI and WSGI middleware cannot serve here: its span and its measurements
 cannot be withdrawn, and it hides the length and the file of a WSGI response.
@@ -9,10 +9,8 @@ import logging
 import os
 import re
 from collections.abc import Iterable, Mapping
-from http import HTTPMethod
-from importlib import import_module
 from time import time_ns
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, final
 
 from opentelemetry import propagate, trace
 from opentelemetry.context import Context
@@ -21,22 +19,15 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 from zerostate.telemetry.provider import delegate_of
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED
+from zerostate.telemetry.recorder.stacktrace import message_of
 from zerostate.telemetry.recorder.warn_once import OnceLogger
-from zerostate.telemetry.serving.messages import Carrier, Interface, header_values
-from zerostate.units import NS_PER_S
+from zerostate.telemetry.serving import conventions, generic_metrics
+from zerostate.telemetry.serving.messages import ASGI, Carrier, Interface, header_values
 
-SCOPE: Final = "zerostate.http"
 FIRST_SERVER_ERROR: Final = 500
 
 ONCE: Final = OnceLogger(logging.getLogger("zerostate.run"))
 
-_BOUNDS_S: Final = (
-    *(0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25),
-    *(0.5, 0.75, 1, 2.5, 5, 7.5, 10),
-)
-"""Those that the semantic conventions advise for ``http.server.request.duration``."""
-
-_METHODS: Final = frozenset(method.value for method in HTTPMethod)
 _CAPTURE: Final = "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_"
 
 
@@ -48,68 +39,124 @@ class Response(NamedTuple):
     error: BaseException | None
 
 
-def start(
-    interface: Interface, carrier: Carrier, path: str, start_ns: int
-) -> tuple[Span, Context] | None:
-    """Return a new server span and its caller's context; None for an excluded URL."""
-    try:
-        method, headers = interface.method(carrier), interface.headers(carrier)
-        attributes = interface.attributes(carrier)
-        excluded = _patterns("OTEL_PYTHON_EXCLUDED_URLS")
-        url = f"{attributes['url.scheme']}://{headers.get('host', '')}{path}"
-        if excluded and excluded.search(url):
-            return None
-        attributes |= {
-            "http.request.method": method,
-            "url.path": path,
-            "user_agent.original": headers.get("user-agent"),
-            **_captured_headers("request", headers.items()),
-        }
-        parent = propagate.extract(headers, Context())
+@final
+class GenericSpan:
+    """A started server span, with its caller's context and what its metrics need."""
+
+    def __init__(
+        self, interface: Interface, carrier: Carrier, path: str, start_ns: int
+    ) -> None:
+        self._start_ns = start_ns
+        self._is_measured = carrier.get("type") != "websocket"
+        self._has_sizes = interface is ASGI
+        self._is_counted = False
+        self._headers = interface.headers(carrier)
+        self._attributes = _request_attributes(interface, carrier, path, self._headers)
+        self.parent = propagate.extract(self._headers, Context())
         # Not through the global proxy, which would take this for a framework's span.
         tracer: Any = delegate_of(_tracer())
-        span = tracer.start_span(
-            f"{method} {path}" if method in _METHODS else "HTTP",
-            parent,
+        self.span: Span = tracer.start_span(
+            _name(interface, carrier, path),
+            self.parent,
             SpanKind.SERVER,
-            {key: value for key, value in attributes.items() if value},
+            self._attributes,
             start_time=start_ns,
         )
+
+    def set_active(self, *, is_active: bool) -> None:
+        """Add the request to the number of active ones, or remove it."""
+        if not self._is_measured or is_active == self._is_counted:
+            return
+        self._is_counted = is_active
+        try:
+            generic_metrics.count_active(1 if is_active else -1, self._attributes)
+        except Exception as error:  # noqa: BLE001  # the request must still be served; logged
+            ONCE.failed(error, "count", "a request is not counted")
+
+    def end(self, response: Response) -> None:
+        span, failure = self.span, response.error
+        outcome = {
+            "http.response.status_code": response.status,
+            "http.route": response.route,
+        }
+        try:
+            if isinstance(failure, Exception):
+                outcome["error.type"] = type(failure).__qualname__
+                span.record_exception(failure, escaped=True)
+                description = f"{type(failure).__name__}: {message_of(failure)}"
+                span.set_status(StatusCode.ERROR, description)
+            elif response.status >= FIRST_SERVER_ERROR:
+                outcome["error.type"] = str(response.status)
+                span.set_status(StatusCode.ERROR)
+            attributes = conventions.translate(outcome)
+            span.set_attributes(attributes)
+            span.set_attributes(_captured_headers("response", response.headers))
+            if self._is_measured:
+                generic_metrics.record(
+                    self._attributes | attributes,
+                    max(0, time_ns() - self._start_ns),
+                    self._sizes_bytes(response) if self._has_sizes else {},
+                )
+        except Exception as error:  # noqa: BLE001  # the request must still be served; logged
+            ONCE.failed(error, "end", "a request is not fully traced")
+        self.set_active(is_active=False)
+        span.end()
+
+    def withdraw(self) -> None:
+        """Keep the span from being exported. That of another provider just never ends."""
+        self.set_active(is_active=False)
+        if isinstance(span := self.span, RecordedSpan):
+            span.bits = span.bits & ~SAMPLED | DISCARDED
+            span.built_context = None
+            span.end()
+
+    def _sizes_bytes(self, response: Response) -> dict[str, int]:
+        lengths = {
+            "request": self._headers.get("content-length", ""),
+            "response": header_values(response.headers).get("content-length", ""),
+        }
+        return {side: int(text) for side, text in lengths.items() if text.isdecimal()}
+
+
+def start(
+    interface: Interface, carrier: Carrier, path: str, start_ns: int
+) -> GenericSpan | None:
+    """Return a new server span, or None for an excluded URL."""
+    try:
+        if excluded := _patterns("OTEL_PYTHON_EXCLUDED_URLS"):
+            scheme = interface.attributes(carrier)["url.scheme"]
+            host = interface.headers(carrier).get("host", "")
+            if excluded.search(f"{scheme}://{host}{path}"):
+                return None
+        return GenericSpan(interface, carrier, path, start_ns)
     except Exception as error:  # noqa: BLE001  # the request must still be served; logged
         ONCE.failed(error, "start", "a request is not traced")
         return None
-    return span, parent
 
 
-def end(span: Span, method: str, start_ns: int, response: Response) -> None:
-    outcome: dict[str, str | int] = {}
-    if response.status:
-        outcome["http.response.status_code"] = response.status
-    if response.route:
-        outcome["http.route"] = response.route
-    try:
-        if isinstance(response.error, Exception):
-            outcome["error.type"] = type(response.error).__qualname__
-            span.record_exception(response.error, escaped=True)
-        elif response.status >= FIRST_SERVER_ERROR:
-            outcome["error.type"] = str(response.status)
-        if "error.type" in outcome:
-            span.set_status(StatusCode.ERROR)
-        span.set_attributes(outcome)
-        span.set_attributes(_captured_headers("response", response.headers))
-        outcome["http.request.method"] = method if method in _METHODS else "_OTHER"
-        _durations().record(max(0, time_ns() - start_ns) / NS_PER_S, outcome)
-    except Exception as error:  # noqa: BLE001  # the request must still be served; logged
-        ONCE.failed(error, "end", "a request is not fully traced")
-    span.end()
+def _name(interface: Interface, carrier: Carrier, path: str) -> str:
+    method = conventions.known_method(interface.method(carrier))
+    if method != conventions.OTHER_METHOD:
+        return f"{method} {path}"
+    return f"HTTP {path}" if interface is ASGI else "HTTP"
 
 
-def withdraw(span: Span) -> None:
-    """Keep `span` from being exported. That of another provider just never ends."""
-    if isinstance(span, RecordedSpan):
-        span.bits = span.bits & ~SAMPLED | DISCARDED
-        span.built_context = None
-        span.end()
+def _request_attributes(
+    interface: Interface, carrier: Carrier, path: str, headers: Mapping[str, str]
+) -> dict[str, Any]:
+    original, user_agent = interface.method(carrier), headers.get("user-agent", "")
+    method = conventions.known_method(original)
+    attributes = interface.attributes(carrier) | {
+        "http.request.method": method,
+        "http.request.method_original": None if original == method else original,
+        "url.path": path,
+        "user_agent.original": user_agent,
+        "user_agent.synthetic.type": conventions.synthetic_type(user_agent),
+        **_captured_headers("request", headers.items()),
+    }
+    if conventions.chosen().old:
+        attributes |= interface.old_attributes(carrier, headers.get("host", ""), path)
+    return conventions.translate(attributes)
 
 
 def pass_on_identity(withdrawn: Span, span: Span) -> None:
@@ -124,17 +171,7 @@ def pass_on_identity(withdrawn: Span, span: Span) -> None:
 
 @functools.cache
 def _tracer() -> trace.Tracer:
-    return trace.get_tracer(SCOPE)
-
-
-@functools.cache
-def _durations() -> Any:  # noqa: ANN401  # the metrics API is imported on first use
-    meter = import_module("opentelemetry.metrics").get_meter(SCOPE)
-    return meter.create_histogram(
-        "http.server.request.duration",
-        "s",
-        explicit_bucket_boundaries_advisory=_BOUNDS_S,
-    )
+    return trace.get_tracer(generic_metrics.SCOPE)
 
 
 @functools.cache

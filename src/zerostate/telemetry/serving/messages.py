@@ -1,16 +1,27 @@
 """Readers of an ASGI scope and of a WSGI environment."""
 
+import re
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, TypeAlias
+from urllib.parse import quote, unquote
 
 Carrier: TypeAlias = dict[str, Any]
 """An ASGI scope or a WSGI environment."""
+
+_HTTP_PORT: Final = 80
+_SIGNATURE: Final = re.compile(
+    r"([?&](?:AWSAccessKeyId|Signature|X-Goog-Signature|sig)=)[^&]*"
+)
+"""The parameters that the semantic conventions redact, under any tracer provider."""
 
 
 class Interface(NamedTuple):
     method: Callable[[Carrier], str]
     headers: Callable[[Carrier], dict[str, str]]
     attributes: Callable[[Carrier], dict[str, Any]]
+    """By their stable names."""
+    old_attributes: Callable[[Carrier, str, str], dict[str, Any]]
+    """Those without a stable counterpart, given also the ``Host`` header and the path."""
 
 
 def header_values(pairs: Iterable[Any]) -> dict[str, str]:
@@ -40,31 +51,72 @@ def _text(value: object) -> str:
     return value.decode("latin-1") if isinstance(value, bytes) else str(value)
 
 
+def _port(value: object) -> int | None:
+    return int(str(value)) if str(value).isdecimal() else None
+
+
+def _authority(host: object, port: object) -> str:
+    return str(host or "") if _port(port) in {None, _HTTP_PORT} else f"{host}:{port}"
+
+
+def _url(scheme: str, host: str, path: str, query: str) -> str:
+    query = query and _SIGNATURE.sub(r"\1REDACTED", f"?{query}")
+    return f"{scheme}://{host.rpartition('@')[2]}{path}{query}"
+
+
 def _asgi_attributes(scope: Carrier) -> dict[str, Any]:
     address, port = scope.get("server") or (None, None)
-    client, _ = scope.get("client") or (None, None)
+    client, client_port = scope.get("client") or (None, None)
     return {
         "url.scheme": scope.get("scheme"),
         "url.query": _text(scope.get("query_string", "")),
         "network.protocol.name": "websocket" if scope["type"] == "websocket" else None,
         "network.protocol.version": scope.get("http_version"),
-        "server.address": address,
+        "server.address": _authority(address, port),
         "server.port": port,
         "client.address": client,
+        "client.port": client_port,
+    }
+
+
+def _old_asgi_attributes(scope: Carrier, host: str, path: str) -> dict[str, Any]:
+    authority = host or _authority(*scope.get("server") or (None, None))
+    query = unquote(_text(scope.get("query_string", "")))
+    return {
+        "http.server_name": host,
+        "http.target": path,
+        "http.url": _url(scope.get("scheme", "http"), authority, path, query),
     }
 
 
 def _wsgi_attributes(environ: Carrier) -> dict[str, Any]:
-    port = str(environ.get("SERVER_PORT"))
     protocol = environ.get("SERVER_PROTOCOL", "")
     return {
         "url.scheme": environ.get("wsgi.url_scheme"),
         "url.query": environ.get("QUERY_STRING"),
         "network.protocol.version": protocol.removeprefix("HTTP/"),
-        "server.address": environ.get("SERVER_NAME"),
-        "server.port": int(port) if port.isdecimal() else None,
+        "server.address": environ.get("HTTP_HOST"),
+        "server.port": _port(environ.get("SERVER_PORT")),
         "client.address": environ.get("REMOTE_ADDR"),
+        "client.port": _port(environ.get("REMOTE_PORT")),
     }
+
+
+def _old_wsgi_attributes(environ: Carrier, host: str, path: str) -> dict[str, Any]:
+    server = environ.get("SERVER_NAME")
+    attributes = {"http.server_name": server, "net.host.name": host}
+    if environ.get("REMOTE_HOST") != environ.get("REMOTE_ADDR"):
+        attributes["net.peer.name"] = environ.get("REMOTE_HOST")
+    if target := environ.get("RAW_URI") or environ.get("REQUEST_URI"):
+        attributes["http.target"] = target
+    else:
+        attributes["http.url"] = _url(
+            environ.get("wsgi.url_scheme", "http"),
+            host or _authority(server, environ.get("SERVER_PORT")),
+            quote(path, safe="/;=,"),
+            environ.get("QUERY_STRING", ""),
+        )
+    return attributes
 
 
 def _wsgi_headers(environ: Carrier) -> dict[str, str]:
@@ -79,9 +131,11 @@ ASGI: Final = Interface(
     method=lambda scope: scope.get("method", "GET"),  # a WebSocket's scope has none
     headers=lambda scope: header_values(scope.get("headers", ())),
     attributes=_asgi_attributes,
+    old_attributes=_old_asgi_attributes,
 )
 WSGI: Final = Interface(
     method=lambda environ: environ.get("REQUEST_METHOD", ""),
     headers=_wsgi_headers,
     attributes=_wsgi_attributes,
+    old_attributes=_old_wsgi_attributes,
 )

@@ -64,6 +64,7 @@ class Request:
     status = 0
     _handled: Exception | None = None
     """An exception that precedes the span."""
+    _generic: generic_spans.GenericSpan | None = None
     _withdrawn: Span | None = None
     _response_headers: Iterable[Any] = ()
 
@@ -82,18 +83,25 @@ class Request:
         started = generic_spans.start(
             self.interface, self.carrier, self.path, self.start_ns
         )
-        if started is not None:
-            self.span, parent = started
-            set_context(Context({**parent, SPAN_KEY: self.span, _REQUEST_KEY: self}))
+        if started is None:
+            return
+        self._generic, self.span = started, started.span
+        set_context(
+            Context({**started.parent, SPAN_KEY: self.span, _REQUEST_KEY: self})
+        )
+        # Otherwise it waits for the response, or an instrumented application would get
+        # a second, constant series from its first request.
+        if self.layer.is_covered is False:
+            started.set_active(is_active=True)
 
     def hand_over(self) -> bool:
         """Leave the request to a framework, unless that runs inside another span."""
         if not self.is_pending or get_context().get(SPAN_KEY) is not self.span:
             return False
         self.is_pending = False
-        if self.span is not None:
+        if self._generic is not None:
+            self._generic.withdraw()
             self._withdrawn, self.span = self.span, None
-            generic_spans.withdraw(self._withdrawn)
             values = get_context().copy()
             del values[SPAN_KEY]
             set_context(Context(values))
@@ -126,6 +134,8 @@ class Request:
             self._response_headers = headers
         if self.is_pending and self.span is None:
             self._start_late()
+        if self.is_pending and self._generic is not None:
+            self._generic.set_active(is_active=True)
         if status >= generic_spans.FIRST_SERVER_ERROR:
             self.note_exception(sys.exception())
         if self.span is not None and self.needs_route():
@@ -151,13 +161,12 @@ class Request:
         if not self.status:
             self.respond(0, ())
         self.is_pending = False
-        if self.span is not None:
+        if self._generic is not None:
             self.layer.is_covered = False
             response = generic_spans.Response(
                 self.status, self._response_headers, self.route, error
             )
-            method = self.interface.method(self.carrier)
-            generic_spans.end(self.span, method, self.start_ns, response)
+            self._generic.end(response)
 
 
 def current_request() -> Request | None:
