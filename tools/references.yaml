@@ -178,6 +178,8 @@ variables:
   Under zerostate run:
     OTEL_PYTHON_DISABLED_INSTRUMENTATIONS: ["", "Comma-separated names of instrumentations that are not activated."]
     OTEL_PYTHON_EXCLUDED_URLS: ["", "Comma-separated patterns of URLs that the HTTP instrumentations skip."]
+    OTEL_PYTHON_INSTRUMENTATION_HTTP_CAPTURE_ALL_METHODS: ["", "If set, uncommon HTTP methods are recorded by name instead of as `_OTHER`."]
+    OTEL_SEMCONV_STABILITY_OPT_IN: ["", "`http` selects the stable names of HTTP attributes and metrics, and `http/dup` both those and the old ones."]
     OTEL_CONFIG_FILE: ["", "Configuration file of the OpenTelemetry SDK; needs `opentelemetry-configuration`."]
     OTEL_METRIC_EXPORT_INTERVAL: ["`60000`", "Milliseconds between exports of metrics."]
     OTEL_EXPORTER_OTLP_METRICS_PROTOCOL: ["that of spans", "Protocol of the SDK's metric exporter, which this or any other OTLP variable for metrics selects."]
