@@ -161,6 +161,8 @@ class RootSpan:
                     if failure:
                         span.set_status(StatusCode.ERROR, failure)
                     span.end()
+                    if span.is_recording():  # it was held for a streamed response
+                        span.end()
 
     def exit(self, *, code: int | None = None, failure: str = "") -> None:
         """End the span with the given outcome, or else with that of the main module."""

@@ -35,6 +35,7 @@ class SpanDetail:
         "dropped_links",
         "events",
         "handled",
+        "is_held",
         "links",
         "unfinished",
     )
@@ -49,6 +50,8 @@ class SpanDetail:
         self.dropped_links = 0
         self.handled: _Handled | None = None
         """The latest exception that the program has handled; dropped at the span's end."""
+        self.is_held = False
+        """Whether the next call of ``end`` leaves the span open."""
         self.unfinished: dict[Span, int] | None = None
 
 

@@ -235,6 +235,10 @@ class RecordedSpan(RewritableView, Span):
             # With its traceback, which Starlette removes after the response.
             self._ensure_detail().handled = error, error.__traceback__
 
+    def hold(self) -> None:
+        """Keep the span open until both its owner and the caller have called `end`."""
+        self._ensure_detail().is_held = True
+
     def unfinished_children(self) -> dict[Span, int]:
         """Return the children to end with this span at the latest, with their end times."""
         detail = self.detail or self._ensure_detail()
@@ -259,8 +263,12 @@ class RecordedSpan(RewritableView, Span):
     @override
     def end(self, end_time: int | None = None) -> None:
         detail = self.detail
-        if detail is not None and (detail.unfinished or detail.handled is not None):
-            self._before_end(detail)
+        if detail is not None:
+            if detail.is_held:
+                detail.is_held = False
+                return
+            if detail.unfinished or detail.handled is not None:
+                self._before_end(detail)
         ended = time_ns() if end_time is None else as_time_ns(end_time)
         if self.end_time is not None:
             self._warn_if_ended("end")

@@ -54,12 +54,14 @@ class _Request(Request):
         except BaseException as error:
             hide_frame(error)
             raise
-        if self.is_pending:
+        if self.is_pending or self.stream:
             self._after_sending(message)
 
     def _after_sending(self, message: _Message) -> None:
         kind = message.get("type")
-        if kind == "websocket.accept":
+        if kind == "http.response.start" and self.stream:
+            self.stream.resume()
+        elif kind == "websocket.accept":
             self.respond(HTTPStatus.SWITCHING_PROTOCOLS.value, ())
         # Background work may follow the response; so may the exception behind a 5xx.
         is_complete = kind == "http.response.body" and not message.get("more_body")

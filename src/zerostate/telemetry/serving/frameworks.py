@@ -10,7 +10,7 @@ from urllib.parse import unquote
 from opentelemetry.trace import Span
 
 from zerostate.telemetry import provider
-from zerostate.telemetry.runtime.hidden_frame import hide_frame
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, hide_frame
 from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.runtime.private_patches import patch_when_imported
 from zerostate.telemetry.serving.messages import routed_path
@@ -31,6 +31,7 @@ def observe_frameworks() -> None:
     )
     when_imported("opentelemetry.util.http", _observe_exclusions)
     when_imported("werkzeug.routing", _observe_werkzeug_router)
+    when_imported("django.http.response", _observe_django_streams)
 
 
 def _before_server_span(name: object, attributes: Any) -> Callable[[Span], None] | None:
@@ -112,15 +113,36 @@ def _observe_werkzeug_router(module: Any) -> None:
     match = module.MapAdapter.match
 
     @functools.wraps(match)
-    def match_and_report(*args: Any, **kwargs: Any) -> Any:
+    def match_and_report(
+        self: object,
+        path_info: object = None,
+        method: object = None,
+        return_rule: object = False,  # noqa: FBT002  # the original's signature
+        *args: Any,
+        **kwargs: Any,
+    ) -> Any:
         try:
-            result = match(*args, **kwargs)
+            rule, values = match(self, path_info, method, True, *args, **kwargs)
         except BaseException as error:
             hide_frame(error)
             raise
         request = CURRENT.get()
         if request and request.span is not None and not request.matched_route:
-            request.matched_route = getattr(result[0], "rule", "")
-        return result
+            request.matched_route = rule.rule
+        return (rule if return_rule else rule.endpoint), values
 
     module.MapAdapter.match = match_and_report
+
+
+def _observe_django_streams(module: Any) -> None:
+    """Report a stream early, because Django's span ends before the response starts."""
+    initialise = module.StreamingHttpResponse.__init__
+
+    @functools.wraps(initialise)
+    def initialise_and_report(*args: Any, **kwargs: Any) -> None:
+        with HIDDEN_FRAME:
+            initialise(*args, **kwargs)
+        if request := CURRENT.get():
+            request.expect_stream()
+
+    module.StreamingHttpResponse.__init__ = initialise_and_report

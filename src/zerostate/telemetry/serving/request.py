@@ -21,6 +21,7 @@ from zerostate.telemetry.runtime.runtime_context import (
 )
 from zerostate.telemetry.serving import generic_spans, routes
 from zerostate.telemetry.serving.messages import Carrier, Interface
+from zerostate.telemetry.serving.streams import Stream
 
 CURRENT: Final = ContextVar["Request | None"]("zerostate.request", default=None)
 EMPTY_CONTEXT: Final = Context()
@@ -58,10 +59,12 @@ class Request:
     is_pending = True
     """Whether the layer still has to record the request."""
     mounted: routes.Mounted | None = None
+    stream: Stream | None = None
     matched_route = ""
     """What a router has reported, without the prefix of a mount."""
     route = ""
     status = 0
+    _is_finished = False
     _handled: Exception | None = None
     """An exception that precedes the span."""
     _generic: generic_spans.GenericSpan | None = None
@@ -117,6 +120,14 @@ class Request:
         if self._withdrawn is not None:
             generic_spans.pass_on_identity(self._withdrawn, span)
 
+    def expect_stream(self) -> None:
+        """Keep the framework's span open until `finish`."""
+        # The thread of a view may outlive its cancelled request.
+        if self.is_pending or self._is_finished:
+            return
+        if self.span is not None and self.stream is None:
+            self.stream = Stream(self.span)
+
     def note_exception(self, error: BaseException | None) -> None:
         """Keep `error` as the explanation, in case the request fails."""
         if not isinstance(error, Exception) or error is self.outer_exception:
@@ -155,8 +166,11 @@ class Request:
         self._handled = None
 
     def finish(self, error: BaseException | None = None) -> None:
-        """End the generic span, unless a framework has recorded the request."""
+        """End the generic span, or the framework's if it has waited for a stream."""
+        self._is_finished = True
         if not self.is_pending:
+            if self.stream is not None:
+                self.stream.end(self.status, error)
             return
         if not self.status:
             self.respond(0, ())

@@ -4,7 +4,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any, final
+from typing import Any, Final, final
 
 from opentelemetry.context import Context
 
@@ -14,8 +14,11 @@ from zerostate.telemetry.runtime.runtime_context import (
     get_context,
     set_context,
 )
+from zerostate.telemetry.serving.generic_spans import FIRST_SERVER_ERROR
 from zerostate.telemetry.serving.messages import WSGI, Carrier, decoded_path
 from zerostate.telemetry.serving.request import CURRENT, Layer, Request
+
+_CONTENT_LENGTH: Final = frozenset({"Content-Length", "content-length"})
 
 
 @final
@@ -33,7 +36,9 @@ class WsgiLayer(Layer):
             hide_frame(error)
             request.leave(error)
             raise
-        if not request.is_pending:
+        if request.stream is not None:
+            request.stream.resume()
+        elif not request.is_pending:
             CURRENT.set(None)
             # A framework keeps its span current while it streams the body.
             if SPAN_KEY not in get_context():
@@ -57,10 +62,19 @@ class _Request(Request):
             with suppress(TypeError, ValueError):  # the server reports an invalid call
                 self._observe(status, *args, **kwargs)
         try:
-            return self.start_at_server(status, *args, **kwargs)
+            write = self.start_at_server(status, *args, **kwargs)
         except BaseException as error:
             hide_frame(error)
             raise
+        if not args or type(args[0]) is not list:
+            return write
+        # Wrapping every body would be slower, so only one of unknown length is a stream.
+        for header in args[0]:
+            if header[0] in _CONTENT_LENGTH:
+                return write
+        if CURRENT.get() is self and SPAN_KEY in get_context():
+            self.expect_stream()
+        return write
 
     def _observe(self, status: str, headers: Any = (), exc_info: Any = None) -> None:
         self.respond(int(status[:3]), headers)
@@ -88,6 +102,7 @@ class _Body:
         return self
 
     def __next__(self) -> bytes:
+        is_first = self._chunks is None
         try:
             if self._chunks is None:
                 self._chunks = iter(self._body)
@@ -97,6 +112,9 @@ class _Body:
             raise
         except BaseException as error:
             hide_frame(error)
+            if is_first and isinstance(error, Exception):
+                # The server has not sent the headers yet, and responds with an error.
+                self._request.respond(FIRST_SERVER_ERROR, ())
             self._request.finish(error)
             raise
 
