@@ -35,6 +35,11 @@ import flask
 shop = app = flask.Flask("shop")
 shop.add_url_rule("/items/<item>", "item", lambda item: {"7": "ok"}[item])
 """
+OWN_PROVIDER = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+trace.set_tracer_provider(TracerProvider())
+"""
 
 
 def trees(directory, source, **variables):
@@ -97,6 +102,20 @@ get("/"), get("/")
     assert requests_in(trees(tmp_path, source)) == ["GET own"] * 2
 
 
+def test_application_on_werkzeugs_router_has_its_route(tmp_path):
+    source = f"""
+from werkzeug.routing import Map, Rule
+routes = Map([Rule("/items/<item>", endpoint="show")])
+def app(environ, start_response):
+    assert routes.bind_to_environ(environ).match() == ("show", {{"item": "7"}})
+    start_response("200 OK", [])
+    return []
+{WSGI}
+get("/items/7")
+"""
+    assert requests_in(trees(tmp_path, source)) == ["GET /items/<item>"]
+
+
 def test_mounted_application_keeps_its_route_and_its_handled_exception(tmp_path):
     source = f"""{FLASK}
 from starlette.applications import Starlette
@@ -114,8 +133,9 @@ for status in (404, 503):
     assert re.findall("SERVER.*ERROR (.*)", text) == ["KeyError: '503'"]
 
 
-def test_exception_that_a_django_middleware_handles_is_recorded(tmp_path):
-    source = f"""
+@pytest.mark.parametrize("setup", ["", OWN_PROVIDER], ids=["default", "own-provider"])
+def test_exception_that_a_django_middleware_handles_is_recorded(setup, tmp_path):
+    source = f"""{setup}
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpResponse
@@ -129,7 +149,7 @@ app = get_wsgi_application()
 {WSGI}
 get("/404"), get("/500")
 """
-    assert re.findall("SERVER.*ERROR (.*)", trees(tmp_path, source)) == [
+    assert re.findall("SERVER.*ERROR:? (.*)", trees(tmp_path, source)) == [
         "KeyError: 500"
     ]
 

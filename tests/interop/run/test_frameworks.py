@@ -228,6 +228,32 @@ def test_request_has_one_span_with_its_route_and_handled_exception(name, tmp_pat
         assert route in {"shop/items/{item}", "shop/items/<item>"}
 
 
+def test_falcon_span_has_the_status_of_the_response(tmp_path):
+    source = """
+import falcon, http
+class Shop:
+    def on_get(self, request, response, item="card"):
+        response.status = {"7": 201, "8": http.HTTPStatus.ACCEPTED}[item]
+def handle(request, response, error, parameters): response.status = 409
+app = falcon.App()
+app.add_route("/shop/items/{item}", Shop())
+app.add_route("/shop/fail", Shop())
+app.add_sink(lambda request, response: 1 / 0, "/shop/missing")
+app.add_error_handler(KeyError, handle)
+"""
+    spans, _ = serve(tmp_path, source + WSGI)
+
+    statuses = [
+        attribute.value.int_value
+        for span in spans
+        for attribute in span.attributes
+        if attribute.key == "http.status_code"
+    ]
+    assert statuses == [201, 409, 500, 202]
+    has_exception = ["exception.type" in str(span) for span in spans]
+    assert has_exception == [False, False, True, False]
+
+
 @pytest.mark.parametrize("name", UNTRACEABLE)
 def test_server_without_instrumentation_is_reported_once(name, tmp_path):
     spans, [message] = serve(tmp_path, UNTRACEABLE[name])

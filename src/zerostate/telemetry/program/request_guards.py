@@ -1,4 +1,4 @@
-"""Guards that keep an error in a web instrumentation from failing the program's request."""
+"""Guards that keep an error in a web instrumentation from failing or misreporting a request."""
 
 # ruff: noqa: ANN401  # the instrumentations are optional, and have no public hooks
 
@@ -13,12 +13,14 @@ from zerostate.telemetry.program.shortcuts import (
     excludes_nothing,
     install_shortcuts,
 )
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.runtime.private_patches import patch_when_imported
 
 _WSGI: Final = "opentelemetry.instrumentation.wsgi"
 """It also describes the requests of Django, Falcon, Flask and Pyramid."""
 
+_FALCON: Final = "opentelemetry.instrumentation.falcon"
 _DJANGO: Final = "opentelemetry.instrumentation.django"
 _DJANGO_HOOKS: Final = (
     "process_request",
@@ -50,6 +52,7 @@ def guard_requests(
     install_shortcuts()
     is_ours = functools.partial(is_automatic, _DJANGO)
     when_imported(_WSGI, functools.partial(_guard_wsgi, report))
+    patch_when_imported(_FALCON, _guard_falcon)
     patch_when_imported(
         DJANGO_MIDDLEWARE, functools.partial(_guard_django, report, is_ours)
     )
@@ -82,6 +85,32 @@ def _with_latin_1_path(environ: dict[str, Any]) -> dict[str, Any]:
         for name in ("SCRIPT_NAME", "PATH_INFO")
         if name in environ
     }
+
+
+def _guard_falcon(module: Any) -> None:
+    """Make the instrumentation record the status of the response.
+
+    It raises on a status that is a number. It also assumes 404 without a resource, as for
+    a sink or a middleware's response, and 500 after an exception, whatever its handler did.
+    """
+    middleware = module._TraceMiddleware  # noqa: SLF001  # no public name
+    process = middleware.process_response
+    status_line = getattr(module.falcon, "code_to_http_status", None)
+    if status_line is None:
+        return  # before Falcon 3, an unhandled exception does not set the status
+
+    @functools.wraps(process)
+    def process_response(
+        self: object, request: object, response: Any, *_: object
+    ) -> None:
+        if not isinstance(response.status, str) or " " not in response.status:
+            try:
+                response.status = status_line(response.status)
+            except ValueError:
+                return  # Falcon reports an invalid status itself
+        process(self, request, response, resource=self, req_succeeded=True)
+
+    middleware.process_response = process_response
 
 
 def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> None:
@@ -119,6 +148,8 @@ def _guard_django(report: _Report, is_ours: Callable[[], bool], module: Any) -> 
 
     for name in _DJANGO_HOOKS:
         setattr(middleware, name, guarded(name, getattr(middleware, name)))
+    key = middleware._environ_exception_key  # noqa: SLF001  # no public name
+    when_imported("django.core.handlers.base", functools.partial(_keep_exceptions, key))
 
 
 def _discards_url(middleware: Any, request: Any) -> bool:
@@ -136,6 +167,25 @@ def _absolute_uri(request: Any, location: object = None) -> object:
     if location == "?":
         return request._current_scheme_host  # noqa: SLF001  # it too rejects an unknown host
     return type(request).build_absolute_uri(request, location)
+
+
+def _keep_exceptions(key: str, module: Any) -> None:
+    """Pass on an exception that another middleware turns into a server error.
+
+    Django stops at the first middleware that responds, and the instrumentation's is the last.
+    Unlike `handled_errors`, this also works under the program's own tracer provider.
+    """
+    process = module.BaseHandler.process_exception_by_middleware
+
+    @functools.wraps(process)
+    def process_and_keep(self: object, exception: Exception, request: Any) -> object:
+        with HIDDEN_FRAME:
+            response = process(self, exception, request)
+        if getattr(response, "status_code", None) in range(500, 600):
+            request.META.setdefault(key, exception)
+        return response
+
+    module.BaseHandler.process_exception_by_middleware = process_and_keep
 
 
 def _end_span(activation: Any, token: Any) -> None:

@@ -97,6 +97,7 @@ PATCHES: Final = {
         _contrib("-django"),
         (
             "_DjangoMiddleware._environ_activation_key",
+            "_DjangoMiddleware._environ_exception_key",
             "_DjangoMiddleware._environ_token",
             "_DjangoMiddleware._excluded_urls",
             "_DjangoMiddleware._get_span_name",
@@ -105,6 +106,11 @@ PATCHES: Final = {
             "_DjangoMiddleware._tracer",
         ),
         "an error in the instrumentation can fail a request",
+    ),
+    f"{_CONTRIB}.falcon": Patch(
+        _contrib("-falcon"),
+        ("_TraceMiddleware.process_response", "falcon"),
+        "a numeric status can fail a request",
     ),
     f"{_CONTRIB}.flask": Patch(
         _contrib("-flask"), ("_InstrumentedFlask", "_excluded_urls_from_env")
