@@ -6,6 +6,7 @@ import sys
 from collections import Counter
 from typing import NamedTuple
 
+from conformance.limits import LIMITS, Limit
 from conformance.questions import calls, errors, outage, requests
 from conformance.questions.answer import Answer
 from conformance.recorded import Period, Recorded
@@ -28,10 +29,15 @@ SCENARIO_QUESTIONS = (
 class Result(NamedTuple):
     answers: list[Answer]
     gaps: frozenset[str]
+    limits: list[Limit]
 
     def verdict(self, answer: Answer) -> str:
         if answer.is_right:
             return "right"
+        # A gap that the setup happens to have does not explain a limit.
+        for limit in self.limits:
+            if limit.covers(answer):
+                return "gap" if limit.gap in self.gaps else "wrong"
         return "gap" if self.gaps.intersection(answer.explained_by) else "wrong"
 
     @property
@@ -57,7 +63,7 @@ async def examine(setup: Setup) -> Result:
         answers.append(
             Answer("gaps/after the remedy", sorted(gaps & {*setup.remedy}), [])
         )
-    return Result(answers, gaps)
+    return Result(answers, gaps, [each for each in LIMITS if setup.name in each.setups])
 
 
 def _needless(gaps: frozenset[str], answers: list[Answer]) -> list[str]:

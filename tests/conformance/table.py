@@ -5,6 +5,7 @@ import re
 from collections import defaultdict
 
 from conformance.answers import Result, examine
+from conformance.limits import LIMITS, Limit
 from conformance.recorded import Recorded
 from conformance.setups import ROOT, SERVICE, Setup, load_setups
 from conformance.views import views_of
@@ -60,8 +61,16 @@ async def render() -> str:
             _table(["setup", "versions", *COLUMNS], results),
             "## Remedies\n",
             _table(["setup", "not sent", "remedy"], remedies),
+            "## Limits\n",
+            _table(["setup", "limit"], [[_titles(e), e.reason] for e in LIMITS]),
         ]
     )
+
+
+def _titles(limit: Limit) -> str:
+    setups = load_setups()
+    originals = (setups[setups[name].remedies or name] for name in limit.setups)
+    return "; ".join(dict.fromkeys(each.title for each in originals))
 
 
 async def _remedies(setup: Setup, setups: list[Setup]) -> dict[str, str]:

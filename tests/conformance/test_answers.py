@@ -19,9 +19,15 @@ pytestmark = pytest.mark.parametrize("setup", SETUPS.values(), ids=list(SETUPS))
 
 
 def test_answers_are_right_or_explained_by_a_gap(setup):
-    wrong = asyncio.run(examine(setup)).wrong
+    result = asyncio.run(examine(setup))
 
-    assert not wrong, "\n".join(map(str, wrong))
+    known = [limit for limit in result.limits if not limit.gap]
+    new = [each for each in result.wrong if not any(e.covers(each) for e in known)]
+    assert not new, "\n".join(map(str, new))
+    for limit in result.limits:
+        assert any(map(limit.covers, result.answers)), f"outdated: {limit.reason}"
+    if known:
+        pytest.xfail(" ".join(limit.reason for limit in known))
 
 
 def test_recording_follows_the_specification(setup):

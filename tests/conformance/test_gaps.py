@@ -52,6 +52,11 @@ def test_gaps_are_the_facts_that_the_recording_lacks(name):
     absent = {kind for kind, mark in EVIDENCE.items() if not re.search(mark, text)}
     if "card declined" not in text:
         absent.add("exceptions")
+    if not re.search(r'"(exception\.stacktrace|code\.line\.number)"', text):
+        absent.add("stack_traces")
+    has_address = re.search(r'"(server\.port|net\.peer\.port)", [^}]*\b55\d\d\b', text)
+    if '"db.system' in text and not has_address:
+        absent.add("addresses")
 
     assert set(remedies_of(name)) == absent
 

@@ -46,7 +46,7 @@ def kinds_of(body):
 
 def add_complete_request(recording, at_s):
     top = recording.add("shop GET", at_s, facts=ROUTED, resource=IDENTITY)
-    for facts in (MYSQL, GET):
+    for facts in (MYSQL | {"server.address": "db"}, GET):
         recording.add("shop call", at_s, parent=top, kind=SpanKind.CLIENT, facts=facts)
 
 
@@ -63,8 +63,8 @@ def test_gaps_name_what_each_service_lacks(ask):
 
     assert kinds_of(body) == {
         "bare": ["routes", "queries", "calls", "version", "instances"],
-        "script": ["statements"],
-        "untraced": ["server_spans"],
+        "script": ["statements", "addresses"],
+        "untraced": ["server_spans", "addresses"],
     }
     assert "otelsql" in body["gaps"][1]["remedy"]
     assert body["complete"]

@@ -78,10 +78,7 @@ def status_of(attributes: Mapping[str, object]) -> Status:
             return Status(f"gRPC status {code}", fault)
     http = http_status(attributes)
     if not http:
-        is_request = first_text(attributes, *keys.URL).startswith("http") or (
-            first_text(attributes, *keys.HTTP_METHOD)
-            and first_text(attributes, *keys.PEER_KEYS["host"])
-        )
+        is_request = first_text(attributes, *keys.URL).startswith("http")
         return Status("", Fault.NO_RESPONSE if is_request else Fault.NONE)
     flags = first_text(attributes, *keys.PROXY_FLAGS).split(",")
     fault = Fault.NONE
@@ -111,6 +108,4 @@ def grpc_status(attributes: Mapping[str, object]) -> int | None:
 
 
 def http_status(attributes: Mapping[str, object]) -> str:
-    status = first_text(attributes, *keys.HTTP_STATUS)
-    # Browsers and proxies record 0 if there was no response.
-    return "" if status == "0" else status
+    return first_text(attributes, *keys.HTTP_STATUS)

@@ -37,7 +37,7 @@ async def error_groups(recorded: Recorded, views: Views) -> AsyncIterator[Answer
 
     lines = [_top_line(group) for group in _with_message(groups, DECLINED)]
     truth = _source_lines(recorded.setup, DECLINED)
-    yield Answer("errors/source line", lines, truth, ("exceptions",))
+    yield Answer("errors/source line", lines, truth, ("exceptions", "stack_traces"))
 
     messages = [group["message"] for group in groups]
     unreadable = [each for each in messages if re.match(r"\s|\d+:", each)]

@@ -26,4 +26,4 @@ async def incidents(recorded: Recorded, views: Views) -> AsyncIterator[Answer]:
 
     names = [cause["name"] for incident in listed for cause in incident["causes"][:1]]
     causes = ["the database" if DATABASE.search(name) else name for name in names]
-    yield Answer("outage/cause", causes, ["the database"], ("queries",))
+    yield Answer("outage/cause", causes, ["the database"], ("queries", "addresses"))

@@ -45,6 +45,7 @@ def _line(export: Export) -> str:
 def _anonymise(text: str, setup: Setup) -> str:
     replacements = {
         str(setup.build_dir): "/app",
+        str(setup.build_dir.resolve()): "/app",
         str(ROOT): "/opt/project",
         f"{Path.home()}/": "/home/app/",
         f'"{socket.gethostname()}"': '"shop-host"',

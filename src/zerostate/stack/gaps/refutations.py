@@ -5,7 +5,7 @@ from typing import Final
 from zerostate.stack.selection.request_conditions import served
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.gaps.kinds import GapKind
-from zerostate.trace_analysis.gaps.observation import RESOURCE_KEYS
+from zerostate.trace_analysis.gaps.observation import ADDRESS_KEYS, RESOURCE_KEYS
 from zerostate.trace_analysis.query_text import any_of, field_of, has_any, matches
 from zerostate.trace_analysis.senders.conventions import METHOD_KEY, ROUTE_SPELLINGS
 
@@ -20,6 +20,8 @@ REFUTATIONS: Final = {
     GapKind.ROUTES: f"kind != client && {_HAS_ROUTE}",
     GapKind.QUERIES: has_any(*keys.DB_SYSTEM, *keys.STATEMENT),
     GapKind.STATEMENTS: has_any(*keys.STATEMENT),
+    GapKind.ADDRESSES: f"{has_any(*keys.DB_SYSTEM)} && {has_any(*ADDRESS_KEYS)}",
+    GapKind.STACK_TRACES: f"event.{keys.EXCEPTION[2]} != nil",
     GapKind.CALLS: f"kind = client && {_HAS_METHOD}",
     **{
         kind: any_of(f"resource.{name} != nil" for name in names)

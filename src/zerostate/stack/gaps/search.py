@@ -9,7 +9,7 @@ from typing import Final, final
 
 from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.findings.trace_findings import AnalysedTrace
-from zerostate.stack.gaps.failures import UNMARKED_FAILURES, unexplained_operation
+from zerostate.stack.gaps.failures import UNMARKED_FAILURES, observe_error
 from zerostate.stack.gaps.refutations import REFUTATIONS
 from zerostate.stack.gaps.schemas import Gap, Gaps
 from zerostate.stack.otlp import StatusCode
@@ -41,6 +41,8 @@ _MAX_SERVICE_SPANS: Final = 4_000
 _NEWEST_TRACES: Final = 20
 _MAX_EXEMPLARS: Final = 50
 """The rollups name a trace for each operation and status, so rare ones are sampled too."""
+
+_OF_FAILURES: Final = frozenset((GapKind.EXCEPTIONS, GapKind.STACK_TRACES))
 
 _MAX_DIAGNOSES: Final = 20
 """Each may take a query for log records."""
@@ -98,11 +100,10 @@ class GapSearch:
     async def _gaps_of(self, service: Service, max_spans: int) -> list[Gap]:
         traces = await self._sample(service, max_spans)
         seen, failed = await asyncio.to_thread(self._observe, service, traces)
-        if GapKind.EXCEPTIONS in self._kinds:
+        if not _OF_FAILURES.isdisjoint(self._kinds):
             for trace in failed[:_MAX_DIAGNOSES]:
-                error = await self._diagnoser.diagnose_loaded(trace)
-                if error and (operation := unexplained_operation(error, service)):
-                    seen.unexplained.add(operation)
+                if error := await self._diagnoser.diagnose_loaded(trace):
+                    observe_error(seen, error, service)
         return [
             _gap(kind, self._window.name_of(service), seen)
             for kind in suspected_gaps(seen)
@@ -120,7 +121,7 @@ class GapSearch:
         own = condition_of(window.of_service(service))
         newest = await analysis.newest_traces(window.spans(own), _NEWEST_TRACES)
         unmarked = []
-        if GapKind.EXCEPTIONS in self._kinds:
+        if not _OF_FAILURES.isdisjoint(self._kinds):
             spans = window.spans(own, condition_of(UNMARKED_FAILURES))
             unmarked = await analysis.newest_traces(spans, _NEWEST_TRACES)
         alternating = chain.from_iterable(zip_longest(exemplars, newest, unmarked))

@@ -23,6 +23,8 @@ RESOURCE_KEYS: Final = {
 }
 """The resource attributes of which any one supplies a fact."""
 
+ADDRESS_KEYS: Final = (*keys.PEER_KEYS["host"], *keys.PEER_KEYS["ip"])
+
 _OF_EVERY_SERVER: Final = (GapKind.QUERIES, GapKind.CALLS, GapKind.LOGS, *RESOURCE_KEYS)
 _REMOTE_CALLS: Final = (CallKind.HTTP, CallKind.RPC, CallKind.MODEL)
 
@@ -40,7 +42,7 @@ class Observations:
         unknown_callers: The scopes with client spans of an unknown protocol.
         drivers: The scopes with queries or messages. Their other client spans, such as
             acknowledgements, are not calls to another service.
-        forwards: Whether it passed a request on to another service under the same path.
+        forwards: Whether it passed a request on to another service under the same path, or has a proxy's flags.
         broken_traces: Those of the `settled_traces` in which it lost a parent span.
         unexplained: The operations that failed with neither an exception nor a message.
         dropped: The requests that ended without a response or an error, by operation.
@@ -94,6 +96,7 @@ class Observations:
 
     def _add_span(self, span: AnalysedSpan) -> None:
         self.scopes.add(span.scope)
+        self.forwards |= bool(first_text(span.attributes, *keys.PROXY_FLAGS))
         if queue_of(span.attributes):
             self.drivers.add(span.scope)
         call = call_of(span.name, span.attributes, is_client=span.timed.is_client)
@@ -106,11 +109,19 @@ class Observations:
         elif call.kind is CallKind.QUERY:
             self.drivers.add(span.scope)
             self.received.add(GapKind.QUERIES)
+            self._add_database(span.attributes)
             if first_text(span.attributes, *keys.STATEMENT):
                 self.received.add(GapKind.STATEMENTS)
             elif first_text(span.attributes, *keys.DB_SYSTEM) in keys.SQL_DIALECTS:
                 # Other databases may have no query language.
                 self.expected.add(GapKind.STATEMENTS)
+
+    def _add_database(self, attributes: Mapping[str, object]) -> None:
+        dialect = keys.SQL_DIALECTS.get(first_text(attributes, *keys.DB_SYSTEM))
+        if first_text(attributes, *ADDRESS_KEYS):
+            self.received.add(GapKind.ADDRESSES)
+        elif dialect not in (None, "sqlite"):
+            self.expected.add(GapKind.ADDRESSES)
 
     def _add_request(
         self, span: AnalysedSpan, request: Request, *, is_named: bool

@@ -11,7 +11,9 @@ _MAX_NAMED_OPERATIONS: Final = 3
 _SENTENCES: Final = {
     GapKind.SERVER_SPANS: "{service} sends calls but no server spans, so any requests that it serves are not counted.",
     GapKind.ROUTES: "{service} sends no HTTP routes, so its endpoints may be merged or split.",
-    GapKind.EXCEPTIONS: "{service} sends failures of {operations} without an exception or a message, so Errors cannot say what went wrong.",
+    GapKind.EXCEPTIONS: "{service} sends failures of {operations} without an exception or a message, so Errors cannot say what went wrong, or whether the caller had left.",
+    GapKind.STACK_TRACES: "{service} sends errors without stack traces, so Errors has no source lines for it.",
+    GapKind.ADDRESSES: "{service} sends database spans without the address of the server, so a failure to connect may be attributed to the service itself.",
     GapKind.PARENTS: "{service} sends spans whose parents do not arrive, so its traces are incomplete.",
     GapKind.QUERIES: "{service} sends no database spans, so Queries is empty for it.",
     GapKind.STATEMENTS: "{service} sends database spans without their statements, so Queries cannot tell them apart.",

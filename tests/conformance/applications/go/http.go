@@ -27,6 +27,9 @@ func serveHTTP(shop *Shop, listener net.Listener) error {
 
 func httpHandler(act action, success int) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		if *recordErrors {
+			defer recordPanic(r.Context())
+		}
 		number, _ := strconv.Atoi(cmp.Or(r.PathValue("id"), r.FormValue("order"), r.FormValue("number")))
 		body, err := act(r.Context(), number)
 		if err != nil {

@@ -41,8 +41,12 @@ func openShop() *Shop {
 		channel: must(must(amqp.Dial(os.Getenv("AMQP_URL"))).Channel()),
 	}
 	if *traceClients {
-		system := attribute.String("db.system.name", "postgresql")
-		shop.database = must(otelsql.Open("postgres", source, otelsql.WithAttributes(system)))
+		peer := []attribute.KeyValue{attribute.String("db.system.name", "postgresql")}
+		if *recordErrors {
+			host, port := os.Getenv("PGHOST"), must(strconv.Atoi(os.Getenv("PGPORT")))
+			peer = append(peer, attribute.String("server.address", host), attribute.Int("server.port", port))
+		}
+		shop.database = must(otelsql.Open("postgres", source, otelsql.WithAttributes(peer...)))
 		shop.client.Transport = otelhttp.NewTransport(http.DefaultTransport)
 	} else {
 		shop.database = must(sql.Open("postgres", source))
@@ -139,7 +143,14 @@ func logError(ctx context.Context, err error) {
 	slog.ErrorContext(ctx, err.Error())
 	if *recordErrors {
 		span := trace.SpanFromContext(ctx)
-		span.RecordError(err)
+		span.RecordError(err, trace.WithStackTrace(true))
 		span.SetStatus(codes.Error, err.Error())
+	}
+}
+
+func recordPanic(ctx context.Context) {
+	if value := recover(); value != nil {
+		trace.SpanFromContext(ctx).RecordError(fmt.Errorf("%v", value), trace.WithStackTrace(true))
+		panic(value)
 	}
 }

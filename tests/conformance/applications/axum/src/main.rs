@@ -49,7 +49,14 @@ struct Shop {
 impl Shop {
     async fn query(&self, sql: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Failure> {
         let span = if is_remedied() {
-            tracing::info_span!("SELECT", otel.kind = "client", db.system.name = "postgresql", db.query.text = sql)
+            tracing::info_span!(
+                "SELECT",
+                otel.kind = "client",
+                db.system.name = "postgresql",
+                db.query.text = sql,
+                server.address = variable("PGHOST"),
+                server.port = variable("PGPORT"),
+            )
         } else {
             Span::none()
         };
