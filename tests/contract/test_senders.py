@@ -53,7 +53,7 @@ _SENDERS = {
         {
             "succeeded": [_micrometer("200")],
             "failed": [_micrometer("500"), _micrometer("503")],
-            "rejected": [_micrometer("404")],
+            "rejected": [_micrometer("404"), _micrometer("404 Not Found")],
         },
     ),
     "tower": (
@@ -78,7 +78,10 @@ _SENDERS = {
         "GET /a",
         {
             "succeeded": [{"facts": http(200), "events": _thrown("Handled")}],
-            "failed": [{"facts": _GET, "events": _thrown("Panic")}],
+            "failed": [
+                {"facts": facts, "events": _thrown("Panic")}
+                for facts in (_GET, http(0), _GET | {"status": "paid"})
+            ],
         },
     ),
     "departures": (
@@ -90,6 +93,8 @@ _SENDERS = {
                 {"facts": http(500), "error": _CANCELLED, "time_s": 0.6},
                 {"facts": http(200), "error": _CANCELLED, "time_s": 5},
                 {"facts": http(500), "error": "broken pipe"},
+                {"facts": http(500), "error": "redis: client disconnected"},
+                {"facts": http(504), "error": _CANCELLED},
             ],
             "rejected": [
                 {"facts": http(499)},
@@ -99,12 +104,29 @@ _SENDERS = {
             ],
         },
     ),
+    "envoy": (
+        "ingress",
+        "ingress",
+        {
+            "succeeded": [{"facts": http("200") | {"response_flags": "DC"}}],
+            "failed": [
+                {"facts": http("200") | {"grpc.status_code": "14"}},
+                {"facts": http("0") | {"error": "true"}},
+                {"facts": {"error": True}},
+            ],
+            "rejected": [{"facts": http("0") | {"response_flags": "DC"}, "error": ""}],
+        },
+    ),
     "grpc": (
         "shop.Shop/Get",
         "shop.Shop/Get",
         {
-            "succeeded": [_grpc(0)],
-            "failed": [_grpc(13), _grpc(1) | {"time_s": 3}],
+            "succeeded": [_grpc(0), _grpc(1) | {"time_s": 30}],
+            "failed": [
+                _grpc(13),
+                _grpc(14) | {"error": "broken pipe"},
+                _grpc(1) | {"time_s": 3},
+            ],
             "rejected": [_grpc(1), _grpc(5)],
         },
     ),
@@ -182,11 +204,13 @@ def test_edge_counts_unanswered_calls_but_not_those_of_withdrawn_requests(with_s
     timeouts = [spans.query("api GET /a", at, 10, facts=cancelled) for at in (1, 2)]
     spans.query("api GET /a", 3, facts=cancelled)
     spans.query("api GET /a", 4, error=_CANCELLED)
+    fields = {"kind": SpanKind.CLIENT, "facts": MYSQL, "error": _CANCELLED}
+    spans.add("api call", 5, parent=spans.add("api GET /a", 5), **fields)
 
     async def check(views):
         [edge] = (await views.get("service-graph"))["calls"]
         [query] = (await views.get("queries"))["queries"]
-        assert (edge["calls"], edge["errors"], query["errors"]) == (4, 2, 2)
+        assert (edge["calls"], edge["errors"], query["errors"]) == (5, 2, 2)
         found = await views.traces(edge["traces"]["failed"])
         assert found == {each.trace_id.hex() for each in timeouts}
 
@@ -218,6 +242,52 @@ def test_error_record_gives_a_bare_failure_its_message(with_store):
 
     messages = sorted(each["message"] for each in body["groups"])
     assert messages == ["HTTP 500", "disk full", "no stock"]
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        http(599),
+        _GET | {"server.address": "backend"},
+        {"rpc.grpc.status_code": 4, "server.address": "backend"},
+    ],
+)
+def test_unanswered_call_names_its_callee(with_store, facts):
+    spans = Recording()
+    spans.query("api GET /a", 1, facts=facts, error="")
+
+    body = _examine(with_store, spans, lambda views: views.get("errors"))
+
+    assert [each["title"] for each in body["groups"]] == [
+        "No response from backend to api"
+    ]
+
+
+def test_request_without_an_end_lasts_as_long_as_its_spans(with_store):
+    spans = Recording()
+    spans.add(
+        "api step", 2, 3, parent=spans.add("api GET /a", 1, 0), kind=SpanKind.INTERNAL
+    )
+
+    body = _examine(with_store, spans, lambda views: views.get("services"))
+
+    assert body["services"][0]["total"] == 4 * 10**6
+
+
+@pytest.mark.parametrize("status", [200, 404])
+def test_handler_that_outlasts_its_request_shows_a_timeout(with_store, status):
+    spans = Recording()
+    fields = {"kind": SpanKind.INTERNAL, "facts": {"http.route": "/a"}}
+    for server_s, handler_s in ((1.5, 9), (1.5, 1.5), (0.1, 9), (40, 41)):
+        server = spans.add("api GET /a", 1, server_s, facts=http(status))
+        spans.add("api router", 1, handler_s, parent=server, **fields)
+
+    async def check(views):
+        [service] = (await views.get("services"))["services"]
+        [group] = (await views.get("errors"))["groups"]
+        return service["errors"], group["count"], group["impact"]
+
+    assert _examine(with_store, spans, check) == (1, 1, "request")
 
 
 def test_graphql_operation_is_named_by_its_attribute(with_store):

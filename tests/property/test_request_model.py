@@ -42,6 +42,8 @@ _SPANS = [
     ("request", Kind.INTERNAL, {"method": "GET", "uri": "/items/7", "status": 500}),
     ("GET", Kind.CLIENT, {"error.type": "cancelled"}),
     ("connection", Kind.CLIENT, {"jdbc.datasource.name": "shop"}),
+    ("handler", Kind.INTERNAL, {"http.route": "/items"}),
+    ("GET", Kind.SERVER, {"http.status_code": 504}),
     ("send", Kind.PRODUCER, {}),
     ("process", Kind.CONSUMER, {}),
 ]
@@ -69,9 +71,8 @@ def _trace(rng):
             is_client=kind == Kind.CLIENT,
         )
         error = rng.choice(["", "", "context canceled", "boom"]) if failed else None
-        has_waited = timed.duration_ns >= 10**9
         sent = SpanFacts(
-            name, kind, attributes, error, "ariadne", not parent, has_waited
+            name, kind, attributes, error, "ariadne", not parent, timed.duration_ns
         )
         analysed.append(AnalysedSpan.of(timed, service, sent))
         shape = Shape.of_facts(sent)

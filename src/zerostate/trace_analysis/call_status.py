@@ -78,7 +78,10 @@ def status_of(attributes: Mapping[str, object]) -> Status:
             return Status(f"gRPC status {code}", fault)
     http = http_status(attributes)
     if not http:
-        is_request = first_text(attributes, *keys.URL).startswith("http")
+        is_request = first_text(attributes, *keys.URL).startswith("http") or (
+            keys.CALLEE_ADDRESS in attributes
+            and first_text(attributes, *keys.HTTP_METHOD)
+        )
         return Status("", Fault.NO_RESPONSE if is_request else Fault.NONE)
     flags = first_text(attributes, *keys.PROXY_FLAGS).split(",")
     fault = Fault.NONE

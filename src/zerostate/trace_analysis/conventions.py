@@ -32,6 +32,9 @@ In a libp2p network, a peer id takes the place of the network address.
 
 HTTP_HOST: Final = ("http.host",)
 
+CALLEE_ADDRESS: Final = "zerostate.callee.address"
+"""The host and any port of a failed call without a URL. Only its standard form has this."""
+
 RELAY: Final = ("relay.peer.id",)
 """The ``service.instance.id`` of an intermediary that forwards a call without recording it."""
 
@@ -149,6 +152,7 @@ RPC_STATUS: Final = (
     GRPC_CODE,
     "rpc.connect_rpc.error_code",
     JSON_RPC_CODE,
+    "grpc.status_code",  # Envoy
 )
 
 SWITCHING_PROTOCOLS: Final = "101"

@@ -144,7 +144,7 @@ class RequestCounts:
         rows = spans.rows.take(at)
         # Nobody waits for the rest of an abandoned operation.
         timed = np.where(requests.is_abandoned[at], requests.entries[at], at)
-        times_ns = np.round(spans.rows["time_s"][timed] * NS_PER_S)
+        times_ns = np.round(_times_s(spans, requests)[timed] * NS_PER_S)
         is_estimate = (rows["weight"] != 1) | (rows["time_s"] >= MAX_TIME_S)
         recorded = encode((each.recorded_name for each in spans.shapes), names)
         columns += rows["origin"], is_estimate, recorded[rows["shape"]]
@@ -389,6 +389,16 @@ def _keys(
         )
 
 
+def _times_s(spans: Spans, requests: RequestColumns) -> Array:
+    """Return the durations. A request without an end time lasted at least as long as its spans."""
+    starts_s, times_s = spans.rows["start_s"], np.array(spans.rows["time_s"])
+    inner = np.flatnonzero(times_s[requests.entries] == 0)
+    entries = requests.entries[inner]
+    elapsed_s = starts_s[inner] + times_s[inner] - starts_s[entries]
+    np.maximum.at(times_s, entries, np.minimum(elapsed_s, MAX_TIME_S))
+    return times_s
+
+
 def _inferences(spans: Spans, requests: RequestColumns, at: Array) -> Array:
     of_shapes = [
         Inference.RESPELLED * (each.is_respelled or each.rejection == DROPPED)
@@ -396,7 +406,7 @@ def _inferences(spans: Spans, requests: RequestColumns, at: Array) -> Array:
         for each in spans.shapes
     ]
     own = np.array(of_shapes, int)[spans.rows["shape"][at]]
-    return np.asarray(own | requests.is_withdrawn[at] * int(Inference.WITHDRAWN))
+    return np.asarray(own | requests.is_excused[at] * int(Inference.WITHDRAWN))
 
 
 def _of_requests(
@@ -445,7 +455,7 @@ def _of_calls(spans: Spans, requests: RequestColumns, names: dict[str, int]) -> 
     is_too_late = (spans.rows["failed"] & (kind == Kind.CLIENT))[requests.parents]
     is_too_late &= requests.outcome == Outcome.SUCCEEDED
     outcome = np.where(is_too_late, Outcome.FAILED, requests.outcome)
-    outcome[is_too_late & requests.is_withdrawn[requests.parents]] = Outcome.REJECTED
+    outcome[is_too_late & requests.is_excused[requests.parents]] = Outcome.REJECTED
     is_unclear = np.where(
         has_error_status,
         outcome == Outcome.REJECTED,
@@ -469,7 +479,7 @@ def _of_unserved_calls(
 ) -> Array:
     """Like `_of_calls`, for the client spans that have no child."""
     is_marked = spans.rows["has_error_status"]
-    is_failed = spans.rows["failed"] & ~requests.is_withdrawn
+    is_failed = spans.rows["failed"] & ~requests.is_excused
     is_unclear = (is_failed != is_marked) & (
         spans.column("recorded_kind") == Kind.CLIENT
     )

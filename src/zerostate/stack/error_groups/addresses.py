@@ -112,6 +112,13 @@ def _address(attributes: Mapping[str, AnyValue]) -> tuple[str, list[Binary]] | N
         if url := URL_PARTS.match(str(attributes.get(key))):
             pattern = Literal(re.escape(url["origin"]) + "([/?].*)?", Type.STRING)
             return url["host"], [_test(key, "=~", pattern)]
+    if isinstance(address := attributes.get(keys.CALLEE_ADDRESS), str):
+        own = (*keys.PEER_KEYS["host"], *keys.PEER_KEYS["port"])
+        return address, [
+            _test(key, "=", Literal(text, Type.STRING))
+            for key in own
+            if isinstance(text := attributes.get(key), str)
+        ]
     return None
 
 

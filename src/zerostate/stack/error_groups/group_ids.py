@@ -21,6 +21,7 @@ from zerostate.trace_analysis.conventions import (
     CONNECTION_ERRORS,
     DATABASE_STATE_ERRORS,
     DB_SYSTEM,
+    ROUTE,
     first_text,
 )
 from zerostate.trace_analysis.error_groups.fingerprint import (
@@ -188,4 +189,8 @@ def _details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
     if root.location:
         return class_name(root.type), message, *root.location
     operation = normalise_message(origin["operation"])
+    is_renamed = cause.stored and cause.stored.span.kind != span.kind
+    if is_renamed and not first_text(dict(span.attributes), *ROUTE):
+        # Each page of a route would be a group.
+        operation = ""
     return class_name(root.type), http_status(dict(span.attributes)), operation, message

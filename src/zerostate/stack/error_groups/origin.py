@@ -114,6 +114,12 @@ class TraceError(NamedTuple):
         has_message = self.exception or message_key(span.status.message)
         return span.kind != SpanKind.CLIENT and not has_message
 
+    @property
+    def needs_record(self) -> bool:
+        """Whether a log record would say more. A consumer's status tells only that it rejected a message."""
+        is_consumer = self.row.span.kind == SpanKind.CONSUMER
+        return self.lacks_message or (is_consumer and not self.exception)
+
 
 @final
 class ErrorDiagnoser:
@@ -176,7 +182,7 @@ class ErrorDiagnoser:
         if is_changed and (error := await find(_outlines_of(rows), rows)):
             stored = sent[rows.index(error.row)]
             error = error._replace(stored=stored, literal=literal)
-        if error and error.lacks_message and not error.is_rejection:
+        if error and error.needs_record and not error.is_rejection:
             record = await self.records.exception_in(error.row)
             return _with_record(error, record, literal) if record else error
         return error

@@ -151,12 +151,11 @@ def _terms_of_standard_form(row: StoredSpan, stored: Span) -> Iterator[str]:
     if standard.name != stored.name:
         yield from filter(None, [senders.renamed_to(operation_name(standard.name))])
     status = http_status(dict(standard.attributes))
-    if status != http_status(dict(stored.attributes)):
+    if status and status != http_status(dict(stored.attributes)):
         yield senders.spelled_status(status)
-    has_code = first_text(dict(standard.attributes), *STATUS_KEYS)
-    if standard.status.code != stored.status.code and not has_code:
+    if standard.status.code != stored.status.code and not status:
         is_call = stored.kind == SpanKind.CLIENT
-        yield senders.failed_call() if is_call else senders.no_response()
+        yield senders.failed_call() if is_call else senders.failed_request()
 
 
 class Failure(NamedTuple):
@@ -260,7 +259,7 @@ class Failure(NamedTuple):
             weight=weight_of(span.trace_state),
             environments=(own.environment,),
             is_provisional=(span.kind == SpanKind.CLIENT and not is_own)
-            or cause.lacks_message,
+            or cause.needs_record,
             is_from_log=bool(cause.exception)
             and not (exception_events(span) or cause.is_from_record),
         )

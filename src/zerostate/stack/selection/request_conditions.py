@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from zerostate.stack.selection.trace_sample import quoted
 from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.query_text import any_of
+from zerostate.trace_analysis.query_text import any_of, has_any
 from zerostate.trace_analysis.requests import conventions as role_keys
 from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
 from zerostate.trace_analysis.requests.roles import FIELD_NAME, rejection
@@ -21,13 +21,18 @@ def served(*, is_respelled: bool = False) -> str:
 
 def rejected(*, is_respelled: bool = False) -> str:
     """Return the condition for a server span or an operation that declined its request."""
-    # Whether a request with HTTP 499 was withdrawn depends on its trace.
     codes = map(str, range(100, int(CALLER_LEFT_STATUS)))
     ranges = _ranges(_rejections(keys.HTTP_STATUS[0], codes)[0])
-    http = [any_of(_within(key, ranges)) for key in keys.HTTP_STATUS]
     if is_respelled:
         http = [senders.http_status(f">= {e[0]}", f"<= {e[-1]}") for e in ranges]
-        http.append(senders.dropped())
+        http += senders.dropped(), senders.status_phrase("40[^8]|4[1-8].")
+    else:
+        # Other withdrawn requests can be recognised only in their trace.
+        has_left = any_of(f"span.{k} = {CALLER_LEFT_STATUS}" for k in keys.HTTP_STATUS)
+        http = [any_of(_within(key, ranges)) for key in keys.HTTP_STATUS]
+        http.append(
+            f"({has_left} && status != error && duration < {keys.MIN_WAIT_NS}ns)"
+        )
     statuses = [
         *http,
         *map(_rpc_rejection, keys.RPC_STATUS),
@@ -62,7 +67,8 @@ def inner_failures() -> str:
 def may_be_abandoned() -> str:
     """Return a condition for at least the spans that fail a request without any error status."""
     is_rpc = any_of(f"span.{key} != nil" for key in keys.RPC_SYSTEM)
-    operation = any_of([_operation(), f"(kind = server && {is_rpc})"])
+    handler = f"(kind = internal && {has_any(*keys.ROUTE)})"
+    operation = any_of([_operation(), f"(kind = server && {is_rpc})", handler])
     return f"(status != error && duration >= {MIN_ABANDONED_NS}ns && {operation})"
 
 

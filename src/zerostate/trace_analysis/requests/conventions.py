@@ -13,8 +13,8 @@ GRAPHQL_NAME: Final = ("graphql.operation.name",)
 GRAPHQL_PATH: Final = ("graphql.field.path", "graphql.path")
 SUBSCRIPTION: Final = "subscription"
 
-UNSENT_STATUSES: Final = frozenset(("", "200"))
-"""The HTTP statuses that a server records if the connection closes before it responds."""
+UNSENT_STATUSES: Final = frozenset(("", "200", "404"))
+"""The HTTP statuses that a server records if the connection closes before it responds. Koa starts with 404."""
 
 GRAPHQL_SCOPES: Final = frozenset(("strawberry", "ariadne"))
 COMPONENT: Final = ("component",)

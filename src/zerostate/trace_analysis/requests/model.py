@@ -16,6 +16,7 @@ from zerostate.trace_analysis.clock_skew import TimedSpan, parents_first
 from zerostate.trace_analysis.conventions import MIN_WAIT_NS, MIN_WAIT_S
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
+from zerostate.trace_analysis.senders.conventions import MIN_STREAM_NS
 from zerostate.trace_analysis.senders.standard_form import (
     Ending,
     SpanFacts,
@@ -71,9 +72,7 @@ class AnalysedSpan:
     @classmethod
     def of(cls, timed: TimedSpan, service: str, sent: SpanFacts) -> Self:
         """Read a span in its standard form."""
-        has_waited = timed.duration_ns >= MIN_WAIT_NS
-        if (sent.is_root, sent.has_waited) != (timed.is_root, has_waited):
-            sent = sent._replace(is_root=timed.is_root, has_waited=has_waited)
+        sent = sent._replace(is_root=timed.is_root, duration_ns=timed.duration_ns)
         span = standard_form(sent)
         if timed.is_client and span.kind != Kind.CLIENT:
             timed = replace(timed, is_client=False)
@@ -238,10 +237,24 @@ class Requests:
     def _outcome(
         self, entry: int, naming: int, members: Sequence[int]
     ) -> tuple[Outcome, int]:
+        abandoned = [
+            index
+            for index in (*self._operations[entry], *self._handlers(entry, members))
+            if is_abandoned(self._spans[entry], self._spans[index])
+        ]
+        # The status of an abandoned request was never sent.
+        if self._is_rejected(entry) and abandoned:
+            return Outcome.FAILED, self._earliest(abandoned)
         if self._is_rejected(entry) or self._is_withdrawn(entry, members):
             return Outcome.REJECTED, entry
         if self._spans[entry].is_failed:
             return Outcome.FAILED, entry
+        return self._inner_outcome(entry, naming, members, abandoned)
+
+    def _inner_outcome(
+        self, entry: int, naming: int, members: Sequence[int], abandoned: Sequence[int]
+    ) -> tuple[Outcome, int]:
+        """Return the outcome of a request whose own span has succeeded."""
         # A job that executes an operation may well handle its errors.
         if self._responds(entry) and (
             failed := list(filter(self._fails_request, members))
@@ -249,14 +262,20 @@ class Requests:
             return Outcome.FAILED, self._earliest(failed)
         if self._is_rejected(naming):
             return Outcome.REJECTED, naming
-        abandoned = [
-            index
-            for index in self._operations[entry]
-            if is_abandoned(self._spans[entry], self._spans[index])
-        ]
         if abandoned:
             return Outcome.FAILED, self._earliest(abandoned)
         return Outcome.SUCCEEDED, entry
+
+    def _handlers(self, entry: int, members: Sequence[int]) -> list[int]:
+        """Return the handlers for which a request may have waited, unless it is a stream."""
+        if not MIN_WAIT_NS <= self._spans[entry].timed.duration_ns < MIN_STREAM_NS:
+            return []
+        return [
+            index
+            for index in members
+            if not (self._spans[index].is_server or self._spans[index].timed.is_client)
+            and roles.is_handler(self._spans[index].attributes)
+        ]
 
     def _is_withdrawn(self, entry: int, members: Sequence[int]) -> bool:
         """Return whether a request failed only because its caller left without waiting."""
@@ -268,7 +287,10 @@ class Requests:
         parent = self.parents[entry]
         if parent is not None and _is_call(call := self._spans[parent]):
             # The caller knows how long it waited, and whether it got an error.
-            is_harmless = call.ending is not Ending.OTHER_ERROR
+            is_harmless = (
+                call.ending < Ending.OTHER_ERROR
+                and self._spans[self.entries[parent]].ending is not Ending.TIMEOUT
+            )
             return is_harmless and call.timed.duration_ns < MIN_WAIT_NS
         return span.timed.duration_ns < roles.patience_s(span.attributes) * NS_PER_S
 
@@ -316,7 +338,7 @@ class Requests:
 
 
 def is_abandoned(server: AnalysedSpan, operation: AnalysedSpan) -> bool:
-    """Return whether a server span waited for its operation, but ended without the result.
+    """Return whether a server span waited for its operation or handler, but ended without the result.
 
     The span ends when the caller closes the connection, and often records no error.
     """

@@ -14,6 +14,7 @@ from zerostate.trace_analysis.conventions import (
     MIN_WAIT_S,
     OVERLOAD_STATUSES,
     PROBE_NAMES,
+    ROUTE,
     RPC_SYSTEM,
     STATUS_KEYS,
     first_of,
@@ -84,6 +85,11 @@ def role_of(
         return Role.OPERATION
     is_process = first_text(attributes, *keys.PROCESS).lower() == "true"
     return Role.PROCESS if is_process else Role.NONE
+
+
+def is_handler(attributes: Mapping[str, object]) -> bool:
+    """Return whether an internal span is the handler of a route, which produces the response."""
+    return bool(first_text(attributes, *ROUTE))
 
 
 def processes_message(attributes: Mapping[str, object]) -> bool:

@@ -39,20 +39,24 @@ def http_status(comparison: str, *further: str) -> str:
         return _all_of(*(f"{field_of(key)} {each}" for each in (comparison, *further)))
 
     spelled = any_of(map(passes, table.STATUS_SPELLINGS))
-    return any_of(
-        [*map(passes, keys.HTTP_STATUS), _all_of(has_any(table.METHOD_KEY), spelled)]
-    )
+    return any_of([*map(passes, keys.HTTP_STATUS), _all_of(_has_method(), spelled)])
 
 
 def spelled_status(status: str) -> str:
     """Return the condition for a status in a dialect, which a phrase may follow."""
     numbers = (f"{field_of(key)} = {status}" for key in table.STATUS_SPELLINGS)
-    return any_of([*numbers, _any_matches(table.STATUS_SPELLINGS, f"{status} .*")])
+    return any_of([*numbers, status_phrase(status)])
 
 
 def no_response() -> str:
     """Return the condition for the spans without a status code."""
-    return f"!{has_any(*keys.HTTP_STATUS, *keys.RPC_STATUS, *table.STATUS_SPELLINGS)}"
+    spelled = _all_of(has_any(table.METHOD_KEY), has_any(*table.STATUS_SPELLINGS))
+    return f"!{any_of([_standard_status('> 0'), has_any(*keys.RPC_STATUS), spelled])}"
+
+
+def status_phrase(code: str) -> str:
+    """Return the condition for a status such as ``404 Not Found``, given a pattern of its code."""
+    return _any_matches(table.STATUS_SPELLINGS, f"({code}) .*")
 
 
 def dropped() -> str:
@@ -83,10 +87,22 @@ def may_imply_failure() -> str:
 
 
 def _failed_response() -> str:
-    is_cancelled = _all_of(_grpc(["CANCELLED"]), f"!({_stream()})")
-    http = http_status(f">= {table.CALLER_LEFT_STATUS}")
-    phrase = matches(field_of(table.STATUS_SPELLINGS[0]), "5[0-9][0-9] .*")
-    return any_of([http, phrase, _grpc(table.FAILED_GRPC_STATUSES), is_cancelled])
+    is_unary = any_of(
+        [f"!{has_any(*keys.RPC_STATUS)}", f"duration < {table.MIN_STREAM_NS}ns"]
+    )
+    is_cancelled = _all_of(_cancelled_response(), is_unary, f"!({_stream()})")
+    http = http_status(">= 500")
+    phrase = status_phrase("5[0-9][0-9]")
+    is_flagged = f"{field_of(table.ERROR_FLAG)} = true"
+    return any_of(
+        [
+            http,
+            phrase,
+            is_flagged,
+            _grpc(table.FAILED_GRPC_STATUSES),
+            is_cancelled,
+        ]
+    )
 
 
 def _unanswered_request() -> str:
@@ -123,18 +139,27 @@ def may_be_cancelled() -> str:
 def withdrawn() -> str:
     """Return the condition for a span that shows by itself that its caller left early."""
     is_interrupted = _all_of(
-        _has_error(table.INTERRUPTION_ERRORS), f"!{_standard_status('>= 500')}"
+        _has_error(table.INTERRUPTION_ERRORS),
+        f"!{_standard_status('>= 500')}",
+        f"!{_grpc(table.FAILED_GRPC_STATUSES)}",
     )
     has_left = any_of([_cancelled_response(), says_caller_left(), is_interrupted])
     is_answered = _all_of(
         f"duration < {MIN_ANSWERED_WAIT_S}s", "status = error", http_status("< 400")
     )
-    return _all_of(any_of([f"duration < {keys.MIN_WAIT_NS}ns", is_answered]), has_left)
+    is_brief = any_of([f"duration < {keys.MIN_WAIT_NS}ns", is_answered])
+    is_timeout = _standard_status(f"= {table.TIMEOUT_STATUS}")
+    return _all_of(is_brief, has_left, f"!{is_timeout}")
 
 
 def _cancelled_response() -> str:
-    http = _standard_status(f"= {table.CALLER_LEFT_STATUS}")
-    return any_of([http, _grpc(["CANCELLED"])])
+    http = http_status(f"= {table.CALLER_LEFT_STATUS}")
+    return any_of([http, _disconnect(), _grpc(["CANCELLED"])])
+
+
+def _disconnect() -> str:
+    is_flagged = _any_matches(keys.PROXY_FLAGS, f"(.*,)?{table.CALLER_LEFT_FLAG}(,.*)?")
+    return _all_of(is_flagged, f"!{_standard_status('> 0')}")
 
 
 def _standard_status(comparison: str) -> str:
@@ -153,7 +178,7 @@ def renamed_to(operation: str) -> str:
         return _all_of(
             _any_matches(GRAPHQL_TYPE, first), _any_matches(GRAPHQL_NAME, escaped(rest))
         )
-    if not (rest and re.fullmatch(table.METHODS, first)):
+    if not (rest and re.fullmatch("[A-Za-z_]+", first)):
         return ""
     literals = list(map(escaped, rest.split("/?")))
     route = f"({first} )?" + rf"/(?:{ID}|\?)".join(literals)
@@ -192,12 +217,16 @@ def _at_path(pattern: str) -> str:
     )
 
 
+def _has_method() -> str:
+    return matches(field_of(table.METHOD_KEY), table.METHODS)
+
+
 def _dialect(dialects: Sequence[table.Dialect] = table.DIALECTS) -> str:
     marks = (
         _all_of(*(matches(field_of(key), text) for key, text in each.marks.items()))
         for each in dialects
     )
-    return _all_of(matches(field_of(table.METHOD_KEY), table.METHODS), any_of(marks))
+    return _all_of(_has_method(), any_of(marks))
 
 
 def _grpc(names: Sequence[str]) -> str:

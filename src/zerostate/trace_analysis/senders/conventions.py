@@ -16,6 +16,7 @@ from zerostate.trace_analysis.conventions import (
     ROUTE,
     URL_PATH,
 )
+from zerostate.units import NS_PER_S
 
 EVENT_PREFIX: Final = "event."
 """Marks a key that is read from the first of a span's events that has it."""
@@ -117,13 +118,23 @@ FAILED_GRPC_STATUSES: Final = (
 )
 """The counterparts of HTTP 5xx."""
 
+ERROR_FLAG: Final = "error"
+"""OpenTracing's attribute for a failure, as a boolean or as text."""
+
+UNSENT_STATUSES: Final = ("0", "599")
+"""What browsers, proxies and Tornado's client record if there was no response."""
+
+CALLER_LEFT_FLAG: Final = "DC"
+"""Among Envoy's `PROXY_FLAGS`."""
+
 CALLER_LEFT_STATUS: Final = "499"
 TIMEOUT_STATUS: Final = "504"
 
 CALLER_LEFT_ERRORS: Final = (
     r"context canceled|operation was canceled$"  # Go
     r"|ClientAbortException|AsyncRequestNotUsableException"  # Tomcat, Spring
-    r"|(?i:client ?(?:disconnect|closed request))|ResponseAborted|^request aborted$"
+    r"|\bClientDisconnect(?:ed)?\b|ResponseAborted"  # Starlette, Werkzeug, Next.js
+    r"|^(?i:client disconnected|client closed request|request aborted)$"
 )
 """Finds the errors that mean that the caller has closed its connection."""
 
@@ -134,8 +145,11 @@ INTERRUPTION_ERRORS: Final = (
 )
 """Finds the errors that may mean the same, but also a timeout or the failure of a callee."""
 
-STREAM_NAMES: Final = "(?i:stream)"
+STREAM_NAMES: Final = "(?:Stream|Tail|Follow|Listen|Chat)(?:ing)?(?:[A-Z][A-Za-z]*)?$|/(?:stream|sse|events)$"
 """Finds the operations that normally last until their caller leaves, besides long polls."""
+
+MIN_STREAM_NS: Final = 25 * NS_PER_S
+"""A request that its caller ends this late is more likely a stream than a timeout. Spans do not say which."""
 
 RESPONSE_SCOPES: Final = ".*opentelemetry.*"
 """The instrumentations that record the status of every HTTP response."""

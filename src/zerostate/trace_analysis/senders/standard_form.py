@@ -21,8 +21,14 @@ from zerostate.trace_analysis.senders import conventions as table
 from zerostate.trace_analysis.span_kind import Kind
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
 
+NO_RESPONSE: Final = "no response"
+"""The error of a span that has failed without any other description."""
+
 MAX_ERROR_CHARS: Final = 1_000
 """The part of an error message that is searched for signs of a cancellation."""
+
+DURATION_STEPS_NS: Final = (keys.MIN_WAIT_NS, table.MIN_STREAM_NS)
+"""The durations that the rules distinguish."""
 
 _METHOD: Final = re.compile(table.METHODS)
 _GENERIC_NAME: Final = re.compile(table.GENERIC_NAMES)
@@ -39,6 +45,8 @@ class Ending(IntEnum):
     """It succeeded, was interrupted, or failed without a reason."""
     CALLER_LEFT = 1
     OTHER_ERROR = 2
+    TIMEOUT = 3
+    """It stopped waiting for its calls, which are then cancelled."""
 
 
 class SpanFacts(NamedTuple):
@@ -47,7 +55,7 @@ class SpanFacts(NamedTuple):
     Attributes:
         attributes: Its own, and those that `with_event_facts` adds.
         error: The status message, or None if the span has not failed.
-        has_waited: Whether it lasted `MIN_WAIT_S`.
+        duration_ns: It may be rounded down to the nearest of `DURATION_STEPS_NS`.
     """
 
     name: str
@@ -56,7 +64,11 @@ class SpanFacts(NamedTuple):
     error: str | None = None
     scope: str = ""
     is_root: bool = False
-    has_waited: bool = False
+    duration_ns: int = 0
+
+    @property
+    def has_waited(self) -> bool:
+        return self.duration_ns >= keys.MIN_WAIT_NS
 
 
 def with_event_facts(
@@ -81,9 +93,9 @@ def standard_form(span: SpanFacts) -> SpanFacts:
     if span.error == "" and (text := first_text(span.attributes, keys.ERROR_MESSAGE)):
         span = span._replace(error=text)
     if span.error is None and _has_failed(span):
-        span = span._replace(
-            error="" if http_status(span.attributes) else _grpc_name(span)
-        )
+        span = span._replace(error=_implied_error(span))
+    if span.error is not None and http_status(span.attributes) in table.UNSENT_STATUSES:
+        span = _without_status(span)
     if _holds_connection(span):
         span = span._replace(kind=Kind.INTERNAL)
     return span
@@ -95,14 +107,14 @@ def ending_of(span: SpanFacts) -> Ending:
         return Ending.UNKNOWN
     status = http_status(span.attributes)
     if status == table.TIMEOUT_STATUS:
-        return Ending.OTHER_ERROR
+        return Ending.TIMEOUT
     texts = _error_texts(span)
-    if status == table.CALLER_LEFT_STATUS or any(map(_CALLER_LEFT.search, texts)):
+    if _is_disconnect(span.attributes) or any(map(_CALLER_LEFT.search, texts)):
         return Ending.CALLER_LEFT
     is_server = span.kind == Kind.SERVER
     if _grpc_name(span) == "CANCELLED" or any(map(_INTERRUPTION.search, texts)):
         # A server that could still send an error response has not lost its caller.
-        is_own_connection = is_server and not status.startswith("5")
+        is_own_connection = is_server and not _is_error_response(span)
         return Ending.CALLER_LEFT if is_own_connection else Ending.UNKNOWN
     has_reason = bool(texts) or span.kind == Kind.CLIENT
     return Ending.OTHER_ERROR if has_reason else Ending.UNKNOWN
@@ -142,6 +154,30 @@ def _is_request(span: SpanFacts, dialect: table.Dialect | None) -> bool:
         span.is_root
         and bool(first_text(span.attributes, *keys.HTTP_METHOD))
         and bool(first_text(span.attributes, *keys.ROUTE, *keys.URL_PATH))
+    )
+
+
+def _implied_error(span: SpanFacts) -> str:
+    """Describe a failure, unless other attributes do."""
+    if http_status(span.attributes) or _error_texts(span):
+        return ""
+    return _grpc_name(span) or (NO_RESPONSE if span.kind == Kind.CLIENT else "")
+
+
+def _without_status(span: SpanFacts) -> SpanFacts:
+    pairs = (
+        pair for pair in span.attributes.items() if pair[0] not in keys.HTTP_STATUS
+    )
+    return span._replace(attributes=dict(pairs), error=span.error or NO_RESPONSE)
+
+
+def _is_disconnect(attributes: Mapping[str, object]) -> bool:
+    """Return whether a proxy reports that its caller left before the response."""
+    status = http_status(attributes)
+    if status not in ("", *table.UNSENT_STATUSES):
+        return status == table.CALLER_LEFT_STATUS
+    return table.CALLER_LEFT_FLAG in first_text(attributes, *keys.PROXY_FLAGS).split(
+        ","
     )
 
 
@@ -193,14 +229,24 @@ def _has_failed(span: SpanFacts) -> bool:
         return False
     status = http_status(attributes)
     grpc = _grpc_name(span)
-    if status.startswith("5") or grpc in table.FAILED_GRPC_STATUSES:
+    if _is_error_response(span):
         return True
-    if status == table.CALLER_LEFT_STATUS or grpc == "CANCELLED":
+    if _is_disconnect(span.attributes) or grpc == "CANCELLED":
         is_harmful = span.kind == Kind.SERVER or span.has_waited
-        return is_harmful and not _STREAM.search(span.name)
-    if status or first_of(attributes, keys.RPC_STATUS):
+        is_long = grpc and span.duration_ns >= table.MIN_STREAM_NS
+        return is_harmful and not (is_long or _STREAM.search(span.name))
+    if first_text(attributes, table.ERROR_FLAG).lower() == "true":
+        return True
+    if status not in ("", *table.UNSENT_STATUSES) or first_of(
+        attributes, keys.RPC_STATUS
+    ):
         return False
     return _lacks_response(span)
+
+
+def _is_error_response(span: SpanFacts) -> bool:
+    is_5xx = http_status(span.attributes).startswith("5")
+    return is_5xx or _grpc_name(span) in table.FAILED_GRPC_STATUSES
 
 
 def _lacks_response(span: SpanFacts) -> bool:

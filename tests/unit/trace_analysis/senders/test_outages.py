@@ -41,6 +41,18 @@ def test_withdrawn_requests_are_no_incident():
     assert spans.incidents(now_s=615) == []
 
 
+def test_cancellation_of_every_request_is_an_incident():
+    spans = Recording()
+    for at_s in range(600):
+        spans.query(
+            "api GET /a", at_s, error="context canceled" if at_s >= 400 else None
+        )
+
+    [incident] = spans.incidents(now_s=615)
+
+    assert (causes(incident)[0], incident["failedRequests"]) == ("api", 200)
+
+
 def test_status_message_names_the_database_that_refuses_connections():
     spans = Recording()
     database = MYSQL | {"server.address": "db", "server.port": 3306}

@@ -40,7 +40,7 @@ def _rows(spans):
         SpanFacts("Users#index", Kind.SERVER, _GET | {"http.route": "/users"}),
         SpanFacts("work", Kind.SERVER, {"event.exception.type": "Handled"}),
         SpanFacts("shop.Shop/StreamOrders", Kind.SERVER, {"rpc.grpc.status_code": 1}),
-        SpanFacts("GET", Kind.CLIENT, _GET, scope="by hand", has_waited=True),
+        SpanFacts("GET", Kind.CLIENT, _GET, scope="by hand", duration_ns=10**9),
         SpanFacts("GET", Kind.CLIENT, _GET, scope="io.opentelemetry.netty"),
         SpanFacts("dial", Kind.CLIENT, {"error.type": "busy"}, scope="zerostate.p2p"),
         SpanFacts(
@@ -48,7 +48,7 @@ def _rows(spans):
             Kind.CLIENT,
             _GET | {"zerostate.span.state": "running"},
             scope="io.opentelemetry.netty",
-            has_waited=True,
+            duration_ns=10**9,
         ),
     ],
 )
@@ -75,7 +75,7 @@ def test_request_without_route_is_named_by_its_path(kind, path, status, name):
 
 def test_slow_call_without_status_fails_if_its_instrumentation_records_all():
     span = SpanFacts(
-        "GET", Kind.CLIENT, _GET, None, "opentelemetry.httpx", has_waited=True
+        "GET", Kind.CLIENT, _GET, None, "opentelemetry.httpx", duration_ns=10**9
     )
 
     assert standard_form(span).error is not None

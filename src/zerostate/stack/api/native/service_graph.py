@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import cast, final
+from typing import Final, cast, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -46,7 +46,11 @@ from zerostate.stack.store import (
 )
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.trace_analysis.conventions import STATEMENT
+from zerostate.trace_analysis.query_text import field_of
 from zerostate.trace_analysis.requests.model import Work
+
+_PLAIN_KEYS: Final = [key for key in STATEMENT if field_of(key) == f"span.{key}"]
+"""Clients of earlier releases insert these keys into TraceQL without quotes."""
 
 
 @final
@@ -83,7 +87,7 @@ class ServiceGraphApi:
             nodes = _services(query, by_service(spans, names), environments, figures)
             edges = [_edge(edge, figures.of_call(edge), query, names) for edge in calls]
             return json_response(
-                ServiceGraph(**nodes, calls=edges, statementKeys=list(STATEMENT))
+                ServiceGraph(**nodes, calls=edges, statementKeys=_PLAIN_KEYS)
             )
 
         return await build_in_thread(respond)

@@ -3,9 +3,14 @@
 from dataclasses import replace
 from typing import cast
 
-from zerostate.stack.otlp import Attributes, Event, Span, Status, StatusCode
+from zerostate.stack.otlp import Attributes, Event, Span, SpanKind, Status, StatusCode
 from zerostate.stack.store.model.records import StoredSpan
-from zerostate.trace_analysis.conventions import EXCEPTION_EVENT, MIN_WAIT_NS
+from zerostate.trace_analysis.call_peers import Peer
+from zerostate.trace_analysis.conventions import (
+    CALLEE_ADDRESS,
+    EXCEPTION,
+    EXCEPTION_EVENT,
+)
 from zerostate.trace_analysis.senders.conventions import EVENT_KEYS
 from zerostate.trace_analysis.senders.error_records import (
     exception_of,
@@ -29,7 +34,7 @@ def facts_of(row: StoredSpan) -> SpanFacts:
         span.status.message if span.status.code == StatusCode.ERROR else None,
         row.origin.scope.name,
         is_root=not span.parent_span_id,
-        has_waited=span.duration_ns >= MIN_WAIT_NS,
+        duration_ns=span.duration_ns,
     )
 
 
@@ -39,7 +44,7 @@ def standard_span(row: StoredSpan) -> StoredSpan:
     If it failed without an exception, its first event at level ERROR becomes one.
     """
     sent = facts_of(row)
-    facts = standard_form(sent)
+    facts = _with_callee_address(standard_form(sent))
     span = row.span
     if facts is not sent:
         pairs = (pair for pair in facts.attributes.items() if pair[0] not in EVENT_KEYS)
@@ -53,7 +58,29 @@ def standard_span(row: StoredSpan) -> StoredSpan:
         span = replace(span, status=Status(facts.error or "", StatusCode.ERROR))
     if facts.error is not None and (event := _logged_error(span)):
         span = replace(span, events=(*span.events, event))
+    if facts.error is not None and _repeats_exception(span):
+        span = replace(span, events=span.events[:-1])
     return row if span is row.span else replace(row, span=span)
+
+
+def _with_callee_address(span: SpanFacts) -> SpanFacts:
+    if span.error is None or span.kind != SpanKind.CLIENT:
+        return span
+    peer = Peer.of(span.attributes)
+    if not peer.host or peer.authority or peer.is_database:
+        return span
+    address = f"{peer.host}:{peer.port}" if peer.port else peer.host
+    return span._replace(attributes={**span.attributes, CALLEE_ADDRESS: address})
+
+
+def _repeats_exception(span: Span) -> bool:
+    """Return whether the last event has the previous exception without its stack trace, as after a panic in Go."""
+    if [event.name for event in span.events[-2:]] != [EXCEPTION_EVENT] * 2:
+        return False
+    _, message, stack_trace = EXCEPTION
+    earlier, last = (dict(event.attributes) for event in span.events[-2:])
+    is_same = earlier.get(message) == last.get(message)
+    return is_same and stack_trace in earlier.keys() - last.keys()
 
 
 def _logged_error(span: Span) -> Event | None:

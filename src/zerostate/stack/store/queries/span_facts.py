@@ -33,11 +33,20 @@ from zerostate.trace_analysis.requests.roles import (
     MAX_NAME_CHARS,
 )
 from zerostate.trace_analysis.senders import conventions as senders
-from zerostate.trace_analysis.senders.standard_form import MAX_ERROR_CHARS
+from zerostate.trace_analysis.senders.standard_form import (
+    DURATION_STEPS_NS,
+    MAX_ERROR_CHARS,
+)
 from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
 
 SERVER_KEYS: Final = (
-    *(*keys.STATUS_KEYS, keys.ERROR_TYPE, keys.ERROR_MESSAGE, *senders.THROWN),
+    *(
+        *keys.STATUS_KEYS,
+        keys.ERROR_TYPE,
+        keys.ERROR_MESSAGE,
+        senders.ERROR_FLAG,
+        *senders.THROWN,
+    ),
     *(*keys.HTTP_METHOD, *keys.ROUTE, *keys.URL_PATH),
     *(*ROLE_KEYS, *GRAPHQL_NAME, *senders.DIALECT_KEYS, *senders.RESPONSE_RECORDERS),
 )
@@ -62,6 +71,9 @@ _MASKS: Final = {
 }
 """Replacements that remove the arguments of calls."""
 
+_ONLY_VALUES: Final = {**senders.RESPONSE_RECORDERS, senders.ERROR_FLAG: "(?i)^true$"}
+"""The attributes of which only one value has a meaning."""
+
 _CANCELLATIONS: Final = f"{senders.CALLER_LEFT_ERRORS}|{senders.INTERRUPTION_ERRORS}"
 
 
@@ -84,8 +96,6 @@ class Readers:
         is_root = spans["parent_id"].is_null().to_numpy()
         self.is_internal_root: Final[Array] = is_root & (kinds <= SpanKind.INTERNAL)
         self.is_unserved_root: Final[Array] = is_root & ~self.is_server
-        has_waited = spans["duration_ns"].to_numpy() >= keys.MIN_WAIT_NS
-        self.is_slow_call: Final[Array] = has_waited & (kinds == SpanKind.CLIENT)
 
     def of(self, key: str) -> Array:
         if key in keys.URL_PATH:
@@ -105,14 +115,14 @@ class Readers:
 def distinct_facts(
     spans: pa.Table, facts: Mapping[str, pa.ChunkedArray], readers: Readers
 ) -> tuple[Array, Iterator[dict[str, Any]]]:
-    """Like `distinct_rows`, with the fields ``kind``, ``is_root`` and ``has_waited`` added."""
+    """Like `distinct_rows`, with the fields ``kind``, ``is_root`` and ``duration_ns`` added."""
     present = {k: each for k, each in facts.items() if each.null_count < len(each)}
     wanted = {key: readers.of(key) for key in present.keys() & senders.THROWN}
     has_thrown = np.zeros(len(spans), bool)
     for key in wanted:
         has_thrown |= present[key].is_valid().to_numpy()
-    for key in present.keys() & senders.RESPONSE_RECORDERS:
-        wanted[key] = _matches(present[key], senders.RESPONSE_RECORDERS[key])
+    for key in present.keys() & _ONLY_VALUES:
+        wanted[key] = _matches(present[key], _ONLY_VALUES[key])
     for key in present.keys() & keys.URL_PATH:
         is_probe = _matches(present[key], keys.PROBE_WORDS)
         wanted[key] = readers.of(key) & (is_probe | has_thrown | ~readers.is_server)
@@ -127,10 +137,11 @@ def distinct_facts(
     codes, values = _encoded(present | {"kind": spans["kind"]})
     for key, is_wanted in wanted.items():
         codes[key] = np.where(is_wanted, codes[key], -1)
-    flags = {"is_root": readers.is_unserved_root, "has_waited": readers.is_slow_call}
-    for name, is_set in flags.items():
-        codes[name] = is_set.astype(np.int32) - 1
-        values[name] = [True]
+    codes["is_root"] = readers.is_unserved_root.astype(np.int32) - 1
+    values["is_root"] = [True]
+    steps = np.searchsorted(DURATION_STEPS_NS, spans["duration_ns"].to_numpy(), "right")
+    codes["duration_ns"] = steps * (spans["kind"].to_numpy() > SpanKind.INTERNAL) - 1
+    values["duration_ns"] = list(DURATION_STEPS_NS)
     return _combinations(codes, values)
 
 

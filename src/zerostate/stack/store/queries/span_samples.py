@@ -226,7 +226,9 @@ def _spans_of(table: pa.Table, weights: pa.ChunkedArray) -> Spans:
     if not len(table):
         return Spans.of(())
     texts = iter(table.columns[table.column_names.index("t0") :])
-    facts = dict(zip(("operation", "scope", "error", *SPAN_KEYS), texts, strict=False))
+    facts = dict(
+        zip(("operation", "scope", "status_message", *SPAN_KEYS), texts, strict=False)
+    )
     codes, distinct = distinct_rows(
         dict(zip(("", *_RESOURCE_KEYS), texts, strict=True))
     )
@@ -256,7 +258,7 @@ def convert(
     Args:
         table: At least one span.
         weights: The sampling weights.
-        facts: The ``operation``, the ``scope``, the ``error`` message of failed spans, and
+        facts: The ``operation``, the ``scope``, the ``status_message`` of failed spans, and
             the attributes `SPAN_KEYS`. Server spans have only the `SERVER_KEYS`.
         readers: The masks of `table`.
         origins: The index of each span's origin, and the origins.
@@ -303,10 +305,10 @@ def _shape(items: tuple[tuple[str, Any], ...]) -> Shape:
         facts["operation"],
         facts["kind"],
         facts,
-        facts.get("error"),
+        facts.get("status_message"),
         facts.get("scope", ""),
         is_root="is_root" in facts,
-        has_waited="has_waited" in facts,
+        duration_ns=facts.get("duration_ns", 0),
     )
     return Shape.of_facts(sent)
 

@@ -1,5 +1,6 @@
 """The requests of many traces in columns, as `requests.model` defines and explains them."""
 
+from functools import cached_property
 from typing import Final, final
 
 import numpy as np
@@ -21,8 +22,15 @@ from zerostate.trace_analysis.requests.model import (
     Work,
 )
 from zerostate.trace_analysis.requests.roles import Role, may_forward
+from zerostate.trace_analysis.senders.conventions import MIN_STREAM_NS
 from zerostate.trace_analysis.senders.standard_form import Ending
 from zerostate.trace_analysis.span_kind import Kind
+from zerostate.units import NS_PER_S
+
+_MIN_RUN: Final = 30
+"""If this many requests in a row are withdrawn, a short deadline or a bug is cancelling them."""
+
+_WITHDRAWN: Final = "a cancellation"
 
 
 @final
@@ -56,16 +64,29 @@ class RequestColumns:
         self.work: Final = self._work()
         self.naming: Final = self._naming()
         self.is_abandoned: Final = self._abandoned()
+        self._has_departures = any(e.ending is Ending.CALLER_LEFT for e in spans.shapes)
         self.is_withdrawn: Final = self._withdrawn()
         self.outcome: Final = np.full(len(self._index), Outcome.SUCCEEDED)
         self.deciding: Final = self._index.copy()
         self._decide()
         self._pass_on_failures()
 
-    @property
+    @cached_property
     def is_excused(self) -> Array:
-        """A mask of the withdrawn requests and of the calls to them, whose errors harm nobody."""
+        """A mask of the spans whose errors harm nobody.
+
+        These are withdrawn requests, the calls to them, and the calls that a request
+        cancelled at once without failing.
+        """
         is_excused = np.array(self.is_withdrawn)
+        if not self._has_departures:
+            return is_excused
+        is_excused |= (
+            (self._kind == Kind.CLIENT)
+            & (self._spans.column("ending") == Ending.CALLER_LEFT)
+            & (self._spans.rows["time_s"] < MIN_WAIT_S)
+            & (self.outcome[self.entries] != Outcome.FAILED)
+        )
         callers = self.parents[self.is_withdrawn & self.is_entry]
         is_excused[callers[self._kind[callers] == Kind.CLIENT]] = True
         return is_excused
@@ -73,9 +94,10 @@ class RequestColumns:
     def refined(self) -> Spans:
         """Return the spans with the name and the outcome of each request on its entry span."""
         spans = self._spans
-        if self.is_withdrawn.any():
+        if self.is_excused.any():
             spans = spans._replace(rows=spans.rows.copy())
             spans.rows["failed"][self.is_excused] = False
+            spans = self._with_lasting_withdrawals(spans)
         is_hidden = self.deciding != self._index
         at = np.flatnonzero(is_hidden | (self.naming != self._index))
         if not len(at):
@@ -110,6 +132,21 @@ class RequestColumns:
         )
         rows["failed"][calls[is_forwarded]] = True
         return spans._replace(rows=rows, shapes=shapes)
+
+    def _with_lasting_withdrawals(self, spans: Spans) -> Spans:
+        """Give a rejection to long runs of withdrawn requests, so that incidents see them. Modifies the rows."""
+        names = encode((each.name for each in spans.shapes), {})
+        at = np.flatnonzero(self.is_entry & self._is_server)
+        _, operations = combine(self._service[at], names[spans.rows["shape"][at]])
+        order = np.argsort(operations, kind="stable")
+        at = at[order]
+        is_withdrawn = self.is_withdrawn[at]
+        runs = np.cumsum(~is_withdrawn | (np.diff(operations[order], prepend=-1) != 0))
+        at = at[is_withdrawn & (np.bincount(runs, is_withdrawn)[runs] >= _MIN_RUN)]
+        used, codes = np.unique(spans.rows["shape"][at], return_inverse=True)
+        spans.rows["shape"][at] = len(spans.shapes) + codes
+        added = (spans.shapes[e]._replace(rejection=_WITHDRAWN) for e in used.tolist())
+        return spans._replace(shapes=[*spans.shapes, *added])
 
     def _count(self, indices: Array) -> Array:
         return np.bincount(indices, minlength=len(self._index))
@@ -184,9 +221,16 @@ class RequestColumns:
         naming[self.entries[at[is_only]]] = at[is_only]
         return naming
 
+    def _handlers(self) -> Array:
+        at = np.flatnonzero(self._spans.column("is_handler", bool))
+        times_s = self._spans.rows["time_s"][self.entries[at]]
+        return np.asarray(
+            at[(times_s >= MIN_WAIT_S) & (times_s < MIN_STREAM_NS / NS_PER_S)]
+        )
+
     def _abandoned(self) -> Array:
         is_abandoned = np.zeros(len(self._index), bool)
-        at, _ = self._outermost_operations()
+        at = np.append(self._outermost_operations()[0], self._handlers())
         if not len(at):
             return is_abandoned
         start_s = self._spans.rows["start_s"]
@@ -204,15 +248,18 @@ class RequestColumns:
 
     def _withdrawn(self) -> Array:
         spans = self._spans
-        if all(each.ending is not Ending.CALLER_LEFT for each in spans.shapes):
+        if not self._has_departures:
             return np.zeros(len(self._index), bool)
         endings = spans.column("ending")
         worst = np.zeros_like(endings)
         np.maximum.at(worst, self.entries, endings)
         time_s = spans.rows["time_s"]
+        is_harmless = (endings < Ending.OTHER_ERROR) & (
+            endings[self.entries] != Ending.TIMEOUT
+        )
         is_early = np.where(
             self._kind[self.parents] == Kind.CLIENT,
-            ((endings != Ending.OTHER_ERROR) & (time_s < MIN_WAIT_S))[self.parents],
+            (is_harmless & (time_s < MIN_WAIT_S))[self.parents],
             time_s < spans.column("patience_s", float),
         )
         is_failed = self._is_server & spans.rows["failed"]
@@ -260,6 +307,7 @@ class RequestColumns:
         self._fail_requests(is_decisive & is_open[self.entries])
         self.outcome[failed] = Outcome.FAILED
         self.outcome[is_rejected | self.is_withdrawn] = Outcome.REJECTED
+        self._fail_requests(self.is_abandoned & is_rejected[self.entries])
 
     def _fail_requests(self, is_decisive: Array) -> None:
         """Fail each request with the earliest of its decisive spans."""

@@ -19,6 +19,7 @@ from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
 from zerostate.trace_analysis.senders.standard_form import (
+    NO_RESPONSE,
     Ending,
     SpanFacts,
     ending_of,
@@ -55,9 +56,6 @@ ORIGIN_KEYS: Final = {
     "kubernetes_namespace": ("k8s.namespace.name",),
 }
 """The resource attributes of each field of `Origin`, in order of precedence."""
-
-NO_RESPONSE: Final = "no response"
-"""The error of a span that has failed without any other description."""
 
 SPAN: Final = np.dtype(
     [
@@ -186,6 +184,7 @@ class Shape(NamedTuple):
     patience_s: float = 0
     cursor: Cursor = Cursor.NONE
     is_rows: bool = False
+    is_handler: bool = False
 
     @classmethod
     def of(
@@ -230,6 +229,7 @@ class Shape(NamedTuple):
             # The first of several lines may be only a heading.
             error = "" if "\n" in error.strip() and status.text else error
             error = error or status.text or first_text(attributes, keys.ERROR_TYPE)
+        is_handler = kind <= Kind.INTERNAL and roles.is_handler(attributes)
         shape = cls(
             name,
             kind,
@@ -239,7 +239,9 @@ class Shape(NamedTuple):
             rejection=rejection,
             role=role,
             recorded_kind=kind,
-            expects_result=responds and roles.expects_result(attributes),
+            expects_result=(responds or is_handler)
+            and roles.expects_result(attributes),
+            is_handler=is_handler,
             ending=ending_of(span),
         )
         if scope.startswith(keys.NETWORK_SCOPE):

@@ -97,7 +97,7 @@ class StatementCounts:
             weights,
             weights != 1,
         )
-        rows["errors"] = weights * (calls["failed"] & ~columns.is_withdrawn[at])
+        rows["errors"] = weights * (calls["failed"] & ~columns.is_excused[at])
         rows["time_us"] = weights * times_us
         # A request counts at its first call, so that steps can be added up.
         _, uses = combine(requests, rows["database"], rows["statement"])

@@ -71,10 +71,17 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Spans,
 )
 from zerostate.trace_analysis.requests.conventions import PROCESS
-from zerostate.trace_analysis.senders.conventions import EVENT_KEYS, EVENT_PREFIX
+from zerostate.trace_analysis.senders.conventions import (
+    ERROR_FLAG,
+    EVENT_KEYS,
+    EVENT_PREFIX,
+)
+
+_SUFFIXES: Final = {**dict.fromkeys(PROCESS, "b"), ERROR_FLAG: "bs"}
+"""The types of the flags. Other attributes are strings or integers."""
 
 _ATTRIBUTES: Final = {
-    key: [column_name(key, suffix) for suffix in ("b" if key in PROCESS else "si")]
+    key: [column_name(key, suffix) for suffix in _SUFFIXES.get(key, "si")]
     for key in SPAN_KEYS
     if key not in EVENT_KEYS
 }
@@ -378,7 +385,7 @@ def _facts(
         "scope": _column(
             scopes, [scope_from_text(t)[0].name for t in texts], scopes >= 0
         ),
-        "error": _column(messages, errors, readers.is_failed),
+        "status_message": _column(messages, errors, readers.is_failed),
     }
     overflow, present = table[OVERFLOW].combine_chunks(), set(table.schema.names)
     for key, names in _ATTRIBUTES.items():
@@ -409,7 +416,7 @@ def _first_text(sources: list[pa.ChunkedArray], is_wanted: Array) -> pa.ChunkedA
 
 def _members(objects: pa.Array, key: str, is_wanted: Array) -> pa.ChunkedArray:
     """Return the member `key` of JSON objects as a string."""
-    value = "true" if key in PROCESS else r'"(?:[^"\\]|\\.)*"|-?\d+'
+    value = '"?true"?' if key in _SUFFIXES else r'"(?:[^"\\]|\\.)*"|-?\d+'
     pattern = rf'[{{,]"{re.escape(key)}":(?P<value>{value})[,}}]'
     is_wanted = is_wanted & objects.is_valid().to_numpy(zero_copy_only=False)
     found = pc.struct_field(
