@@ -231,3 +231,33 @@ with trace.get_tracer("shop").start_as_current_span("emails", kind=trace.SpanKin
     files = {"job.py": source, "pika/__init__.py": "", "pika/channel.py": channel}
 
     assert "CONSUMER  ERROR KeyError: 'mailbox'" in run(tmp_path, files).stderr
+
+
+@pytest.mark.parametrize(
+    "error", ["KeyError(cursor)", "ExceptionGroup('all', [KeyError(cursor)])"]
+)
+def test_handled_exception_keeps_no_object_alive(error, tmp_path):
+    source = f"""{FLASK}
+import logging, weakref
+class Cursor: pass
+cursors = weakref.WeakSet()
+def read():
+    cursors.add(cursor := Cursor())
+    raise {error}
+def app(environ, start_response):
+    if environ["PATH_INFO"] != "/report":
+        return shop(environ, start_response)
+    try:
+        read()
+    except Exception:
+        logging.warning("cannot read")
+    assert not cursors
+    start_response("500 Internal Server Error", [])
+    return []
+{WSGI}
+# The first report's span starts after its exception.
+get("/items/7"), get("/report"), get("/report")
+"""
+    kinds = re.findall(r"SERVER.*ERROR:? (\w+)", trees(tmp_path, source))
+
+    assert kinds == [error.partition("(")[0]] * 2

@@ -1,13 +1,12 @@
 """Optional span data: events, links, status and dropped counts."""
 
 from contextlib import suppress
-from types import TracebackType
-from typing import NamedTuple, TypeAlias, final
+from typing import NamedTuple, final
 
 from opentelemetry.trace import Span, SpanContext, StatusCode
 from opentelemetry.util.types import AnyValue
 
-_Handled: TypeAlias = tuple[Exception, TracebackType | None]
+from zerostate.telemetry.recorder.exception_summary import ExceptionSummary
 
 
 class SpanEvent(NamedTuple):
@@ -48,7 +47,7 @@ class SpanDetail:
         self.dropped_attributes = 0
         self.dropped_events = 0
         self.dropped_links = 0
-        self.handled: _Handled | None = None
+        self.handled: ExceptionSummary | None = None
         """The latest exception that the program has handled; dropped at the span's end."""
         self.is_held = False
         """Whether the next call of ``end`` leaves the span open."""

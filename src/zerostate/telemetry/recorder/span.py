@@ -30,6 +30,7 @@ from zerostate.telemetry.recorder.bits import (
 )
 from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
 from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent, SpanLink, end_all
+from zerostate.telemetry.recorder.exception_summary import ExceptionSummary
 from zerostate.telemetry.recorder.rewriting import RewritableView
 from zerostate.telemetry.recorder.stacktrace import (
     format_exception,
@@ -229,11 +230,10 @@ class RecordedSpan(RewritableView, Span):
             described = f"{type(failure).__name__}: {message_of(failure)}"
             self.set_status(StatusCode.ERROR, described)
 
-    def note_handled(self, error: Exception) -> None:
-        """Keep `error`, to record it if the span fails without an exception."""
-        if self.end_time is None:
-            # With its traceback, which Starlette removes after the response.
-            self._ensure_detail().handled = error, error.__traceback__
+    def note_handled(self, summary: ExceptionSummary | None) -> None:
+        """Keep `summary`, to record it if the span fails without an exception."""
+        if summary is not None and self.end_time is None:
+            self._ensure_detail().handled = summary
 
     def hold(self) -> None:
         """Keep the span open until both its owner and the caller have called `end`."""
@@ -254,10 +254,7 @@ class RecordedSpan(RewritableView, Span):
             and detail.code is StatusCode.ERROR
             and all(event.name != EXCEPTION_EVENT for event in detail.events)
         ):
-            error, noted = handled
-            current = error.__traceback__
-            self.record_exception(BaseException.with_traceback(error, current or noted))
-            BaseException.with_traceback(error, current)
+            self.add_event(EXCEPTION_EVENT, handled.event_attributes())
         detail.handled = None
 
     @override

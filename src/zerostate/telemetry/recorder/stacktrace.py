@@ -24,7 +24,7 @@ _CAUSE: Final = (
 _CONTEXT: Final = (
     "\nDuring handling of the above exception, another exception occurred:\n\n"
 )
-_HEADER: Final = "Traceback (most recent call last):\n"
+HEADER: Final = "Traceback (most recent call last):\n"
 
 # The standard library adds details for these: error location, name suggestions or
 # sub-exceptions.
@@ -73,6 +73,23 @@ def message_of(exception: BaseException) -> str:
         return "<exception str() failed>"
 
 
+def predecessor_of(exception: BaseException) -> tuple[str, BaseException | None]:
+    """Return the separator and the exception that a traceback shows before this one."""
+    if exception.__cause__ is not None:
+        return _CAUSE, exception.__cause__
+    if exception.__context__ is not None and not exception.__suppress_context__:
+        return _CONTEXT, exception.__context__
+    return "", None
+
+
+def last_line(kind: type[BaseException], message: str) -> str:
+    """Return the line that follows the frames of a traceback."""
+    name = kind.__qualname__
+    if kind.__module__ not in ("__main__", "builtins"):
+        name = f"{kind.__module__}.{name}"
+    return f"{name}: {message}\n" if message else f"{name}\n"
+
+
 def _plain_chain(
     exception: BaseException,
 ) -> list[tuple[str, BaseException]] | None:
@@ -87,12 +104,7 @@ def _plain_chain(
         if id(current) in seen or len(chain) >= MAX_CHAIN or not _is_plain(current):
             return None
         seen.add(id(current))
-        if current.__cause__ is not None:
-            separator, following = _CAUSE, current.__cause__
-        elif current.__context__ is not None and not current.__suppress_context__:
-            separator, following = _CONTEXT, current.__context__
-        else:
-            separator, following = "", None
+        separator, following = predecessor_of(current)
         chain.append((separator, current))
         current = following
     return chain
@@ -107,14 +119,9 @@ def _is_plain(exception: BaseException) -> bool:
 
 def _format_one(exception: BaseException, out: list[str]) -> None:
     if exception.__traceback__ is not None:
-        out.append(_HEADER)
+        out.append(HEADER)
         _format_frames(exception.__traceback__, out)
-    kind = type(exception)
-    name = kind.__qualname__
-    if kind.__module__ not in ("__main__", "builtins"):
-        name = f"{kind.__module__}.{name}"
-    text = message_of(exception)
-    out.append(f"{name}: {text}\n" if text else f"{name}\n")
+    out.append(last_line(type(exception), message_of(exception)))
 
 
 def _format_frames(first: TracebackType, out: list[str]) -> None:

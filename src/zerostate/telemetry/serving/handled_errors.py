@@ -18,6 +18,7 @@ from typing import Any, Final, TypeAlias
 from opentelemetry.trace import SpanKind, StatusCode
 
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.recorder.exception_summary import summarise
 from zerostate.telemetry.runtime.hidden_frame import hide_frame
 from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.runtime.private_patches import patch_when_imported
@@ -79,7 +80,7 @@ def _note(error: BaseException | None) -> None:
     if type(span) is not RecordedSpan or not isinstance(error, Exception):
         return
     if span.kind is SpanKind.SERVER:
-        span.note_handled(error)
+        span.note_handled(summarise(error))
 
 
 def _fail_consumer(error: BaseException | None) -> None:
@@ -87,7 +88,7 @@ def _fail_consumer(error: BaseException | None) -> None:
     if type(span) is not RecordedSpan or not isinstance(error, Exception):
         return
     if span.kind is SpanKind.CONSUMER and span.is_recording():
-        span.note_handled(error)
+        span.note_handled(summarise(error))
         span.set_status(StatusCode.ERROR)
 
 

@@ -14,6 +14,7 @@ from opentelemetry.context import Context
 from opentelemetry.trace import Span
 
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.recorder.exception_summary import ExceptionSummary, summarise
 from zerostate.telemetry.runtime.runtime_context import (
     SPAN_KEY,
     get_context,
@@ -65,7 +66,7 @@ class Request:
     route = ""
     status = 0
     _is_finished = False
-    _handled: Exception | None = None
+    _handled: ExceptionSummary | None = None
     """An exception that precedes the span."""
     _generic: generic_spans.GenericSpan | None = None
     _withdrawn: Span | None = None
@@ -129,13 +130,13 @@ class Request:
             self.stream = Stream(self.span)
 
     def note_exception(self, error: BaseException | None) -> None:
-        """Keep `error` as the explanation, in case the request fails."""
+        """Keep a summary of `error` as the explanation, in case the request fails."""
         if not isinstance(error, Exception) or error is self.outer_exception:
             return
         if isinstance(self.span, RecordedSpan):
-            self.span.note_handled(error)
-        elif self.is_pending:
-            self._handled = error
+            self.span.note_handled(summarise(error))
+        elif self.is_pending and self.span is None:
+            self._handled = summarise(error)
 
     def respond(self, status: int, headers: Iterable[Any]) -> None:
         """Complete the server span at the start of the response, before it can end."""
@@ -162,7 +163,8 @@ class Request:
         previous = get_context()
         self._start_generic_span()
         set_context(previous)
-        self.note_exception(self._handled)
+        if isinstance(self.span, RecordedSpan):
+            self.span.note_handled(self._handled)
         self._handled = None
 
     def finish(self, error: BaseException | None = None) -> None:
