@@ -5,8 +5,8 @@
 import asyncio
 import functools
 import inspect
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from importlib import import_module
 from typing import Any, Final
 
@@ -15,6 +15,8 @@ from opentelemetry.trace import Span, StatusCode
 from zerostate.telemetry.runtime.private_patches import can_patch
 
 _PACKAGE: Final = "opentelemetry.instrumentation.grpc"
+_CHANNEL: Final = "grpc._channel"
+_STATUS_CODE: Final = "rpc.grpc.status_code"
 
 
 @functools.cache
@@ -24,6 +26,8 @@ def repair(instrumentation: str) -> bool:
         return True
     module = import_module(f"{_PACKAGE}.{instrumentation.removeprefix('grpc')}")
     if not can_patch(module):
+        return False
+    if instrumentation == "grpc_client" and not can_patch(import_module(_CHANNEL)):
         return False
     _REPAIRS[instrumentation](module)
     return True
@@ -37,6 +41,18 @@ def _repair_aio_server(module: Any) -> None:
     kind = module.OpenTelemetryAioServerInterceptor
     wrap_coroutine = kind._intercept_aio_server_unary
     wrap_async_generator = kind._intercept_aio_server_stream
+    abort_error = import_module("grpc.aio").AbortError
+
+    def abort(
+        self: Any, code: Any, details: str = "", *args: Any, **kwargs: Any
+    ) -> Any:
+        self._self_active_span.set_attribute(_STATUS_CODE, code.value[0])
+        self._self_active_span.set_status(module._server_status(code, details))
+        return self.__wrapped__.abort(code, details, *args, **kwargs)
+
+    # The instrumentation's proxy records the status, but its `abort` is a coroutine.
+    proxy = module._OpenTelemetryAioServicerContext
+    sync_proxy = type(proxy)("SyncServicerContext", (proxy,), {"abort": abort})
 
     def wrap(self: Any, handler: Any, details: object, *, is_stream: bool) -> Any:
         if inspect.iscoroutinefunction(handler):
@@ -45,20 +61,24 @@ def _repair_aio_server(module: Any) -> None:
             return wrap_async_generator(self, handler, details)
 
         @contextmanager
-        def span(context: object) -> Iterator[None]:
-            with (
-                self._set_remote_context(context),
-                self._start_span(details, context, set_status_on_exception=True),
-            ):
-                yield
+        def traced(context: object) -> Iterator[object]:
+            with self._set_remote_context(context), ExitStack() as stack:
+                span = stack.enter_context(
+                    self._start_span(details, context, set_status_on_exception=True)
+                )
+                try:
+                    yield sync_proxy(context, span)
+                except abort_error:
+                    stack.close()  # only the status code decides whether it has failed
+                    raise
 
         def respond(request: object, context: object) -> object:
-            with span(context):
-                return handler(request, context)
+            with traced(context) as observed:
+                return handler(request, observed)
 
         def stream(request: object, context: object) -> Iterator[object]:
-            with span(context):
-                yield from handler(request, context)
+            with traced(context) as observed:
+                yield from handler(request, observed)
 
         return stream if is_stream else respond
 
@@ -89,7 +109,8 @@ def _repair_aio_client(module: Any) -> None:
 def _repair_client(module: Any) -> None:
     """Return a stream's call instead of a generator, and keep repeated metadata keys."""
     kind = module.OpenTelemetryClientInterceptor
-    intercept = kind._intercept
+    intercept, trace_result = kind._intercept, kind._trace_result
+    running_call = import_module(_CHANNEL)._Rendezvous
 
     def call(
         self: object, request: object, metadata: Any, info: Any, invoke: Any
@@ -104,19 +125,26 @@ def _repair_client(module: Any) -> None:
 
         return intercept(self, request, given, info, invoke_with_all)
 
-    def ending(span: Span, _: object) -> Callable[[Any], None]:
-        def end(finished: Any) -> None:
-            _set_outcome(span, finished.code(), finished.details())
-            span.end()
+    def end(span: Span, state: Any) -> None:
+        _set_outcome(span, state.code, state.details)
+        span.end()
 
-        return end
+    def end_with(self: object, span: Span, info: object, result: Any) -> Any:
+        if not isinstance(result, running_call):
+            return trace_result(self, span, info, result)
+        # gRPC cancels a call that the program drops, so the callback must not hold it.
+        # A weak reference would lose the status of one that is dropped as it completes.
+        callback = functools.partial(end, span, result._state)
+        if not result.add_callback(callback):
+            callback()
+        return result
 
     kind._intercept = kind._intercept_server_stream = call
-    module._make_future_done_callback = ending
+    kind._trace_result = end_with
 
 
 def _set_outcome(span: Span, code: Any, details: str) -> None:
-    span.set_attribute("rpc.grpc.status_code", code.value[0])
+    span.set_attribute(_STATUS_CODE, code.value[0])
     if code.name not in {"OK", "CANCELLED"}:
         span.set_status(StatusCode.ERROR, details)
 

@@ -60,6 +60,11 @@ PATCHES: Final = {
             "only instrumented frameworks have request spans",
         ),
     ),
+    "grpc._channel": Patch(
+        VersionRange("grpcio", "1.42", "2"),
+        ("_RPCState", "_Rendezvous.add_callback"),
+        "clients of gRPC are not traced",
+    ),
     "huey": Patch(
         VersionRange("huey", "2", "4"),
         (
@@ -127,6 +132,8 @@ PATCHES: Final = {
             "OpenTelemetryAioServerInterceptor._intercept_aio_server_unary",
             "OpenTelemetryAioServerInterceptor._set_remote_context",
             "OpenTelemetryAioServerInterceptor._start_span",
+            "_OpenTelemetryAioServicerContext",
+            "_server_status",
         ),
         "servers of grpc.aio are not traced",
     ),
@@ -135,7 +142,7 @@ PATCHES: Final = {
         (
             "OpenTelemetryClientInterceptor._intercept",
             "OpenTelemetryClientInterceptor._intercept_server_stream",
-            "_make_future_done_callback",
+            "OpenTelemetryClientInterceptor._trace_result",
         ),
         "clients of gRPC are not traced",
     ),
