@@ -261,3 +261,42 @@ get("/items/7"), get("/report"), get("/report")
     kinds = re.findall(r"SERVER.*ERROR:? (\w+)", trees(tmp_path, source))
 
     assert kinds == [error.partition("(")[0]] * 2
+
+
+def test_rewrapped_application_has_one_span_for_each_request(tmp_path):
+    source = f"""
+from opentelemetry import trace
+def app(environ, start_response):
+    start_response("200 OK", [])
+    return []
+{WSGI}
+inner = server.get_app()
+server.set_app(lambda environ, respond: inner(dict(environ), respond))
+get("/wsgi")
+assert not trace.get_current_span().get_span_context().is_valid
+
+async def app(scope, receive, send):
+    await send({{"type": "http.response.start", "status": 200}})
+{ASGI}
+inner = config.loaded_app
+async def app(scope, receive, send): await inner(dict(scope), receive, send)
+{ASGI}
+asyncio.run(get("/asgi"))
+"""
+    assert sorted(requests_in(trees(tmp_path, source))) == ["GET /asgi", "GET /wsgi"]
+
+
+def test_application_of_a_server_keeps_its_class_and_attributes(tmp_path):
+    source = f"""
+import pickle
+class Shop: pass
+app = Shop()
+{WSGI}
+served = server.get_app()
+assert isinstance(served, Shop)
+served.debug = True
+assert app.debug and pickle.loads(pickle.dumps(served)).debug
+del served.debug
+assert not vars(app)
+"""
+    trees(tmp_path, source)

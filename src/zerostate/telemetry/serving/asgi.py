@@ -19,7 +19,9 @@ _Send: TypeAlias = Callable[[_Message], Awaitable[None]]
 class AsgiLayer(Layer):
     async def __call__(self, scope: Carrier, receive: object, send: _Send) -> object:
         request = None
-        if scope["type"] in {"http", "websocket"}:
+        outer = CURRENT.get()
+        is_nested = outer is not None and self.is_inside(outer, scope)
+        if not is_nested and scope["type"] in {"http", "websocket"}:
             request = _Request(self, scope, scope.get("path", ""))
             request.send_to_server, send = send, request.send
         try:

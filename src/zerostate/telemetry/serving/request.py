@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable
 from contextvars import ContextVar
 from time import time_ns
-from typing import Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from opentelemetry.context import Context
 from opentelemetry.trace import Span
@@ -31,6 +31,10 @@ MOUNT_KEY: Final = "app_root_path"
 """The key that Starlette adds to a scope when it enters a mounted application."""
 
 _REQUEST_KEY: Final = "zerostate.request"
+_LAYER_ATTRIBUTES: Final = frozenset({"__wrapped__", "is_covered"})
+
+_IDENTIFYING_KEYS: Final = ("wsgi.input", "headers", "client")
+"""Objects of a request or its connection that a middleware's copy of a carrier shares."""
 
 
 class Layer:
@@ -47,6 +51,38 @@ class Layer:
     def __getattr__(self, name: str) -> object:
         # A server's hooks may expect the application itself.
         return getattr(object.__getattribute__(self, "__wrapped__"), name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if name in _LAYER_ATTRIBUTES:
+            object.__setattr__(self, name, value)
+        else:
+            setattr(self.__wrapped__, name, value)
+
+    def __delattr__(self, name: str) -> None:
+        delattr(self.__wrapped__, name)
+
+    def __reduce__(self) -> tuple[type, tuple[object]]:
+        # The default rejects an object whose `__class__` is not its type.
+        return type(self), (self.__wrapped__,)
+
+    if not TYPE_CHECKING:
+
+        @property
+        def __class__(self) -> type:
+            """The application's class, which `isinstance` also accepts."""
+            return self.__wrapped__.__class__
+
+    def is_inside(self, outer: "Request", carrier: Carrier) -> bool:
+        """Return whether another layer already traces this request as `outer`.
+
+        A program may take the application from a server, wrap it and serve the result.
+        """
+        if outer.layer is self:
+            return False
+        return carrier is outer.carrier or any(
+            carrier.get(key) is not None and carrier[key] is outer.carrier.get(key)
+            for key in _IDENTIFYING_KEYS
+        )
 
 
 class Request:
@@ -178,7 +214,8 @@ class Request:
             self.respond(0, ())
         self.is_pending = False
         if self._generic is not None:
-            self.layer.is_covered = False
+            if self.layer.is_covered is not False:  # a write is slow
+                self.layer.is_covered = False
             response = generic_spans.Response(
                 self.status, self._response_headers, self.route, error
             )

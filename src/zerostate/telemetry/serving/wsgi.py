@@ -24,6 +24,10 @@ _CONTENT_LENGTH: Final = frozenset({"Content-Length", "content-length"})
 @final
 class WsgiLayer(Layer):
     def __call__(self, environ: Carrier, start_response: Callable[..., object]) -> Any:
+        outer = CURRENT.get()
+        if outer is not None and self.is_inside(outer, environ):
+            with HIDDEN_FRAME:
+                return self.__wrapped__(environ, start_response)
         previous = get_context()
         path = environ.get("SCRIPT_NAME", "") + environ.get("PATH_INFO", "")
         request = _Request(
