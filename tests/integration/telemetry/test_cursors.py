@@ -159,3 +159,14 @@ def test_error_while_fetching_fails_the_statement(scan):
         cursor.fetchall()
 
     assert [span.status.is_ok for span in spans] == [False]
+
+
+def test_cursor_that_rejects_attributes_is_traced(scan):
+    spans, cursor, _ = scan
+
+    class Frozen(type(cursor)):
+        def __setattr__(self, name, value):
+            raise AttributeError(name)
+
+    assert list(cursor.connection.cursor(Frozen).execute("SELECT 1")) == [(1,)]
+    assert len(spans) == 1

@@ -12,7 +12,7 @@ from typing import Any, Final, cast, final
 from opentelemetry.trace import SpanKind
 from opentelemetry.util.types import AnyValue
 
-from zerostate.telemetry.program.fetching import FETCHES, await_rows, timed_fetch
+from zerostate.telemetry.program.fetching import FETCHES, ROWS, await_rows, timed_fetch
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.attributes import plain_attributes
 from zerostate.telemetry.recorder.unrecorded import skip_child
@@ -162,7 +162,8 @@ def traced_class(kind: Any, metaclass: Method = type, *, is_lazy: bool = False) 
     def inherited(name: str) -> Method:
         # Looked up at each call, because a test may patch the program's class.
         def call(self: Any, /, *args: Any, **kwargs: Any) -> Any:
-            self._zerostate_rows = None
+            if is_lazy:
+                self.__dict__[ROWS] = None
             span = query_span(self, name, args, kwargs)
             if type(span) is not RecordedSpan:  # whose method does nothing
                 span.__enter__()
@@ -174,7 +175,7 @@ def traced_class(kind: Any, metaclass: Method = type, *, is_lazy: bool = False) 
                 raise
             # A named cursor of psycopg2 has no description before its first fetch.
             if is_lazy and (self.description or hasattr(self, "itersize")):
-                self._zerostate_rows = await_rows(span)
+                self.__dict__[ROWS] = await_rows(span)
             else:
                 span.__exit__(None, None, None)
             return result
@@ -189,6 +190,6 @@ def traced_class(kind: Any, metaclass: Method = type, *, is_lazy: bool = False) 
         qualified = f"{kind.__name__}.{name}"
         method.__code__ = method.__code__.replace(co_name=name, co_qualname=qualified)
         functools.update_wrapper(method, getattr(kind, name))
-    members = {**methods, TRACER: None, "_zerostate_rows": None}
+    members = {**methods, TRACER: None}
     traced = subclass(kind, metaclass=metaclass, **members)
     return traced

@@ -21,6 +21,9 @@ from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
 
 FETCHES: Final = ("fetchone", "fetchmany", "fetchall", "__next__")
 
+ROWS: Final = "_zerostate_rows"
+"""The key of `Rows` in a cursor's ``__dict__``, which bypasses its ``__setattr__``."""
+
 _WITHOUT_PARENT: Final[dict[Span, int]] = {}
 _pid = os.getpid()
 
@@ -84,12 +87,13 @@ def await_rows(span: Any) -> Rows | None:
 
 
 def timed_fetch(kind: type, name: str) -> Callable[..., Any]:
-    """Return the method `name` for a subclass of `kind` that has ``_zerostate_rows``."""
+    """Return the method `name` for a subclass of `kind` that stores `ROWS`."""
     is_last = name == "fetchall"
 
     def fetch(self: Any, /, *args: Any, **kwargs: Any) -> Any:
         # Taken from the cursor, so that a fetch that calls another counts once.
-        rows, self._zerostate_rows = self._zerostate_rows, None
+        state = self.__dict__
+        rows, state[ROWS] = state.get(ROWS), None
         start_ns = time_ns()
         try:
             result = getattr(kind, name)(self, *args, **kwargs)
@@ -107,7 +111,7 @@ def timed_fetch(kind: type, name: str) -> Callable[..., Any]:
             except KeyError:  # the parent has ended it
                 return result
             if not is_last and result is not None:
-                self._zerostate_rows = rows
+                state[ROWS] = rows
         return result
 
     return fetch
