@@ -1,12 +1,13 @@
 """Optional span data: events, links, status and dropped counts."""
 
 from contextlib import suppress
-from typing import NamedTuple, final
+from typing import TYPE_CHECKING, NamedTuple, final
 
 from opentelemetry.trace import Span, SpanContext, StatusCode
 from opentelemetry.util.types import AnyValue
 
-from zerostate.telemetry.recorder.exception_summary import ExceptionSummary
+if TYPE_CHECKING:
+    from zerostate.telemetry.recorder.exception_summary import ExceptionSummary
 
 
 class SpanEvent(NamedTuple):

@@ -6,8 +6,7 @@ the program expects to be released at the end of its ``except`` clause.
 
 import traceback
 from contextvars import ContextVar
-from types import CodeType
-from typing import Final, final
+from typing import TYPE_CHECKING, Final, final
 
 from zerostate.telemetry.recorder.stacktrace import (
     HEADER,
@@ -17,6 +16,9 @@ from zerostate.telemetry.recorder.stacktrace import (
     predecessor_of,
     qualified_name,
 )
+
+if TYPE_CHECKING:
+    from types import CodeType
 
 _IS_SUMMARISING: Final = ContextVar("zerostate.is_summarising", default=False)
 
