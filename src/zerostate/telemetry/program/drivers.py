@@ -45,9 +45,10 @@ def adapt_driver(name: str, instrumentor: Any, is_wanted: _IsWanted) -> None:
         return
     if name == "asyncpg":
         _adapt_asyncpg(instrumentor, is_wanted)
-    elif name in {"mysql", "pymysql"}:
+    elif name in {"mysql", "mysqlclient", "pymysql"}:
         # Their cursors are iterators, which the instrumentation's proxy is not.
         module.dbapi.TracedCursorProxy.__next__ = lambda self: next(self.__wrapped__)
+        _wrap(module.dbapi.CursorTracer, get_operation_name=_operation_or_nothing)
     elif name == "psycopg":
         _adapt_psycopg(import_module(name))
         _take_over(module.DatabaseApiIntegration, module, is_wanted)
@@ -59,6 +60,13 @@ def adapt_driver(name: str, instrumentor: Any, is_wanted: _IsWanted) -> None:
         factory = _sqlite_factory(import_module(name))
         _take_over(module.dbapi.DatabaseApiIntegration, module, is_wanted, factory)
         _wrap(module.dbapi, get_traced_connection_proxy=_leave_to_proxy)
+
+
+def _operation_or_nothing(get_name: Method, _: object, args: Any, kwargs: Any) -> Any:
+    try:
+        return get_name(*args, **kwargs)
+    except IndexError:  # a statement that is only a comment, as many in a dump are
+        return ""
 
 
 def _leave_to_proxy(make_proxy: Method, _: None, args: Any, kwargs: Any) -> Any:

@@ -45,7 +45,15 @@ _LIBRARIES: Final = {
 }
 """The module that an instrumentation patches, even if it is not yet on ``sys.path``."""
 
-_DRIVERS: Final = ("asyncpg", "mysql", "psycopg", "psycopg2", "pymysql", "sqlite3")
+_DRIVERS: Final = (
+    "asyncpg",
+    "mysql",
+    "mysqlclient",
+    "psycopg",
+    "psycopg2",
+    "pymysql",
+    "sqlite3",
+)
 """The instrumentations that `drivers` completes."""
 
 _OPTIONS: Final[dict[str, dict[str, object]]] = {
