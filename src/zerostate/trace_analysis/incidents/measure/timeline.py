@@ -54,6 +54,23 @@ def _display_names(charges: Charges, origins: Sequence[Origin]) -> dict[str, str
     }
 
 
+def _with_database(wait: Series, calls: Collection[Series]) -> Series:
+    """Complete the address of a wait for a connection, if only one called server fits it.
+
+    A pool records only its explicit settings, whereas queries also have the defaults.
+    """
+    fitting = [
+        each for each in calls if f"{each.server}:".startswith(f"{wait.server}:")
+    ]
+    servers = {each.server for each in fitting}
+    if len(servers) != 1 or wait.server in servers:
+        return wait
+    [server] = servers
+    databases = {each.subsystem for each in fitting}
+    subsystem = databases.pop() if len(databases) == 1 else server
+    return wait._replace(subsystem=subsystem, server=server)
+
+
 @final
 class Timeline:
     """Rows of `CHARGE`, sorted by series and start, with the display names of services.
@@ -78,11 +95,16 @@ class Timeline:
         self.peers = {o.peer: shown[o.service] for o in named if o.peer}
         by_instance = {o.instance: o.service for o in self.origins if o.instance}
         responders = defaultdict(set)
+        calls = defaultdict(list)
         for each in charges.series:
             if each.signal is Signal.TRANSIT:
                 responders[*each[:2], each.address].add(each.subsystem)
+            elif each.signal is Signal.CALL:
+                calls[each.environment, each.service].append(each)
 
         def resolved(each: Series) -> Series:
+            if each.signal is Signal.CONNECTION:
+                each = _with_database(each, calls[each.environment, each.service])
             callees = responders.get(
                 (each.environment, each.service, each.subsystem), ()
             )
