@@ -85,6 +85,9 @@ class SummaryArchive:
         self._numbers: list[int] = []
         self._cache = LruCache[tuple[int, int], Summary](_CACHE_BYTES)
         self._known = dict[Series, Series]()
+        cursors = database.records("cursors", int)
+        self._obsolete_end_s = cursors.get("obsolete_end_s", 0)
+        self._obsolete_stored_s = cursors.get("obsolete_stored_s", 0)
 
     def numbers(self, first_s: float = 0, end_s: float = math.inf) -> list[int]:
         """Return the summarised minutes that overlap a range, in ascending order."""
@@ -109,6 +112,31 @@ class SummaryArchive:
         """
         number = int(at_s // 60)
         return self.minutes.get(number) or self.minutes.get(number - 1)
+
+    def mark_obsolete(self, numbers: Collection[int]) -> None:
+        """Record the minutes that keep a summary made by the rules of another version.
+
+        Two upper bounds identify them, because all others are summarised again later.
+        """
+        if not numbers:
+            return
+        stored_s = max(self.minutes[each].stored_s for each in numbers)
+        self._obsolete_end_s = (max(numbers) + 1) * 60
+        self._obsolete_stored_s = math.ceil(stored_s)
+        cursors = {
+            "obsolete_end_s": self._obsolete_end_s,
+            "obsolete_stored_s": self._obsolete_stored_s,
+        }
+        self._database.update_records("cursors", {}, cursors)
+
+    def obsolete_steps(self, step_s: int, first_s: float, end_s: float) -> list[int]:
+        steps = set[int]()
+        for number in self.numbers(first_s, min(end_s, self._obsolete_end_s)):
+            minute = self.minutes[number]
+            if minute.spans > 0 and minute.stored_s <= self._obsolete_stored_s:
+                starts_s = range(number * 60, number * 60 + 60, step_s)
+                steps.update(each // step_s for each in starts_s)
+        return sorted(steps)
 
     def can_replay(self, change: Change) -> bool:
         return not change.is_expired and self.has_spans(change.start_s)

@@ -130,7 +130,8 @@ class Summariser:
     def _revise(self) -> None:
         """Have the minutes of another `_REVISION` summarised again.
 
-        As a baseline, they would make the failures that they omit seem new.
+        As a baseline, they would make the failures that they omit seem new. Those
+        whose spans have expired are marked as obsolete instead.
         """
         if self._database.records("cursors", int).get("revision") == _REVISION:
             return
@@ -140,7 +141,9 @@ class Summariser:
             for number, each in minutes.items()
             if not each.is_pruned and 0 < each.spans <= self.counts.get(number, 0)
         }
+        obsolete = {n for n, each in minutes.items() if each.spans > 0} - intact
         with self._database.transaction():
+            self.archive.mark_obsolete(obsolete)
             self.invalidate(intact)
             # Detection waits for the minutes whose cells are stale.
             self.archive.update({n: minutes[n]._replace(cells=_STALE) for n in intact})

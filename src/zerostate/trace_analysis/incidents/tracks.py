@@ -39,6 +39,9 @@ class Effect(StrEnum):
 FAILURES: Final = (Effect.FAILING, Effect.REJECTING, Effect.HANGING)
 """The effects whose requests do not get their result."""
 
+OUTCOMES: Final = (Effect.FAILING, Effect.REJECTING)
+"""The effects that depend on how the status of a span is interpreted."""
+
 DELAYS: Final = (Effect.SLOW, Effect.MORE_CALLS)
 
 
@@ -137,7 +140,7 @@ def min_rise(track: Track, step_s: int) -> float:
 def levels_of(summary: Summary, effect: Effect) -> Array:
     """Return the level of each cell for an effect, or -1 if it has none."""
     cells = summary.cells
-    if effect in (Effect.FAILING, Effect.REJECTING):
+    if effect in OUTCOMES:
         flag = Flag.FAILED if effect is Effect.FAILING else Flag.REJECTED
         return np.where(has_flag(cells, flag), HIT, 0)
     if effect in (Effect.HANGING, Effect.LOGGING):

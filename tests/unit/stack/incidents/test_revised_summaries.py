@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from kit.stack.incidents import expire, watched
-from kit.stack.recording import Recording
+from kit.stack.incidents import expire, seconds, watched
+from kit.stack.recording import Recording, http
 from zerostate.stack.incidents import summariser
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
@@ -60,3 +60,57 @@ def test_upgrade_leaves_the_incidents_unchanged(outage_s, expired_s):
     assert [(each["id"], each["summary"]) for each in after] == [
         (each["id"], each["summary"]) for each in before
     ]
+
+
+def _upgrade_without_spans(add_request, interval_s=4):
+    """Return the incidents before and after an upgrade that finds only summaries.
+
+    `add_request` records the request of a time as the version of that time reads it.
+    """
+    spans = Recording()
+    end_s = 2 * _UPGRADE_S
+    requests = {at: add_request(spans, at) for at in range(0, end_s, interval_s)}
+    expired = [each.trace_id for at, each in requests.items() if at < _UPGRADE_S]
+
+    async def run():
+        async with watched(spans.batch(end_s=_UPGRADE_S)) as stack:
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(summariser, "_REVISION", 0)
+                before = await stack.incidents(_UPGRADE_S)
+                await expire(stack, expired)
+            stack.restart()
+            await stack.incidents(_UPGRADE_S)
+            # What the upgrade has marked must survive a restart.
+            stack.restart()
+            await stack.store.write(spans.batch(first_s=_UPGRADE_S))
+            return before, await stack.incidents(end_s)
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("status", "outage_s"),
+    [(500, ()), (403, ()), (500, range(2_800, 2_900)), (500, range(3_200, 3_400))],
+    ids=["failures", "rejections", "earlier outage", "later outage"],
+)
+def test_outcomes_that_obsolete_summaries_omit_are_not_new(status, outage_s):
+    def add_request(spans, at):
+        own = status if at >= _UPGRADE_S and at % 16 == 0 else 200
+        return spans.add("api GET /", at, facts=http(500 if at in outage_s else own))
+
+    before, after = _upgrade_without_spans(add_request)
+
+    assert [seconds(each["startTimeUnixNano"]) for each in after] == list(outage_s[:1])
+    assert {each["id"] for each in before} <= {each["id"] for each in after}
+
+
+@pytest.mark.parametrize("kind", [SpanKind.SERVER, SpanKind.INTERNAL])
+@pytest.mark.parametrize("interval_s", [4, 120])
+@pytest.mark.parametrize("names", ["a", "abc"], ids=["renamed", "split"])
+def test_operation_of_obsolete_summaries_has_not_stopped(names, interval_s, kind):
+    def add_request(spans, at):
+        if at < _UPGRADE_S:
+            return spans.add("api request", at, kind=kind)
+        return spans.add(f"api GET /{names[at // interval_s % len(names)]}", at)
+
+    assert _upgrade_without_spans(add_request, interval_s) == ([], [])

@@ -39,6 +39,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
 )
 from zerostate.trace_analysis.incidents.tracks import (
     HIT,
+    OUTCOMES,
     Effect,
     Observer,
     Track,
@@ -90,6 +91,8 @@ class _Detector:
     def __init__(self, summary: Summary, effect: Effect, period: Period) -> None:
         self._period, self._series = period, summary.series
         self._observer = Observer(summary, effect)
+        # Failures that another version did not recognise would seem new.
+        self._obsolete_steps = period.obsolete_steps if effect in OUTCOMES else ()
         self._checks = checks.by_pool(summary, effect, period.step_s)
         self._finer: defaultdict[int, list[Change]] = defaultdict(list)
         for change in period.finer:
@@ -130,6 +133,12 @@ class _Detector:
                 is_covered[first:end] |= is_own[first:end]
         return cells.compress(~is_covered)
 
+    def _comparable(self, cells: Array, track: Track) -> Array:
+        """Return the observations that can be evidence of a new change."""
+        if self._obsolete_steps:
+            cells = cells[~np.isin(self._steps(cells), self._obsolete_steps)]
+        return _known(cells, track)
+
     def _test(self, track: Track, since_s: float) -> Test:
         step_s = self._period.step_s
         scale = scale_of(track.series.signal, track.effect, step_s)
@@ -150,7 +159,7 @@ class _Detector:
             batch, parts, size = [], [], 0
             for track in own:
                 batch.append(track)
-                parts.append(_known(self._cells(track), track))
+                parts.append(self._comparable(self._cells(track), track))
                 size += len(parts[-1])
                 if size >= _BATCH_CELLS or track is own[-1]:
                     owners = np.repeat(np.arange(len(batch)), list(map(len, parts)))
@@ -223,7 +232,7 @@ class _Detector:
         is_nested: bool = False,
     ) -> Change | None:
         since_s, earliest_s = float(self._period.since_s), -math.inf
-        cells = _known(cells, track)
+        cells = self._comparable(cells, track)
         steps = self._steps(cells)
         if last is not None:
             since_s, earliest_s = max(since_s, last.closed_s), last.progress.last_s
@@ -269,13 +278,16 @@ class _Detector:
     def _after(self, last: Change, cells: Array, steps: Array) -> tuple[Array, Array]:
         """Replace the steps up to the end of a change with the baseline that it froze."""
         step = int(last.progress.last_s // last.step_s)
+        is_later = steps > step
+        first_step = (last.start_s - last.baseline_s) // last.step_s
+        if any(first_step < each <= step for each in self._obsolete_steps):
+            return cells[is_later], steps[is_later]
         frozen = np.frombuffer(last.baseline, CELL).copy()
         codes = {each: code for code, each in enumerate(self._series)}
         owners = np.array([*(codes.get(each, -1) for each, _ in last.limits), -1])
         frozen["series"] = owners[frozen["series"]]
         frozen["start_s"] = (step + 1) * last.step_s - last.baseline_s
         frozen_steps = np.full(len(frozen), step - thresholds.MIN_BASELINE_STEPS)
-        is_later = steps > step
         return concatenate([frozen, cells[is_later]]), np.append(
             frozen_steps, steps[is_later]
         )

@@ -18,6 +18,8 @@ class Period:
     Attributes:
         finer: The changes that finer resolutions found. Their steps are skipped.
         accepted: The times at which operators accepted changes, by `track_hash` their track.
+        obsolete_steps: The steps whose summaries may have other outcomes and operation
+            names than this version would give the same requests.
     """
 
     step_s: int
@@ -26,6 +28,7 @@ class Period:
     history: History
     finer: Sequence[Change] = ()
     accepted: Mapping[str, Sequence[float]]
+    obsolete_steps: Sequence[int] = ()
     problems: Problems = field(default_factory=Problems)
 
     @property

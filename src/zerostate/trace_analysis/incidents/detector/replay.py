@@ -19,6 +19,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     RESOLUTIONS_S,
     STEP_S,
 )
+from zerostate.trace_analysis.incidents.tracks import OUTCOMES
 
 Interval: TypeAlias = tuple[float, float]
 
@@ -32,6 +33,9 @@ class Archive(History, Protocol):
 
     def can_replay(self, change: Change) -> bool:
         """Return whether the summaries from which a change was found still exist."""
+
+    def obsolete_steps(self, step_s: int, first_s: float, end_s: float) -> list[int]:
+        """Return the steps of the minutes in a range that another version summarised."""
 
 
 @dataclass
@@ -129,7 +133,7 @@ class Replay:
             each
             for each in old
             if (each.is_expired and each.closed_s > since_s)
-            or (each.rewound(since_s) is None and not self._archive.can_replay(each))
+            or (each.rewound(since_s) is None and not self._can_find_again(each))
         ]
         old = [each for each in old if each not in fixed]
         new = _rewound(old, since_s)
@@ -150,6 +154,9 @@ class Replay:
                 history=self._archive,
                 finer=finer,
                 accepted=self._accepted,
+                obsolete_steps=self._archive.obsolete_steps(
+                    step_s, since_s - lookback_s, end_s
+                ),
                 problems=self._problems,
             )
             new, since_s = advance(new, period), int(end_s)
@@ -163,6 +170,16 @@ class Replay:
                     later = [each for each in old if each.closed_s > end_s - lookback_s]
                     return [*(e for e in new if e not in recent), *later, *fixed], end_s
         return [*new, *fixed], math.inf
+
+    def _can_find_again(self, change: Change) -> bool:
+        """Return whether the start of a change has summaries that detection still uses."""
+        step_s = change.step_s
+        first_s = change.start_s // step_s * step_s
+        if change.track.effect in OUTCOMES and self._archive.obsolete_steps(
+            step_s, first_s, first_s + step_s
+        ):
+            return False
+        return self._archive.can_replay(change)
 
 
 def _stale_until_s(stale: Sequence[Interval], at_s: float, lookback_s: int) -> float:
