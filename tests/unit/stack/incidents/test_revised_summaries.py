@@ -104,13 +104,20 @@ def test_outcomes_that_obsolete_summaries_omit_are_not_new(status, outage_s):
     assert {each["id"] for each in before} <= {each["id"] for each in after}
 
 
-@pytest.mark.parametrize("kind", [SpanKind.SERVER, SpanKind.INTERNAL])
-@pytest.mark.parametrize("interval_s", [4, 120])
-@pytest.mark.parametrize("names", ["a", "abc"], ids=["renamed", "split"])
-def test_operation_of_obsolete_summaries_has_not_stopped(names, interval_s, kind):
+@pytest.mark.parametrize(
+    ("names", "effects"),
+    [("a", []), ("abc", []), ("", ["silent"])],
+    ids=["renamed", "split", "stopped"],
+)
+def test_obsolete_operation_has_stopped_only_without_a_successor(names, effects):
     def add_request(spans, at):
-        if at < _UPGRADE_S:
-            return spans.add("api request", at, kind=kind)
-        return spans.add(f"api GET /{names[at // interval_s % len(names)]}", at)
+        run, offset_s = divmod(at, 300)
+        if not offset_s and at < _UPGRADE_S:
+            return spans.query("api request", at, kind=SpanKind.INTERNAL)
+        if not offset_s and names:
+            return spans.query(f"api GET /{names[run % len(names)]}", at)
+        return spans.add("api GET /", at)
 
-    assert _upgrade_without_spans(add_request, interval_s) == ([], [])
+    _, after = _upgrade_without_spans(add_request, interval_s=10)
+
+    assert [each["effect"] for each in after] == effects

@@ -21,6 +21,7 @@ from zerostate.trace_analysis.incidents.detector.gaps import (
 from zerostate.trace_analysis.incidents.detector.period import Period
 from zerostate.trace_analysis.incidents.detector.progress import ended
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress
+from zerostate.trace_analysis.incidents.detector.traffic import silence_track
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import last_starts_s
 from zerostate.trace_analysis.incidents.tracks import Effect, Track
@@ -66,7 +67,8 @@ def _scan(
             each.is_open or last_s < each.progress.end_s - 1 for each in earlier
         ):
             continue
-        if gap := _unusual_gap(track, cells[: at + 1], earlier, period.step_s):
+        gap = _unusual_gap(track, cells[: at + 1], earlier, period.step_s)
+        if gap and not _is_renamed_by_upgrade(track, gap, period):
             change = _change(track, gap, period.step_s)
             if period.since_s <= change.alarm_s and last_s + gap.wait_s < next_s:
                 found.append(followed(change))
@@ -79,6 +81,21 @@ def _unusual_gap(
 ) -> Gap | None:
     judge = missed_runs if track.series.operation else steady_gap
     return judge(requests, earlier, step_s)
+
+
+def _is_renamed_by_upgrade(track: Track, gap: Gap, period: Period) -> bool:
+    """Return whether an operation ends in obsolete summaries, and a new one follows it.
+
+    An upgrade may split an operation, so no single successor need have its rate.
+    """
+    is_obsolete = int(gap.last_s // period.step_s) in period.obsolete_steps
+    if not (track.series.operation and is_obsolete):
+        return False
+    cells = period.traffic.requests(silence_track(track.series))
+    starts_s, codes = cells["start_s"], cells["series"]
+    before = codes[(starts_s >= gap.first_s) & (starts_s <= gap.last_s)]
+    during = codes[(starts_s > gap.last_s) & (starts_s < gap.last_s + gap.wait_s)]
+    return not np.isin(during, before).all()
 
 
 def _long_gaps(
