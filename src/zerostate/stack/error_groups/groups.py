@@ -185,7 +185,9 @@ def _any_of(conditions: Sequence[list[str]]) -> str:
         term for term in conditions[0] if all(term in each for each in conditions)
     ]
     rests = [" && ".join(t for t in each if t not in shared) for each in conditions]
-    return " && ".join([*shared, f"({' || '.join(rests)})"] if all(rests) else shared)
+    # In TraceQL, both operators have the same precedence.
+    choices = " || ".join(f"({each})" if " && " in each else each for each in rests)
+    return " && ".join([*shared, f"({choices})"] if all(rests) else shared)
 
 
 def _endpoints(totals: Mapping[tuple[str, str], float]) -> list[AffectedEndpoint]:

@@ -31,8 +31,10 @@ from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.call_status import http_status
 from zerostate.trace_analysis.conventions import (
+    RPC_STATUS,
     STATUS_KEYS,
     URL,
+    first_of,
     first_text,
 )
 from zerostate.trace_analysis.error_groups.fingerprint import (
@@ -154,8 +156,14 @@ def _terms_of_standard_form(row: StoredSpan, stored: Span) -> Iterator[str]:
     if status and status != http_status(dict(stored.attributes)):
         yield senders.spelled_status(status)
     if standard.status.code != stored.status.code and not status:
-        is_call = stored.kind == SpanKind.CLIENT
-        yield senders.failed_call() if is_call else senders.failed_request()
+        if stored.kind == SpanKind.CLIENT:
+            yield senders.failed_call()
+        elif exception_events(stored) and not first_of(
+            dict(stored.attributes), RPC_STATUS
+        ):
+            yield senders.no_response()
+        else:
+            yield senders.failed_request()
 
 
 class Failure(NamedTuple):
