@@ -193,7 +193,9 @@ def test_sample_has_the_traces_of_lowest_rank_in_the_range(query_store):
 def test_titles_have_route_of_backend_and_status_of_root(query_store):
     def proxy(trace, status):
         values = {"http.method": "GET", "url.path": "/b/7", "http.status_code": status}
-        return span(trace, 1, "GET", attributes=tuple(values.items()))
+        return span(
+            trace, 1, "GET", kind=SpanKind.SERVER, attributes=tuple(values.items())
+        )
 
     handler = {"parent": 1, "kind": SpanKind.SERVER, "error": True}
     route = (("http.route", "/b/{id}"),)

@@ -290,6 +290,22 @@ def test_handler_that_outlasts_its_request_shows_a_timeout(with_store, status):
     assert _examine(with_store, spans, check) == (1, 1, "request")
 
 
+def test_failure_in_an_evaluated_minute_gets_its_group_at_once(with_store):
+    spans = Recording().serve("api GET /a", [1], facts=http(200))
+    spans.add("api GET /a", 5, facts=http(500))
+
+    async def scenario(store):
+        await store.write(spans.batch(end_s=3))
+        analyses = analyses_of(store, Clock(600))
+        with closing(analyses.data):
+            await analyses.scheduler.advance()
+            await store.write(spans.batch(first_s=3))
+            routes = query_routes(store.reader, analyses.data.clock, analyses=analyses)
+            return await _Views(checked_client(Starlette(routes=routes))).get("errors")
+
+    assert [each["count"] for each in with_store(scenario)["groups"]] == [1]
+
+
 def test_graphql_operation_is_named_by_its_attribute(with_store):
     spans = Recording()
     for name in ("Cart", "Cart", "Orders"):

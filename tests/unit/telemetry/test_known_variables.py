@@ -29,7 +29,7 @@ def test_every_variable_in_source_is_listed() -> None:
     }
 
     # Variables of the SDK and the instrumentations, which are set or read on their behalf.
-    prefixes = "OTEL_PYTHON_", "OTEL_INSTRUMENTATION_"
+    prefixes = "OTEL_PYTHON_", "OTEL_INSTRUMENTATION_", "OTEL_SEMCONV_"
     sdk_variables = {name for name in named if name.startswith(prefixes)}
     sdk_variables |= {"OTEL_METRICS_EXPORTER", "OTEL_LOGS_EXPORTER", "OTEL_CONFIG_FILE"}
     sdk_variables |= {name for name in named if "_METRIC" in name and "OTEL_" in name}

@@ -424,6 +424,8 @@ def _of_requests(
     recorded = encode((each.recorded_name or each.name for each in spans.shapes), {})
     _, classes = combine(recorded[spans.rows["shape"]], kind)
     is_alike = np.bincount(classes, views)[classes] > 0
+    # Error groups learn from the histograms whether a minute has such failures.
+    is_alike |= spans.rows["failed"] & ~spans.rows["has_error_status"]
     at = np.flatnonzero(is_alike | (kind == Kind.SERVER) | (kind == Kind.CONSUMER))
     columns = name, kind, spans.rows["has_error_status"], views, work, outcome
     return np.array([at, *(each[at] for each in columns)], int)

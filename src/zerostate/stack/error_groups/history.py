@@ -20,6 +20,7 @@ from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import RECENT_S, Entry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.error_groups.failures import Failures, Mark, has_mark
+from zerostate.stack.error_groups.marked_minutes import MarkedMinutes
 from zerostate.stack.error_groups.search import MAX_CUT_NS, FailureSearch, Part
 from zerostate.stack.error_groups.table import (
     PERIOD_NS,
@@ -76,6 +77,7 @@ class ErrorHistory(Consumer):
         super().__init__(evaluator.data)
         database = self.data.database
         self.table: Final = ErrorTable(database)
+        self.marked: Final = MarkedMinutes()
         self._digests = DigestTable(
             database, "errors", _REVISION, Failures, Failures.merged
         )
@@ -242,13 +244,16 @@ class ErrorHistory(Consumer):
     def _part(self, number: int, now_s: float) -> Part:
         due, earlier = self._due[number], self._digests.get(number)
         if earlier is None or due.is_near_deletion:
-            due, earlier = _Due(0), Failures()
+            earlier = Failures()
         elif _last(number, self._feed).expired > self._sequences.get(number, 0):
             # The record that represents a shape may be gone.
             earlier = earlier.where(~has_mark(earlier.rows, Mark.LOGGED))
         effort = 1 if earlier.data and _is_live(number, now_s) else _PAST_EFFORT
         start_ns, since_ns = number * PERIOD_NS, max(0, due.minute) * MINUTE_NS
-        return Part(start_ns, start_ns + PERIOD_NS, earlier, since_ns, effort)
+        marked_ns = self.marked.first_other(_minutes(number), self._feed) * MINUTE_NS
+        return Part(
+            start_ns, start_ns + PERIOD_NS, earlier, since_ns, effort, marked_ns
+        )
 
     def _store(
         self,

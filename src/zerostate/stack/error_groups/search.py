@@ -99,6 +99,7 @@ class Part(NamedTuple):
         earlier: The result of its last search, whose diagnoses are reused.
         since_ns: The traces that failed before this time have not changed since then.
         effort: The factor of `MAX_DIAGNOSED_TRACES`.
+        marked_until_ns: Its spans that failed before this time all have an error status.
     """
 
     start_ns: int
@@ -106,14 +107,7 @@ class Part(NamedTuple):
     earlier: Failures = Failures()
     since_ns: int = 0
     effort: int = 1
-
-    @property
-    def healthy_until_ns(self) -> int:
-        """A time before which the range is known to have no failure."""
-        if self.earlier.is_truncated:
-            return self.start_ns
-        first_ns = int(self.earlier.rows["first_ns"].min(initial=self.since_ns))
-        return min(first_ns, self.end_ns - 1)
+    marked_until_ns: int = 0
 
 
 @final
@@ -181,9 +175,10 @@ class FailureSearch:
     ) -> tuple[pa.Table, bool]:
         """Add the traces whose spans may have failed without an error status, and say if any are missing."""
         spans = window.spans(_IMPLIED)
-        # Unlike the status, attributes are costly to search, so known healthy time is skipped.
-        first_ns = min(each.healthy_until_ns for each in parts)
-        spans = spans._replace(first_ns=max(spans.first_ns, first_ns))
+        starts_ns = [e.marked_until_ns for e in parts if e.marked_until_ns < e.end_ns]
+        if not starts_ns:
+            return marked, False
+        spans = spans._replace(first_ns=max(spans.first_ns, min(starts_ns)))
         table, is_cut = await self._analysis.failed_traces(
             spans, MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
         )

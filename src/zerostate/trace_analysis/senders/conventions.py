@@ -145,6 +145,9 @@ INTERRUPTION_ERRORS: Final = (
 )
 """Finds the errors that may mean the same, but also a timeout or the failure of a callee."""
 
+DISCONNECT_WORDS: Final = "(?i:499|cancel|abort|clos|connect|pipe|reset|client)"
+"""Finds the messages that agree with `CALLER_LEFT_STATUS`."""
+
 STREAM_NAMES: Final = "(?:Stream|Tail|Follow|Listen|Chat)(?:ing)?(?:[A-Z][A-Za-z]*)?$|/(?:stream|sse|events)$"
 """Finds the operations that normally last until their caller leaves, besides long polls."""
 

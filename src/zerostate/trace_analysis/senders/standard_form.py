@@ -34,6 +34,7 @@ _METHOD: Final = re.compile(table.METHODS)
 _GENERIC_NAME: Final = re.compile(table.GENERIC_NAMES)
 _CALLER_LEFT: Final = re.compile(table.CALLER_LEFT_ERRORS)
 _INTERRUPTION: Final = re.compile(table.INTERRUPTION_ERRORS)
+_DISCONNECT: Final = re.compile(f"{table.DISCONNECT_WORDS}|{NO_RESPONSE}")
 _STREAM: Final = re.compile(f"{keys.LONG_POLL_NAMES}|{table.STREAM_NAMES}")
 _EVENT_KEYS: Final = {k.removeprefix(table.EVENT_PREFIX): k for k in table.EVENT_KEYS}
 
@@ -109,8 +110,12 @@ def ending_of(span: SpanFacts) -> Ending:
     if status == table.TIMEOUT_STATUS:
         return Ending.TIMEOUT
     texts = _error_texts(span)
-    if _is_disconnect(span.attributes) or any(map(_CALLER_LEFT.search, texts)):
+    if any(map(_CALLER_LEFT.search, texts)):
         return Ending.CALLER_LEFT
+    if _is_disconnect(span.attributes):
+        # An application may use HTTP 499 for errors of its own.
+        is_own_error = span.error and not _DISCONNECT.search(span.error)
+        return Ending.OTHER_ERROR if is_own_error else Ending.CALLER_LEFT
     is_server = span.kind == Kind.SERVER
     if _grpc_name(span) == "CANCELLED" or any(map(_INTERRUPTION.search, texts)):
         # A server that could still send an error response has not lost its caller.
@@ -273,6 +278,8 @@ def _lacks_response(span: SpanFacts) -> bool:
 
 
 def _grpc_name(span: SpanFacts) -> str:
+    if span.attributes.keys().isdisjoint(keys.RPC_STATUS):
+        return ""
     code = grpc_status(span.attributes)
     return "" if code is None else keys.GRPC_STATUSES[code]
 

@@ -319,9 +319,10 @@ def _with_event_facts(table: pa.Table) -> pa.Table:
     owners = events.value_parent_indices().to_numpy()
     objects = events.flatten().field("attributes")
     for key, name in _OF_EVENTS.items() if len(owners) else ():
-        values = _members(objects, name, np.ones(len(owners), bool))
-        at = np.flatnonzero(values.is_valid().to_numpy())[::-1]
-        if len(at):
+        is_named = pc.match_substring(objects, f'"{name}":').fill_null(fill_value=False)
+        if is_named.true_count:
+            values = _members(objects, name, np.asarray(is_named))
+            at = np.flatnonzero(values.is_valid().to_numpy())[::-1]
             # Of several assignments to one span, the last remains, which is its first event.
             firsts = np.full(len(table), -1)
             firsts[owners[at]] = at

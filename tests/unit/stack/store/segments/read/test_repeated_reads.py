@@ -117,7 +117,9 @@ def test_failure_summary_searches_only_the_logs_with_exceptions(tmp_path, spy):
             await store.logs.write_protobuf(log_request(*records))
             find = spy(type(store.logs), "find")
             await summarise_failures(store.reader, store.logs, SpanSet(FAILED, TIMES))
-            assert [call.args[1].trace_id for call in find.mock_calls] == [trace_id(50)]
+            # One query finds the error records of all failures without a message.
+            ids = [call.args[1].trace_id for call in find.mock_calls]
+            assert ids == [b"", trace_id(50)]
 
     asyncio.run(run())
 
