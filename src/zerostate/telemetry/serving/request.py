@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from opentelemetry.context import Context
 from opentelemetry.trace import Span
+from typing_extensions import override
 
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.exception_summary import ExceptionSummary, summarise
@@ -52,15 +53,18 @@ class Layer:
         # A server's hooks may expect the application itself.
         return getattr(object.__getattribute__(self, "__wrapped__"), name)
 
+    @override
     def __setattr__(self, name: str, value: object) -> None:
         if name in _LAYER_ATTRIBUTES:
             object.__setattr__(self, name, value)
         else:
             setattr(self.__wrapped__, name, value)
 
+    @override
     def __delattr__(self, name: str) -> None:
         delattr(self.__wrapped__, name)
 
+    @override
     def __reduce__(self) -> tuple[type, tuple[object]]:
         # The default rejects an object whose `__class__` is not its type.
         return type(self), (self.__wrapped__,)

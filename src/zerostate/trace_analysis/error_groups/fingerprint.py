@@ -3,8 +3,10 @@
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from sys import getsizeof
 from typing import Final, NamedTuple
 
+from zerostate._base.caches import memoise
 from zerostate.trace_analysis.error_groups.stack_traces import (
     MAX_LINE_CHARS,
     Frame,
@@ -21,6 +23,9 @@ _MAX_PACKAGES: Final = 4
 
 _PACKAGE_FRAMES: Final = 2
 """The first frame of a package is often a function that all its callers share."""
+
+_CACHE_BYTES: Final = 2 * 10**6
+"""A diagnosis, its group and its former groups all read the same stack trace."""
 
 _MAX_VARIABLES: Final = 8
 
@@ -271,6 +276,21 @@ def root_cause(
 
     `as_released` applies the rules of the releases up to 0.6.0.
     """
+    return _root_cause(kind, message, stacktrace, as_released)
+
+
+def _size_bytes(value: object) -> int:
+    # A result has only a few frames, and other parts of its stack trace.
+    return 2 * getsizeof(value) if isinstance(value, str) else MAX_LINE_CHARS
+
+
+@memoise(_CACHE_BYTES, _size_bytes)
+def _root_cause(
+    kind: str,
+    message: str,
+    stacktrace: str,
+    as_released: bool,  # noqa: FBT001  # `memoise` takes no keywords
+) -> RootCause:
     is_after_blank = not as_released and skip_blank_lines(message) != message
     if is_after_blank:
         message = skip_blank_lines(message)

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 from typing import Any, Final, NamedTuple, Self, TypeAlias
 
 import numpy as np
@@ -384,8 +385,8 @@ class Spans(NamedTuple):
 
     def column(self, field: str, dtype: type = int) -> Array:
         """Return a field of the shape of each span."""
-        values: Array = np.array(
-            [getattr(shape, field) for shape in self.shapes], dtype
+        values: Array = np.fromiter(
+            map(attrgetter(field), self.shapes), dtype, len(self.shapes)
         )
         return np.asarray(values[self.rows["shape"]])
 
