@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Spans,
 )
 from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, Requests
-from zerostate.trace_analysis.senders.standard_form import SpanFacts
+from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
 from zerostate.trace_analysis.span_kind import Kind
 
 pytestmark = pytest.mark.property

@@ -17,7 +17,10 @@ from zerostate.trace_analysis.critical_path import (
 from zerostate.trace_analysis.error_groups.fingerprint import named_type
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.senders.standard_form import SpanFacts, with_event_facts
+from zerostate.trace_analysis.requests.senders.standard_form import (
+    SpanFacts,
+    with_event_facts,
+)
 from zerostate.trace_analysis.span_kind import Kind
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_summary import summary_of, token_usage, tokens_text

@@ -18,7 +18,10 @@ from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings.detectors import find_problems, finding_line
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.senders.standard_form import SpanFacts, with_event_facts
+from zerostate.trace_analysis.requests.senders.standard_form import (
+    SpanFacts,
+    with_event_facts,
+)
 from zerostate.trace_analysis.span_kind import Kind
 from zerostate.trace_analysis.span_tree import SpanTree
 

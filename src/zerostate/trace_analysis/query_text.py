@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Iterable
 
-from zerostate.trace_analysis.senders.conventions import EVENT_KEYS
+from zerostate.trace_analysis.sender_conventions import EVENT_KEYS
 
 
 def field_of(key: str) -> str:

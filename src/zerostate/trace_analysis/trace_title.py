@@ -21,7 +21,7 @@ from zerostate.trace_analysis.requests.model import (
     is_abandoned,
 )
 from zerostate.trace_analysis.requests.roles import Role, role_of
-from zerostate.trace_analysis.senders.conventions import (
+from zerostate.trace_analysis.sender_conventions import (
     DIALECT_KEYS,
     EVENT_KEYS,
     STATUS_SPELLINGS,

@@ -13,7 +13,7 @@ from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
 from zerostate.trace_analysis.conventions import LOG_MESSAGE_FIELDS, first_of
 from zerostate.trace_analysis.error_groups.fingerprint import LIBRARY_FILE
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
-from zerostate.trace_analysis.senders.error_records import exception_of
+from zerostate.trace_analysis.requests.senders.error_records import exception_of
 from zerostate.trace_analysis.source_lines import frame_of
 from zerostate.units import NS_PER_S
 

@@ -57,7 +57,7 @@ from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
-from zerostate.trace_analysis.senders import conditions as senders
+from zerostate.trace_analysis.requests.senders import conditions as senders
 
 MAX_EXACT_TRACES: Final = 100
 """Up to this many failed traces are all diagnosed."""

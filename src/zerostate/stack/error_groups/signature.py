@@ -45,9 +45,9 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 )
 from zerostate.trace_analysis.requests.model import ABANDONED
 from zerostate.trace_analysis.requests.roles import operation_name, patience_s
-from zerostate.trace_analysis.senders import conditions as senders
-from zerostate.trace_analysis.senders.error_records import is_error_event
-from zerostate.trace_analysis.senders.standard_form import Ending, ending_of
+from zerostate.trace_analysis.requests.senders import conditions as senders
+from zerostate.trace_analysis.requests.senders.error_records import is_error_event
+from zerostate.trace_analysis.requests.senders.standard_form import Ending, ending_of
 from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 from zerostate.units import NS_PER_S
 

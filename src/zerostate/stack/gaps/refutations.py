@@ -7,7 +7,7 @@ from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import ADDRESS_KEYS, RESOURCE_KEYS
 from zerostate.trace_analysis.query_text import any_of, field_of, has_any, matches
-from zerostate.trace_analysis.senders.conventions import METHOD_KEY, ROUTE_SPELLINGS
+from zerostate.trace_analysis.sender_conventions import METHOD_KEY, ROUTE_SPELLINGS
 
 # Some routers record an empty route for an unknown path.
 _HAS_ROUTE: Final = any_of(

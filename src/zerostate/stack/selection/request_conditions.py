@@ -8,8 +8,8 @@ from zerostate.trace_analysis.query_text import any_of, has_any
 from zerostate.trace_analysis.requests import conventions as role_keys
 from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
 from zerostate.trace_analysis.requests.roles import FIELD_NAME, rejection
-from zerostate.trace_analysis.senders import conditions as senders
-from zerostate.trace_analysis.senders.conventions import CALLER_LEFT_STATUS
+from zerostate.trace_analysis.requests.senders import conditions as senders
+from zerostate.trace_analysis.sender_conventions import CALLER_LEFT_STATUS
 
 
 def served(*, is_respelled: bool = False) -> str:

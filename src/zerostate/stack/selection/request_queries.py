@@ -13,7 +13,7 @@ from zerostate.stack.store.aggregates.span_metrics import OTHER_OPERATIONS
 from zerostate.trace_analysis.conventions import MIN_WAIT_NS, PROBE_NAMES
 from zerostate.trace_analysis.query_text import any_of, escaped
 from zerostate.trace_analysis.requests.roles import ID_IN_NAME, MAX_NAME_CHARS
-from zerostate.trace_analysis.senders import conditions as senders
+from zerostate.trace_analysis.requests.senders import conditions as senders
 from zerostate.trace_analysis.service_names import (
     environment_condition,
     service_condition,

@@ -16,13 +16,13 @@ from zerostate.trace_analysis.clock_skew import TimedSpan, parents_first
 from zerostate.trace_analysis.conventions import MIN_WAIT_NS, MIN_WAIT_S
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
-from zerostate.trace_analysis.senders.conventions import MIN_STREAM_NS
-from zerostate.trace_analysis.senders.standard_form import (
+from zerostate.trace_analysis.requests.senders.standard_form import (
     Ending,
     SpanFacts,
     ending_of,
     standard_form,
 )
+from zerostate.trace_analysis.sender_conventions import MIN_STREAM_NS
 from zerostate.trace_analysis.span_kind import Kind
 from zerostate.units import NS_PER_S
 

@@ -21,7 +21,7 @@ from zerostate.trace_analysis.conventions import (
     first_text,
 )
 from zerostate.trace_analysis.requests import conventions as keys
-from zerostate.trace_analysis.senders.conventions import RESPONSE_RECORDERS
+from zerostate.trace_analysis.sender_conventions import RESPONSE_RECORDERS
 
 MAX_NAME_CHARS: Final = 300
 

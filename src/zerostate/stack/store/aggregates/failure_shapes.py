@@ -40,7 +40,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     SCHEMA_OBJECT,
     normalise_message,
 )
-from zerostate.trace_analysis.senders.conventions import (
+from zerostate.trace_analysis.sender_conventions import (
     PATH_SPELLINGS,
     ROUTE_SPELLINGS,
     STATUS_SPELLINGS,

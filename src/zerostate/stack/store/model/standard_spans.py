@@ -11,16 +11,16 @@ from zerostate.trace_analysis.conventions import (
     EXCEPTION,
     EXCEPTION_EVENT,
 )
-from zerostate.trace_analysis.senders.conventions import EVENT_KEYS
-from zerostate.trace_analysis.senders.error_records import (
+from zerostate.trace_analysis.requests.senders.error_records import (
     exception_of,
     is_error_event,
 )
-from zerostate.trace_analysis.senders.standard_form import (
+from zerostate.trace_analysis.requests.senders.standard_form import (
     SpanFacts,
     standard_form,
     with_event_facts,
 )
+from zerostate.trace_analysis.sender_conventions import EVENT_KEYS
 
 
 def facts_of(row: StoredSpan) -> SpanFacts:

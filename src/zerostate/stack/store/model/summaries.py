@@ -15,7 +15,7 @@ from zerostate.stack.store.model.shared_ids import separate_shared_ids
 from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.senders.standard_form import SpanFacts
+from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
 from zerostate.trace_analysis.trace_title import Title, title_of
 
 

@@ -20,6 +20,7 @@ from zerostate.stack.store.capabilities.period_sample import (
 from zerostate.stack.store.capabilities.statement_values import without_values
 from zerostate.stack.traceql.syntax import Attribute, Scope
 from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis import sender_conventions as senders
 from zerostate.trace_analysis.incidents.measure.arrays import combine
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.requests.conventions import (
@@ -32,8 +33,7 @@ from zerostate.trace_analysis.requests.roles import (
     ID_IN_NAME,
     MAX_NAME_CHARS,
 )
-from zerostate.trace_analysis.senders import conventions as senders
-from zerostate.trace_analysis.senders.standard_form import (
+from zerostate.trace_analysis.requests.senders.standard_form import (
     DURATION_STEPS_NS,
     MAX_ERROR_CHARS,
 )

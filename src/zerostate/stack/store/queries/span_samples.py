@@ -51,8 +51,8 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     seconds_of,
     span_keys,
 )
-from zerostate.trace_analysis.senders.conventions import STATUS_SPELLINGS
-from zerostate.trace_analysis.senders.standard_form import SpanFacts
+from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
+from zerostate.trace_analysis.sender_conventions import STATUS_SPELLINGS
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 1_000_000

@@ -24,7 +24,7 @@ from zerostate.trace_analysis.requests.conventions import (
     ROLE_KEYS,
 )
 from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.senders.conventions import EVENT_KEYS, STATUS_SPELLINGS
+from zerostate.trace_analysis.sender_conventions import EVENT_KEYS, STATUS_SPELLINGS
 from zerostate.trace_analysis.trace_title import (
     MAX_ENTRY_SPANS,
     TITLE_KEYS,

@@ -22,8 +22,8 @@ from zerostate.trace_analysis.requests.model import (
     Work,
 )
 from zerostate.trace_analysis.requests.roles import Role, may_forward
-from zerostate.trace_analysis.senders.conventions import MIN_STREAM_NS
-from zerostate.trace_analysis.senders.standard_form import Ending
+from zerostate.trace_analysis.requests.senders.standard_form import Ending
+from zerostate.trace_analysis.sender_conventions import MIN_STREAM_NS
 from zerostate.trace_analysis.span_kind import Kind
 from zerostate.units import NS_PER_S
 

@@ -19,7 +19,7 @@ from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.requests import roles
 from zerostate.trace_analysis.requests.roles import Role
-from zerostate.trace_analysis.senders.standard_form import (
+from zerostate.trace_analysis.requests.senders.standard_form import (
     NO_RESPONSE,
     Ending,
     SpanFacts,

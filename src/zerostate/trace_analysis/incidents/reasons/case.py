@@ -27,7 +27,7 @@ from zerostate.trace_analysis.incidents.symptoms import Symptom
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S, STEP_S
 from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
-from zerostate.trace_analysis.senders.conditions import may_imply_failure
+from zerostate.trace_analysis.requests.senders.conditions import may_imply_failure
 from zerostate.trace_analysis.service_names import (
     environment_condition,
     qualified_name,

@@ -71,7 +71,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Spans,
 )
 from zerostate.trace_analysis.requests.conventions import PROCESS
-from zerostate.trace_analysis.senders.conventions import (
+from zerostate.trace_analysis.sender_conventions import (
     ERROR_FLAG,
     EVENT_KEYS,
     EVENT_PREFIX,

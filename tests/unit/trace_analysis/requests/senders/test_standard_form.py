@@ -12,7 +12,10 @@ from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parent
 from zerostate.trace_analysis.incidents.measure.forest import queries_of
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.requests.model import Outcome
-from zerostate.trace_analysis.senders.standard_form import SpanFacts, standard_form
+from zerostate.trace_analysis.requests.senders.standard_form import (
+    SpanFacts,
+    standard_form,
+)
 from zerostate.trace_analysis.span_kind import Kind
 
 _GET = {"http.request.method": "GET"}

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from functools import cache
 
 from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis import sender_conventions as table
 from zerostate.trace_analysis.query_text import (
     any_of,
     escaped,
@@ -18,7 +19,6 @@ from zerostate.trace_analysis.query_text import (
 )
 from zerostate.trace_analysis.requests.conventions import GRAPHQL_NAME, GRAPHQL_TYPE
 from zerostate.trace_analysis.requests.roles import ID, MIN_ANSWERED_WAIT_S
-from zerostate.trace_analysis.senders import conventions as table
 
 
 @cache

@@ -9,6 +9,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis import sender_conventions as table
 from zerostate.trace_analysis.call_status import grpc_status, http_status
 from zerostate.trace_analysis.conventions import first_of, first_text
 from zerostate.trace_analysis.requests.conventions import (
@@ -17,7 +18,6 @@ from zerostate.trace_analysis.requests.conventions import (
     GRAPHQL_TYPE,
 )
 from zerostate.trace_analysis.requests.roles import MAX_NAME_CHARS, is_health_check
-from zerostate.trace_analysis.senders import conventions as table
 from zerostate.trace_analysis.span_kind import Kind
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
 
