@@ -44,7 +44,7 @@ _ID_IN_NAME: Final = re.compile(ID_IN_NAME, re.ASCII)
 
 _PROBE: Final = re.compile(PROBE_NAMES)
 
-_PARAMETER: Final = re.compile(r"[{<:]\w|\(\?P<")
+_PARAMETER: Final = re.compile(r"[{<:]\w|\(\?P<|\?(?!\$)")
 """A route such as ``/ping/{code}`` belongs to the application, despite its name."""
 
 _OWNER: Final = re.compile(rf"/(?:\?|{_PARAMETER.pattern})")

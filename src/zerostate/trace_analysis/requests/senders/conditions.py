@@ -195,7 +195,7 @@ def keeps_name(operation: str) -> str:
     """Return the further condition for the spans that are named like an operation, if it needs one."""
     if not re.fullmatch(table.GENERIC_NAMES, operation):
         return ""
-    probe = f"[^?#]*(?:{keys.PROBE_WORDS})([/?#].*)?"
+    probe = f"[^?#]*(?:{keys.PROBE_WORDS})/?([?#].*)?"
     is_probe = _any_matches((*keys.URL_PATH, *table.PATH_SPELLINGS), probe)
     has_crashed = _all_of(has_any(*table.THROWN), no_response())
     by_path = _all_of(

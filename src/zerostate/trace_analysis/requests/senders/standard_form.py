@@ -223,7 +223,9 @@ def _http_name(span: SpanFacts, *, uses_path: bool) -> str:
     target = first_text(span.attributes, *keys.URL_PATH)[:MAX_NAME_CHARS]
     path = re.sub(table.VARIABLE_SEGMENT, "/?", re.sub(table.AROUND_PATH, "", target))
     has_crashed = not status and first_text(span.attributes, *table.THROWN)
-    is_usable = path and (uses_path or has_crashed or is_health_check(path))
+    # Without a route, a further segment may be a parameter, as in ``/ping/nightly-backup``.
+    is_probe = is_health_check(path) and re.search(f"{keys.PROBE_WORDS}/?$", path)
+    is_usable = path and (uses_path or has_crashed or is_probe)
     return f"{method} {path}" if is_usable else span.name
 
 

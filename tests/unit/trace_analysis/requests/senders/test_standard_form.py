@@ -65,6 +65,8 @@ def test_span_without_evidence_stays_as_it_is(span):
         (Kind.INTERNAL, "/v2/users/ann@example.com?tab=1", 200, "GET /v2/users/?"),
         (Kind.INTERNAL, "https://example.com/items/x7", 200, "GET /items/?"),
         (Kind.INTERNAL, "/wp-admin", 404, "request"),
+        (Kind.SERVER, "/ping/7", 200, "request"),
+        (Kind.SERVER, "/ping/backup", 200, "request"),
         (Kind.SERVER, "/healthz", 200, "GET /healthz"),
     ],
 )
