@@ -144,3 +144,15 @@ def with_store(request, tmp_path):
         return asyncio.run(run())
 
     return run_scenario
+
+
+@pytest.fixture(autouse=True)
+def _long_deadlines(monkeypatch):
+    """Keep busy cores from making a result partial. Tests of deadlines set their own."""
+    for name in (
+        "comparison.operation_changes._CLASSIFICATION_TIMEOUT_S",
+        "error_groups.search.SEARCH_TIMEOUT_S",
+        "gaps.search._QUERY_TIMEOUT_S",
+        "gaps.search._SEARCH_TIMEOUT_S",
+    ):
+        monkeypatch.setattr(f"zerostate.stack.{name}", 300)

@@ -215,7 +215,8 @@ def test_of_period_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, ot
 
 
 def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
-    def status_as_name(name, kind, attributes, *_):
+    def status_as_name(sent):
+        name, kind, attributes, *_ = sent
         keys = "http.response.status_code", "rpc.grpc.status_code"
         return Shape(" ".join(str(attributes.get(k)) for k in keys), kind, name, "", "")
 
@@ -227,7 +228,7 @@ def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
             await samples.of_traces([trace_id(1)]),
         ]
 
-    monkeypatch.setattr(Shape, "of", status_as_name)
+    monkeypatch.setattr(Shape, "of_facts", status_as_name)
     statuses = ("http.response.status_code", 404), ("rpc.grpc.status_code", 5)
     served = span(1, 1, "GET /patched", kind=SpanKind.SERVER, attributes=statuses)
 

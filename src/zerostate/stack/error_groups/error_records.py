@@ -20,6 +20,9 @@ from zerostate.units import NS_PER_S
 _STEP_NS: Final = 600 * NS_PER_S
 """The records of a service are read for this long at once, which saves a query for each trace."""
 
+_OVERLAP_NS: Final = 60 * NS_PER_S
+"""Covers the requests that end in the next step."""
+
 _MAX_RECORDS: Final = 200
 """If a step has more, those of each trace are read instead."""
 
@@ -68,7 +71,7 @@ class ErrorRecords:
             oldest_first=True,
         )
         start_ns = max(0, times_ns.start) // _STEP_NS * _STEP_NS
-        end_ns = min(start_ns + _STEP_NS, END_OF_TIME_NS)
+        end_ns = min(start_ns + _STEP_NS + _OVERLAP_NS, END_OF_TIME_NS)
         if times_ns.stop <= end_ns:
             if (records := self._steps.get((service, start_ns))) is None:
                 step = replace(query, start_ns=start_ns, end_ns=end_ns)
