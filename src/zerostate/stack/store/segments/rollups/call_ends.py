@@ -45,7 +45,7 @@ END_COLUMNS: Final = {
 """The dtypes of `CallEnds`.
 
 - ``id`` and ``parent`` hash a span id with its trace id.
-- ``peer`` is the callee that a client span names, or 0.
+- ``peer`` is the callee that a client span names, the topic of a producer, or 0.
 - ``has_callee``: a child of the span received a call.
 - ``is_covered``: another span represents the call to ``peer``.
 - ``is_linked``: the call from the span's parent, if any, has been counted.
@@ -135,8 +135,12 @@ def pair(ends: CallEnds, names: Names) -> CallEnds:
 
     is_database = ends["is_database"]
     is_transport = has_parent & is_database[parent_at] & ~is_database
-    covers = np.where(ends["peer"] != 0, ~is_transport, ends["has_callee"])
-    ends["is_covered"] |= is_transport
+    is_producer = kinds == SpanKind.PRODUCER
+    names_callee = (ends["peer"] != 0) & ~is_producer
+    covers = np.where(names_callee, ~is_transport, ends["has_callee"])
+    # A wrapper and its client library may both record one message.
+    covers = np.where(is_producer[parent_at], is_producer, covers)
+    ends["is_covered"] |= is_transport & ~is_producer
     ends["is_covered"][parent_at[covers & has_parent]] = True
     return ends | {"parent_at": parent_at, "is_callee": is_callee}
 

@@ -194,7 +194,8 @@ def _paired_calls(ends: CallEnds, is_selected: Numbers) -> CallEnds:
     """Return the calls that the selected spans received from their parents."""
     children = np.flatnonzero(is_selected)
     parents, at_client = ends["parent_at"][children], _at_client(ends, children)
-    kinds, weights, peers = ends["kind"], ends["weight"], ends["peer"][parents]
+    kinds, weights = ends["kind"], ends["weight"]
+    peers = ends["peer"][parents] * (kinds[parents] != SpanKind.PRODUCER)
     is_message = (kinds[parents] == SpanKind.PRODUCER) | (
         kinds[at_client] == SpanKind.CONSUMER
     )
@@ -208,33 +209,34 @@ def _paired_calls(ends: CallEnds, is_selected: Numbers) -> CallEnds:
 
 
 def _peer_calls(ends: CallEnds, is_selected: Numbers) -> CallEnds:
-    """Return the calls of the selected client spans that no span received."""
-    is_alone = (ends["peer"] != 0) & ~ends["has_callee"] & ~ends["is_covered"]
-    rows = np.flatnonzero(is_selected & is_alone)
-    is_database = ends["is_database"][rows]
+    """Return the calls of the selected spans to topics, and to peers that have no span."""
+    is_producer = ends["kind"] == SpanKind.PRODUCER
+    is_alone = (is_producer | ~ends["has_callee"]) & ~ends["is_covered"]
+    rows = np.flatnonzero(is_selected & is_alone & (ends["peer"] != 0))
+    connections = np.select(
+        [is_producer[rows], ends["is_database"][rows]],
+        [Connection.PUBLISH, Connection.DATABASE],
+        Connection.EXTERNAL,
+    )
     return _calls(ends, rows, rows) | {
         "server": ends["peer"][rows],
-        "connection": np.where(is_database, Connection.DATABASE, Connection.EXTERNAL),
+        "connection": connections,
     }
 
 
 def _topic_calls(table: pa.Table, ends: CallEnds, names: Names) -> CallEnds:
-    """Return the calls from producers to topics and from topics to consumers."""
+    """Return the calls from topics to consumers, and give producers their topic as the peer."""
     kinds = ends["kind"]
     rows = np.flatnonzero(is_either(kinds, (SpanKind.PRODUCER, SpanKind.CONSUMER)))
-    # A wrapper and its client library may both record one message.
-    wrappers = ends["parent"][kinds == SpanKind.PRODUCER]
-    rows = rows[
-        (kinds[rows] != SpanKind.PRODUCER) | ~np.isin(ends["id"][rows], wrappers)
-    ]
     index, texts = topics_of(table, rows)
     rows, index = rows[index != 0], index[index != 0]
     topics = intern([Service(text) for text in texts], names)[index]
-    is_sent, services = kinds[rows] == SpanKind.PRODUCER, ends["service"][rows]
-    return _calls(ends, rows, rows) | {
-        "client": np.where(is_sent, services, topics),
-        "server": np.where(is_sent, topics, services),
-        "connection": np.where(is_sent, Connection.PUBLISH, Connection.CONSUME),
+    is_sent = kinds[rows] == SpanKind.PRODUCER
+    ends["peer"][rows[is_sent]] = topics[is_sent]
+    consumers = rows[~is_sent]
+    return _calls(ends, consumers, consumers) | {
+        "client": topics[~is_sent],
+        "connection": np.full(len(consumers), Connection.CONSUME),
     }
 
 
