@@ -156,7 +156,7 @@ def _examine(with_store, spans, check, logs=None):
     async def scenario(store):
         await store.write(spans.batch())
         if logs:
-            await store.logs.write_protobuf(logs)
+            await store.log_writer.write_protobuf(logs)
         analyses = analyses_of(store, Clock(600))
         with closing(analyses.data):
             await analyses.scheduler.advance()
@@ -304,6 +304,25 @@ def test_failure_in_an_evaluated_minute_gets_its_group_at_once(with_store):
             return await _Views(checked_client(Starlette(routes=routes))).get("errors")
 
     assert [each["count"] for each in with_store(scenario)["groups"]] == [1]
+
+
+def test_late_error_record_revises_the_message(with_store):
+    spans = Recording()
+    span = spans.add("api GET /a", 1, facts=http(500))
+    record = text_record(
+        "disk full", span.end_ns, severity_number=17, trace_id=span.trace_id
+    )
+
+    async def scenario(store):
+        await store.write(spans.batch())
+        analyses = analyses_of(store, Clock(600))
+        with closing(analyses.data):
+            await analyses.scheduler.advance()
+            await store.log_writer.write_protobuf(log_request(record, service="api"))
+            routes = query_routes(store.reader, analyses.data.clock, analyses=analyses)
+            return await _Views(checked_client(Starlette(routes=routes))).get("errors")
+
+    assert [each["message"] for each in with_store(scenario)["groups"]] == ["disk full"]
 
 
 def test_graphql_operation_is_named_by_its_attribute(with_store):

@@ -251,8 +251,15 @@ class ErrorHistory(Consumer):
         effort = 1 if earlier.data and _is_live(number, now_s) else _PAST_EFFORT
         start_ns, since_ns = number * PERIOD_NS, max(0, due.minute) * MINUTE_NS
         marked_ns = self.marked.first_other(_minutes(number), self._feed) * MINUTE_NS
+        logged = max(_last(each, self._feed).logged for each in (number, number + 1))
         return Part(
-            start_ns, start_ns + PERIOD_NS, earlier, since_ns, effort, marked_ns
+            start_ns,
+            start_ns + PERIOD_NS,
+            earlier,
+            since_ns,
+            effort,
+            marked_ns,
+            has_new_records=logged > self._sequences.get(number, 0),
         )
 
     def _store(

@@ -100,6 +100,7 @@ class Part(NamedTuple):
         since_ns: The traces that failed before this time have not changed since then.
         effort: The factor of `MAX_DIAGNOSED_TRACES`.
         marked_until_ns: Its spans that failed before this time all have an error status.
+        has_new_records: Whether errors have been logged since its last search.
     """
 
     start_ns: int
@@ -108,6 +109,12 @@ class Part(NamedTuple):
     since_ns: int = 0
     effort: int = 1
     marked_until_ns: int = 0
+    has_new_records: bool = True
+
+    def may_revise(self, failure: Failure) -> bool:
+        """Return whether the diagnosis of an unchanged trace may be outdated."""
+        is_call = failure.signature.kind == SpanKind.CLIENT
+        return failure.is_provisional and (is_call or self.has_new_records)
 
 
 @final
@@ -393,7 +400,7 @@ class _Draft:
                 continue
             failure = self._known.get(row)
             is_same = row in self._known and stored[row].item() == sizes[key]
-            if is_same and not (failure and failure.is_provisional):
+            if is_same and not (failure and self.part.may_revise(failure)):
                 self.by_row[row] = failure
             else:
                 stored[row] = sizes[key]
