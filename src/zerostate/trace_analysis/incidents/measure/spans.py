@@ -228,7 +228,8 @@ class Shape(NamedTuple):
         status = status_of({} if error is None else attributes)
         if error is not None:
             # The first of several lines may be only a heading.
-            error = "" if "\n" in error.strip() and status.text else error
+            has_heading = "\n" in error.strip() or ":\n" in error
+            error = "" if has_heading and status.text else error
             error = error or status.text or first_text(attributes, keys.ERROR_TYPE)
         is_handler = kind <= Kind.INTERNAL and roles.is_handler(attributes)
         shape = cls(
