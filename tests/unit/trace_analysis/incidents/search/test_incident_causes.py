@@ -28,9 +28,9 @@ class _Recording:
 
 def test_retries_do_not_blame_the_caller_of_a_dead_service():
     spans, error = _Recording(), "RpcError: terminated with:\n\tstatus = UNAVAILABLE"
-    rpc = {"rpc.system": "grpc", "rpc.grpc.status_code": 14}
     for at in range(200):
         failure = error if at in _FAULT_S else None
+        rpc = {"rpc.system": "grpc", "rpc.grpc.status_code": 14 if failure else 0}
         top = spans.add(None, "web GET", SpanKind.SERVER, (at, at + 0.1), (), failure)
         for attempt in range(3 if failure else 1):
             times_s = at + attempt * 0.03, at + attempt * 0.03 + 0.02
