@@ -43,7 +43,7 @@ def rates():
 
 @app.get("/slow")
 def slow():
-    time.sleep(1)
+    time.sleep(1)  # outlasts the client, which disconnects after 0.1 s
     return "done"
 
 

@@ -32,7 +32,7 @@ def rates(request):
 
 
 def slow(request):
-    time.sleep(1)
+    time.sleep(1)  # outlasts the client, which disconnects after 0.1 s
     return HttpResponse("done")
 
 
