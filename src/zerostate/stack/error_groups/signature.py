@@ -44,7 +44,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     root_cause,
 )
 from zerostate.trace_analysis.requests.model import ABANDONED
-from zerostate.trace_analysis.requests.roles import operation_name, patience_s
+from zerostate.trace_analysis.requests.roles import min_wait_s, operation_name
 from zerostate.trace_analysis.requests.senders import conditions as senders
 from zerostate.trace_analysis.requests.senders.error_records import is_error_event
 from zerostate.trace_analysis.requests.senders.standard_form import Ending, ending_of
@@ -147,7 +147,7 @@ def _terms_of_standard_form(row: StoredSpan, stored: Span) -> Iterator[str]:
     standard = row.span
     if ending_of(facts_of(row)) is Ending.CALLER_LEFT:
         # Withdrawn requests have the same error.
-        limit_ns = round(patience_s(dict(standard.attributes)) * NS_PER_S)
+        limit_ns = round(min_wait_s(dict(standard.attributes)) * NS_PER_S)
         if stored.duration_ns >= limit_ns:
             yield f"duration >= {limit_ns}ns"
     if standard.name != stored.name:

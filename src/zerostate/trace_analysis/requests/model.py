@@ -292,7 +292,7 @@ class Requests:
                 and self._spans[self.entries[parent]].ending is not Ending.TIMEOUT
             )
             return is_harmless and call.timed.duration_ns < MIN_WAIT_NS
-        return span.timed.duration_ns < roles.patience_s(span.attributes) * NS_PER_S
+        return span.timed.duration_ns < roles.min_wait_s(span.attributes) * NS_PER_S
 
     def _earliest(self, indices: Sequence[int]) -> int:
         return min(indices, key=lambda at: self._spans[at].timed.start_ns)

@@ -127,7 +127,7 @@ def expects_result(attributes: Mapping[str, object]) -> bool:
     return not is_stream and http_status(attributes) in keys.UNSENT_STATUSES
 
 
-def patience_s(attributes: Mapping[str, object]) -> float:
+def min_wait_s(attributes: Mapping[str, object]) -> float:
     """Return the duration from which a server span shows that a caller who left had waited."""
     is_answered = http_status(attributes).startswith(("2", "3"))
     return MIN_ANSWERED_WAIT_S if is_answered else MIN_WAIT_S

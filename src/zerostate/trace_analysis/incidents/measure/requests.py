@@ -260,7 +260,7 @@ class RequestColumns:
         is_early = np.where(
             self._kind[self.parents] == Kind.CLIENT,
             (is_harmless & (time_s < MIN_WAIT_S))[self.parents],
-            time_s < spans.column("patience_s", float),
+            time_s < spans.column("min_wait_s", float),
         )
         is_failed = self._is_server & spans.rows["failed"]
         is_withdrawn = is_failed & (worst == Ending.CALLER_LEFT) & is_early

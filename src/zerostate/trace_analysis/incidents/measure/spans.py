@@ -182,7 +182,7 @@ class Shape(NamedTuple):
     is_respelled: bool = False
     is_implied_failure: bool = False
     ending: Ending = Ending.UNKNOWN
-    patience_s: float = 0
+    min_wait_s: float = 0
     cursor: Cursor = Cursor.NONE
     is_rows: bool = False
     is_handler: bool = False
@@ -253,8 +253,8 @@ class Shape(NamedTuple):
             re.search(keys.LONG_POLL_NAMES, name)
         )
         if kind == Kind.SERVER:
-            patience_s = 0 if error is None else roles.patience_s(attributes)
-            return shape._replace(is_blocking=is_stream, patience_s=patience_s)
+            min_wait_s = 0 if error is None else roles.min_wait_s(attributes)
+            return shape._replace(is_blocking=is_stream, min_wait_s=min_wait_s)
         if kind == Kind.PRODUCER:
             return shape._replace(peer=queue_of(attributes))
         if kind == Kind.CONSUMER or (
