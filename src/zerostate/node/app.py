@@ -28,10 +28,11 @@ from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.control.server import ControlServer
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.duplicates import DuplicateIdentities
-from zerostate.node.group.roster import ROSTER_NAME
+from zerostate.node.group.roster import ROSTER_NAME, Roster
 from zerostate.node.group.service import Group
 from zerostate.node.layers import Layers
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
+from zerostate.node.peer_names import PeerNames
 from zerostate.node.sampling import node_sampler
 from zerostate.node.signals import delaying_cancellation
 from zerostate.node.spans import SpanReturns, peer_resource
@@ -235,7 +236,7 @@ async def open_layers(
         backend=backend,
     )
     provider = spans.provider
-    p2p_tracer, payment_tracer = P2PTracer(provider, spans), PaymentTracer(provider)
+    p2p_tracer, payment_tracer, node_tracer = _tracers(spans)
     async with AsyncExitStack() as stack:
         # Entered first, so that it records the spans that the shutdown ends.
         await stack.enter_async_context(
@@ -255,7 +256,7 @@ async def open_layers(
         bans = Bans(config.data_dir / BANS_NAME, peers.access, clock)
         # Restore bans before any higher layer handles messages.
         bans.restore()
-        group = _load_group(config, peers, clock, p2p_tracer)
+        group = _load_group(config, peers, clock, spans.peer_names)
         payments = await stack.enter_async_context(
             open_payments(
                 config.payment_config,
@@ -303,7 +304,7 @@ async def open_layers(
                     results=results,
                     clock=clock,
                     contents=ContentCache(config.data_dir / CONTENTS_NAME, identity),
-                    tracer=NodeTracer(provider),
+                    tracer=node_tracer,
                 )
             )
             background = await stack.enter_async_context(open_background())
@@ -329,7 +330,7 @@ async def open_layers(
         debts = Debts(task_payments, archive, peers, clock)
         counts.append(debts.stats)
         background = await stack.enter_async_context(open_background())
-        checks = ExecutorChecks(peers, history, NodeTracer(provider), clock, group)
+        checks = ExecutorChecks(peers, history, node_tracer, clock)
         parts = RequesterContext(
             peers=peers,
             guilds=guilds,
@@ -340,7 +341,7 @@ async def open_layers(
             archive=archive,
             pending=PendingTaskStore(config.data_dir / PENDING_NAME),
             clock=clock,
-            tracer=NodeTracer(provider),
+            tracer=node_tracer,
             background=background,
             checks=checks,
         )
@@ -375,8 +376,14 @@ async def open_layers(
         )
 
 
+def _tracers(spans: SpanReturns) -> tuple[P2PTracer, PaymentTracer, NodeTracer]:
+    p2p, node = P2PTracer(spans.provider, spans), NodeTracer(spans.provider)
+    p2p.name_of = node.name_of = spans.peer_names.name_of
+    return p2p, PaymentTracer(spans.provider), node
+
+
 def _load_group(
-    config: NodeConfig, peers: PeerNode, clock: Clock, tracer: P2PTracer
+    config: NodeConfig, peers: PeerNode, clock: Clock, names: PeerNames
 ) -> Group | None:
     if config.group is None:
         return None
@@ -391,7 +398,7 @@ def _load_group(
         payment=payment,
         trace_backend=config.trace_backend,
     )
-    tracer.name_of = group.name_of
+    names.members = lambda: group.roster.members
     return group
 
 
@@ -448,9 +455,17 @@ def _executor_terms(config: NodeConfig, execution: ExecutionConfig) -> ExecutorT
     )
 
 
+def _own_name(config: NodeConfig, identity: Identity) -> str:
+    """Return the name by which other peers know this one. An owner sets its own entry."""
+    if config.group is None or config.group == identity.peer_id:
+        return config.service_name
+    roster = Roster.load(config.data_dir / ROSTER_NAME, config.group)
+    return roster.members.get(identity.peer_id, config.service_name)
+
+
 def _telemetry_config(config: NodeConfig, identity: Identity) -> TelemetryConfig:
     return TelemetryConfig(
-        service_name=config.service_name,
+        service_name=_own_name(config, identity),
         service_version=zerostate.__version__,
         otlp_endpoint=config.otlp_endpoint,
         jaeger_ui=config.jaeger_ui,

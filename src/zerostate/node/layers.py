@@ -68,4 +68,4 @@ class Layers:
 
     def peer_names(self) -> dict[PeerId, str]:
         """Return the names in the private group, or else those that executors claim."""
-        return {**self.spans.names, **(self.group.roster.members if self.group else {})}
+        return self.spans.peer_names.all()

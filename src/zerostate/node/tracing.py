@@ -57,6 +57,14 @@ _MAX_INT: Final = 2**63 - 1
 class NodeTracer(LayerTracer):
     def __init__(self, provider: TracerProvider | None = None) -> None:
         super().__init__("node", provider)
+        self.name_of: Callable[[PeerId], str | None] = lambda _peer_id: None
+        """Returns a peer's name, if it is known."""
+
+    def _peer(self, peer_id: PeerId) -> dict[str, str]:
+        attributes: dict[str, str] = {attr.PEER_ID: peer_id}
+        if name := self.name_of(peer_id):
+            attributes[attr.PEER_NAME] = name
+        return attributes
 
     def trace_task(
         self,
@@ -106,7 +114,7 @@ class NodeTracer(LayerTracer):
     ) -> AbstractContextManager[Span]:
         """Start the span in which the requester waits for the result."""
         return self.span(
-            spans.TASK_RESULT, {attr.TASK_ID: task_id, attr.PEER_ID: executor}
+            spans.TASK_RESULT, {attr.TASK_ID: task_id, **self._peer(executor)}
         )
 
     @contextmanager
@@ -142,12 +150,9 @@ class NodeTracer(LayerTracer):
         with self.span(spans.TASK_QUEUE, attributes) as span, _attached(outer):
             yield lambda message: span.set_attribute(attr.QUEUE_MESSAGE, message)
 
-    def trace_check(self, peer_id: PeerId, name: str) -> AbstractContextManager[Span]:
+    def trace_check(self, peer_id: PeerId) -> AbstractContextManager[Span]:
         """Trace a check of an executor, its relay or the requester's own link."""
-        named = {attr.PEER_NAME: name} if name else {}
-        return self.span(
-            spans.EXECUTOR_CHECK, {attr.PEER_ID: peer_id, **named}, context=Context()
-        )
+        return self.span(spans.EXECUTOR_CHECK, self._peer(peer_id), context=Context())
 
     def trace_queue_check(self, requester: PeerId) -> AbstractContextManager[Span]:
         return self.span(

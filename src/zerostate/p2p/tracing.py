@@ -62,7 +62,7 @@ class P2PTracer(LayerTracer):
         super().__init__("p2p", provider)
         self.exchange: Final = exchange or SpanExchange()
         self.name_of: Callable[[PeerId], str | None] = lambda _peer_id: None
-        """Returns a peer's name in the roster of a private group."""
+        """Returns a peer's name, if it is known."""
 
     def trace_connection(
         self,
@@ -100,7 +100,7 @@ class P2PTracer(LayerTracer):
                     attr.BACKGROUND: is_background or None,
                     attr.NETWORK_TRANSPORT: "tcp" if address else None,
                     attr.NETWORK_PEER_ADDRESS: address.ip if address else None,
-                    attr.PEER_NAME: self.name_of(peer_id) if is_close else None,
+                    attr.PEER_NAME: self.name_of(peer_id),
                     attr.CONNECTION_CLOSE_REASON: reason,
                     attr.CONNECTION_STOOD_S: stood_s,
                 }
@@ -170,6 +170,8 @@ class P2PTracer(LayerTracer):
         }
         if relay is not None:
             attributes[attr.RELAY_VIA] = relay
+        if name := self.name_of(peer_id):
+            attributes[attr.PEER_NAME] = name
         return self.span(spans.P2P_MESSAGE_CLIENT, attributes, type=message_type)
 
     def trace_handling(

@@ -10,7 +10,8 @@ from typing import Final
 PEER_ID: Final = "peer.id"
 """The libp2p id of the remote peer. On a resource, the id of the local peer."""
 PEER_NAME: Final = "peer.name"
-"""The name of the remote peer in the roster of a private group."""
+"""The name of the remote peer in the roster of a private group, or else in the spans
+that it has returned."""
 PEER_SHARES_SPANS: Final = "peer.shares_spans"
 """Set to false by a task's requester if the remote peer does not return the parent
 span."""

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from zerostate.clock import Clock
 from zerostate.errors import MessageTooLargeError, P2PError, WireError
 from zerostate.ids import PeerId
+from zerostate.node.peer_names import PeerNames
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.clocks import clock_offset_ns
@@ -25,6 +26,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.running_spans.running import forward_heartbeat
 from zerostate.telemetry.sharing import ForwardedSpan, encode_forwarded, forward_spans
+from zerostate.trace_analysis.peer_names import distinct_name
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
@@ -35,8 +37,6 @@ NAMESPACE: Final = "zerostate"
 
 MIN_HEARTBEAT_GAP_S: Final = 0.2
 """Minimum time between exported snapshots, which no cumulative limit bounds."""
-
-_SHORT_ID_CHARS: Final = 8
 
 
 @final
@@ -69,6 +69,7 @@ class Collector:
         self._clock = clock
         self._counts = counts
         self.names: MutableMapping[PeerId, str] = {}
+        self.peer_names = PeerNames(self.names)
         self.comparisons: BackendComparisons | None = None
 
     async def on_message(self, message: Message) -> bytes:
@@ -167,13 +168,13 @@ class Collector:
         reporter: Reporter,
         omitted: int,
     ) -> bytes:
-        """Build the resource of returned spans. The peer chooses only a name and a version."""
-        name = claimed.get("service.name", "")
+        """Build the resource of returned spans. The peer chooses at most a name and a version."""
+        name = self.peer_names.members().get(author) or claimed.get("service.name", "")
         if not name.isprintable() or not name.strip():
             name = "unknown_service"
         if name == self._provider.resource_attributes.get("service.name"):
             # Jaeger's API ignores the namespace.
-            name = f"{name}@{author[-_SHORT_ID_CHARS:]}"
+            name = distinct_name(name, author)
         self.names[author] = name
         strings = {
             "service.name": name,

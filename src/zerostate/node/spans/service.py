@@ -21,6 +21,7 @@ from typing_extensions import override
 from zerostate.clock import Clock
 from zerostate.errors import P2PError
 from zerostate.ids import PeerId
+from zerostate.node.peer_names import PeerNames
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.backend import Backend
@@ -82,6 +83,7 @@ class SpanReturns(SpanExchange):
     Attributes:
         provider: The provider that the node's layers must record with.
         names: The service names of the peers that have recently returned spans.
+        peer_names: Those names, overridden by the roster's.
     """
 
     def __init__(
@@ -99,6 +101,7 @@ class SpanReturns(SpanExchange):
         self._captures = Captures(sharing, SharedSpanEncoder(resource), self._counts)
         self._tasks = CollectedTasks()
         self.names: Final[BoundedDict[PeerId, str]] = BoundedDict(MAX_NAMES)
+        self.peer_names: Final = PeerNames(self.names)
         self._collects = collects and bool(self._recorder and exports(self._recorder))
         self.provider: Final = (
             ObservedProvider(provider, self._on_start) if self._recorder else provider
@@ -199,7 +202,7 @@ class SpanReturns(SpanExchange):
             collector = self._collector = Collector(
                 peers, self._recorder, self._tasks, clock, self._counts
             )
-            collector.names = self.names
+            collector.names, collector.peer_names = self.names, self.peer_names
             peers.handle(TASK_SPANS, partial(self._on_message, collector))
         self._peers = peers
         try:

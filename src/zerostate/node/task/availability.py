@@ -33,7 +33,6 @@ from zerostate.errors import (
 )
 from zerostate.ids import PeerId
 from zerostate.node import messages_pb2 as pb
-from zerostate.node.group.service import Group
 from zerostate.node.storage.history import ExecutorHistory, Record
 from zerostate.node.tracing import NodeTracer, untraced
 from zerostate.p2p import Message, PeerNode
@@ -129,12 +128,10 @@ class ExecutorChecks:
         history: ExecutorHistory,
         tracer: NodeTracer,
         clock: Clock,
-        group: Group | None,
     ) -> None:
         self._peers: Final = peers
         self._history: Final = history
         self._tracer: Final = tracer
-        self._group: Final = group
         self._links: Final = Links(peers, clock)
         self._executors: Final[dict[PeerId, _Executor]] = {}
         self._relays: dict[PeerId, _Schedule] = {}
@@ -264,8 +261,7 @@ class ExecutorChecks:
 
     @contextmanager
     def _checking(self, peer_id: PeerId, schedule: _Schedule) -> Iterator[None]:
-        name = self._group.roster.members.get(peer_id, "") if self._group else ""
-        with schedule.checking(), self._tracer.trace_check(peer_id, name):
+        with schedule.checking(), self._tracer.trace_check(peer_id):
             yield
 
     async def _check(self, peer_id: PeerId, executor: _Executor) -> None:

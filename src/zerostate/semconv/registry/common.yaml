@@ -10,7 +10,7 @@ attributes:
     annotations: {sensitivity: guild, constant: PEER_ID}
   - key: peer.name
     type: string
-    brief: The name of the remote peer in the roster of a private group.
+    brief: The name of the remote peer in the roster of a private group, or else in the spans that it has returned.
     stability: development
     examples: [laptop]
     annotations: {sensitivity: guild, constant: PEER_NAME}

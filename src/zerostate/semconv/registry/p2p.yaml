@@ -232,6 +232,7 @@ spans:
     entity_associations: [zerostate.peer]
     attributes:
       - {ref: peer.id, requirement_level: required}
+      - {ref: peer.name, requirement_level: recommended}
       - ref: network.transport
         brief: Currently always `tcp`.
         requirement_level: required
@@ -348,6 +349,7 @@ spans:
       - ref_group: zerostate.message
       - ref_group: zerostate.operation
       - {ref: peer.id, brief: The recipient., requirement_level: required}
+      - {ref: peer.name, requirement_level: recommended}
       - ref: relay.peer.id
         requirement_level: {conditionally_required: The connection is relayed.}
       - ref_group: zerostate.outcome

@@ -223,6 +223,7 @@ spans:
     attributes:
       - {ref: task.id, requirement_level: required, sampling_relevant: true}
       - {ref: peer.id, brief: The executor., requirement_level: required, sampling_relevant: true}
+      - {ref: peer.name, requirement_level: recommended}
       - ref: receipt.sha256
         requirement_level: {conditionally_required: The result has a receipt.}
       - ref: wasm.stderr

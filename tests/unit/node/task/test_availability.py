@@ -2,7 +2,6 @@
 
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -32,12 +31,8 @@ class _Network:
         self.history, self.is_full = ExecutorHistory(), False
         tracer = NodeTracer(requester.recorder.provider)
         self.clock, self.wait_reasons = FakeClock(), []
-        group = SimpleNamespace(
-            roster=SimpleNamespace(members={idle.peer_id: "laptop"})
-        )
-        self.checks = ExecutorChecks(
-            requester.node, self.history, tracer, self.clock, group
-        )
+        tracer.name_of = {idle.peer_id: "laptop"}.get
+        self.checks = ExecutorChecks(requester.node, self.history, tracer, self.clock)
         self.working = AsyncExitStack()
 
     def require_space(self):

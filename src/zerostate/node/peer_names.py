@@ -1,0 +1,25 @@
+"""The name of each peer, for everything that a node records or prints."""
+
+from collections.abc import Callable, Mapping
+from typing import Final, final
+
+from zerostate.ids import PeerId
+
+
+@final
+class PeerNames:
+    """Names a peer as the roster does or, outside a private group, as its returned spans do.
+
+    Attributes:
+        members: Returns the names in the current roster.
+    """
+
+    def __init__(self, claimed: Mapping[PeerId, str]) -> None:
+        self._claimed: Final = claimed
+        self.members: Callable[[], Mapping[PeerId, str]] = dict
+
+    def name_of(self, peer_id: PeerId) -> str | None:
+        return self.members().get(peer_id) or self._claimed.get(peer_id)
+
+    def all(self) -> dict[PeerId, str]:
+        return {**self._claimed, **self.members()}
