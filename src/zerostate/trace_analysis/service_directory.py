@@ -1,13 +1,17 @@
 """The known services, for converting between their stored names and their display names."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, final
 
+from zerostate.trace_analysis.peer_names import displayed_peer
 from zerostate.trace_analysis.service_names import qualified_name, stored_name
 
 _NEARBY_S: Final = 3_600
 """A service competes for its name for this long before its first request and after its last."""
+
+_MAX_PEERS: Final = 1_024
+"""Names of peers that are retained. A job uses at most 64 workers."""
 
 
 class Lifetime(NamedTuple):
@@ -27,7 +31,11 @@ class Lifetime(NamedTuple):
 class ServiceDirectory:
     """An immutable set of services. Unknown names, such as addresses, are never converted."""
 
-    def __init__(self, lifetimes: Iterable[Lifetime] = ()) -> None:
+    def __init__(
+        self, lifetimes: Iterable[Lifetime] = (), peers: Mapping[str, str] | None = None
+    ) -> None:
+        """`peers` has the names of the task network's peers, by id."""
+        self.peers: Final = peers or {}
         self._by_stored_name: dict[tuple[str, str], Lifetime] = {}
         for each in lifetimes:
             key = each.environment, stored_name(each.name, each.namespace)
@@ -42,13 +50,21 @@ class ServiceDirectory:
             self._by_spelling[qualified_name(each.name, each.namespace)].append(each)
 
     def extended(self, lifetimes: Iterable[Lifetime]) -> "ServiceDirectory":
-        return ServiceDirectory([*self._by_stored_name.values(), *lifetimes])
+        return ServiceDirectory(
+            [*self._by_stored_name.values(), *lifetimes], self.peers
+        )
+
+    def with_peers(self, peers: Mapping[str, str]) -> "ServiceDirectory":
+        if peers.items() <= self.peers.items():
+            return self
+        newest = [*{**self.peers, **peers}.items()][-_MAX_PEERS:]
+        return ServiceDirectory(self._by_stored_name.values(), dict(newest))
 
     def display_name(self, stored: str, environment: str, at_s: float) -> str:
         """Remove the namespace, unless the environment had a namesake at that time."""
         service = self._by_stored_name.get((environment, stored))
         if service is None:
-            return stored
+            return displayed_peer(stored, self.peers)
         has_namesake = any(
             each != service and each.environment == environment and each.is_near(at_s)
             for each in self._by_spelling[service.name]

@@ -115,12 +115,14 @@ class Presence:
         self.services = ServiceDirectory()
         """The stored services. Removed ones remain until the next `load_services`."""
 
-    def load_services(self) -> None:
+    def load_services(self, *, is_erasing: bool = False) -> None:
+        """Read the services. The names of peers are not stored; a deletion drops them."""
         rows = self._database.rows(
             "select environment, name, namespace, min(first_s), max(last_s)"
             " from presence_hours group by environment, name, namespace"
         )
-        self.services = ServiceDirectory(map(Lifetime._make, rows))
+        peers = {} if is_erasing else self.services.peers
+        self.services = ServiceDirectory(map(Lifetime._make, rows), peers)
 
     def upgrade(self) -> None:
         """Move the rows of the table ``presence``, which had one for each minute until format 5."""
@@ -139,6 +141,9 @@ class Presence:
 
     def replace(self, numbers: Collection[int], charges: Charges) -> None:
         """Replace the requests of some minutes."""
+        peers = {each.peer[0]: each.peer[1] for each in charges.labels if each.peer}
+        peers |= {each.peer: each.name for each in charges.origins if each.peer}
+        self.services = self.services.with_peers(peers)
         rows = charges.rows[charges.has_signal(Signal.OWN)]
         if not len(rows):
             self.remove(numbers)

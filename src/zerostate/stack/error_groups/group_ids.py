@@ -112,7 +112,8 @@ def _released_root(kind: str, message: str, stacktrace: str) -> RootCause:
 def _as_released(cause: TraceError) -> TraceError:
     span = cause.row.span
     status = replace(span.status, message=_released_message(span.status.message))
-    return cause._replace(row=replace(cause.row, span=replace(span, status=status)))
+    row = replace(cause.row, span=replace(span, status=status))
+    return cause._replace(row=row, origin=cause.unnamed or cause.origin)
 
 
 def _released_message(message: str) -> str:

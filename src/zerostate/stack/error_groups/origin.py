@@ -57,6 +57,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     root_cause,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
+from zerostate.trace_analysis.peer_names import recorded_names, with_names
 from zerostate.trace_analysis.runs.call_sites import stack_of
 
 MAX_LOGS: Final = 10_000
@@ -67,6 +68,8 @@ _MAX_ANCESTORS: Final = 4
 
 _MAX_END_FAILURES: Final = 8
 """Number of failed spans that are loaded from each end of a large trace, one query each."""
+
+_UNKNOWN_PEER: Final = "an unknown peer"
 
 
 class TraceError(NamedTuple):
@@ -89,6 +92,7 @@ class TraceError(NamedTuple):
         stored: The origin span as it was sent, if `row` differs; see `judged_spans`.
         literal: The diagnosis of release 0.6.0, which read spans as they were sent, if it may differ.
         is_from_record: Whether `exception` stands for a log record without an exception.
+        unnamed: The origin without the recorded name of a peer, as releases up to 0.6.0 had it.
     """
 
     origin: ErrorOrigin
@@ -106,6 +110,7 @@ class TraceError(NamedTuple):
     stored: StoredSpan | None = None
     literal: "TraceError | None" = None
     is_from_record: bool = False
+    unnamed: ErrorOrigin | None = None
 
     @property
     def lacks_message(self) -> bool:
@@ -260,7 +265,7 @@ class ErrorDiagnoser:
         if is_call and not callee and status.fault is Fault.NO_RESPONSE:
             orphaned = _orphaned_services(origin, spans)
             peer = await self._peer(origin, attributes, orphaned)
-            service = peer or "an unknown peer"
+            service = peer or _UNKNOWN_PEER
             headline = f"No response from {service} to {origin.service}{note}"
             caller, has_orphans = origin.service, peer in orphaned
             if has_orphans:
@@ -294,8 +299,9 @@ class ErrorDiagnoser:
         program = await program_error(row, outlines, load)
         needs_callers = is_call and not (caller or root.frames)
         callers = await _callers(row, root, load) if needs_callers else root.frames
+        named = _with_peer_name(result, row)
         return TraceError(
-            result,
+            named,
             caller,
             has_orphans,
             row,
@@ -306,6 +312,7 @@ class ErrorDiagnoser:
             callers or logging_frames(exception),
             found.outer,
             await is_rejection(found, row, load),
+            unnamed=None if named == result else result,
         )
 
     async def _spans(
@@ -367,6 +374,21 @@ class ErrorDiagnoser:
         if name := await self.addresses.resolve(attributes, call.start_ns):
             return name
         return min(orphaned) if len(orphaned) == 1 else None
+
+
+def _with_peer_name(origin: ErrorOrigin, row: StoredSpan) -> ErrorOrigin:
+    """Name the remote peer of a span as its node recorded it, since it may have no spans."""
+    names = recorded_names([dict(row.span.attributes)])
+    # A peer that returns spans must not name other peers.
+    if not names or attr.REPORTED_BY in dict(row.origin.resource.attributes):
+        return origin
+    [name] = names.values()
+    subjects = {**names, _UNKNOWN_PEER: name}
+    return origin | {
+        "service": with_names(origin["service"], subjects),
+        "headline": with_names(origin["headline"], subjects),
+        "message": shortened(with_names(origin["message"], names)),
+    }
 
 
 def _outlines_of(rows: Sequence[StoredSpan]) -> list[SpanOutline]:

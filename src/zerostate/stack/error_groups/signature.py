@@ -299,7 +299,9 @@ def _content_hash(cause: TraceError) -> str:
     texts = (span.name, span.status.message, *sent_fields(exception))
     parts = (
         cause.row.origin.service_name,
-        cause.origin["service"] if span.kind == SpanKind.CLIENT else "",
+        (cause.unnamed or cause.origin)["service"]
+        if span.kind == SpanKind.CLIENT
+        else "",
         first_text(dict(cause.row.origin.resource.attributes), NAMESPACE_KEY),
         first_text(attributes, *STATUS_KEYS),
         first_text(attributes, *URL).partition("?")[0] if not cause.exception else "",

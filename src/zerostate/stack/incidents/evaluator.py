@@ -217,7 +217,9 @@ class Evaluator(Consumer):
             state.upkeep_s, state.needs_scrub = now_s, True
             has_changed |= await asyncio.to_thread(self._expire, state, now_s)
         if is_upkeep_due or is_erasing:
-            await asyncio.to_thread(self.data.presence.load_services)
+            await asyncio.to_thread(
+                self.data.presence.load_services, is_erasing=is_erasing
+            )
         await self._track(state, now_s, has_changed=has_changed)
         if is_upkeep_due and not self.backlog:
             await asyncio.to_thread(self._coarsen, state, now_s)

@@ -93,3 +93,15 @@ def test_plain_name_is_ambiguous_only_while_a_namesake_is_active():
     assert services.spellings("web", "", 50) == {"web"}
     assert services.display_name("shop/web", "", 9_000) == "web"
     assert services.spellings("web", "", 9_000) == {"web", "shop/web"}
+
+
+def test_peer_is_displayed_by_name_and_distinguished_from_a_namesake():
+    first, second = (f"12D3KooW{letter * 44}" for letter in "ab")
+    services = ServiceDirectory()
+    assert services.display_name(f"{first}/laptop", "", 0) == "laptop"
+    assert services.display_name("db:5432/shop", "", 0) == "db:5432/shop"
+
+    services = services.with_peers({first: "laptop"}).extended([])
+    assert services.display_name(first, "", 0) == "laptop"
+    assert services.display_name(second, "", 0) == second
+    assert services.display_name(f"{second}/laptop", "", 0) == "laptop@bbbbbbbb"

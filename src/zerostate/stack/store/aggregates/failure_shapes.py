@@ -3,7 +3,7 @@
 A trace's shape is the sum of the distinct hashes of its failed spans, so the shapes of the
 parts of a trace can be summed to a shape of the whole. Each level refines the one before it:
 
-- ``by_operation``: service, operation, kind, callee, status code and exception type.
+- ``by_operation``: service, operation, kind, callee or peer, status code and exception type.
 - ``by_frames``: also the service's version and environment, the frames of the stack trace,
   the error classes in a program's standard error, and whether a caller who left had waited.
 - ``by_message``: also the message and the URL of a call, without their variable parts,
@@ -20,7 +20,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from zerostate.semconv.attributes import STDERR
+from zerostate.semconv.attributes import PEER_NAME, STDERR
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
@@ -128,6 +128,7 @@ def _hashes(row: StoredSpan) -> list[int]:
         span.kind,
         not span.parent_span_id,
         first_text(call, *CALLEE_KEYS),
+        first_text(attributes, PEER_NAME),
         *re.findall(URL_ORIGIN, url),
         first_text(attributes, *CODE_KEYS),
         first_text(exception, "exception.type") or first_text(attributes, "error.type"),

@@ -7,7 +7,7 @@ from typing import Final
 
 from sqlglot import exp, select
 
-from zerostate.semconv.attributes import STDERR
+from zerostate.semconv.attributes import PEER_NAME, STDERR
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.aggregates.exception_shapes import (
     MAX_TEXT_CHARS,
@@ -75,6 +75,7 @@ _STORED: Final = (
             *CODE_KEYS,
             *USER,
             "error.type",
+            PEER_NAME,
             STDERR,
         )
         for suffix in "si"
@@ -204,7 +205,7 @@ def _own_fields(dialect: Dialect, first: Callable[..., str]) -> str:
     url = f"CASE WHEN {is_call} THEN {first(*URL)} ELSE {first(*TARGET_KEYS)} END"
     return f"""
         service, operation, kind, parent_id IS NULL AS is_root, {callee} AS callee,
-        duration_ns >= {MIN_WAIT_NS} AS has_waited,
+        duration_ns >= {MIN_WAIT_NS} AS has_waited, {first(PEER_NAME)} AS peer,
         {url} AS url, {first(*CODE_KEYS)} AS code, {first("error.type")} AS error_type,
         {_matches(dialect, first(STDERR), ERROR_CLASS)} AS classes"""
 
@@ -215,7 +216,7 @@ def _hashes(dialect: Dialect) -> str:
     message = "coalesce(nullif(thrown_message, ''), status_text)"
     return f"""
         {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,
-            callee, code, {_matches(dialect, "url", URL_ORIGIN)},
+            callee, peer, code, {_matches(dialect, "url", URL_ORIGIN)},
             coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
         {hash_of}(hash0, has_waited, version, environment, older_environment, classes,
             {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,

@@ -22,13 +22,11 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     find,
 )
 from zerostate.trace_analysis.incidents.thresholds import EXPORT_DELAY_S
+from zerostate.trace_analysis.peer_names import distinct_name
 from zerostate.trace_analysis.service_names import service_names
 
 _MIN_UNCONSUMED: Final = 3
 """Messages are overdue once this many should have been consumed, at the usual share."""
-
-
-_SHORT_ID_CHARS: Final = 8
 
 
 def _named_callees(charges: Charges) -> list[Origin]:
@@ -48,7 +46,7 @@ def _display_names(charges: Charges, origins: Sequence[Origin]) -> dict[str, str
     # A chain, or a peer that shares no spans, is known only as a callee.
     counts.update({each.server for each in charges.series} - shown.keys())
     return shown | {
-        each.service: f"{each.name}@{each.peer[-_SHORT_ID_CHARS:]}"
+        each.service: distinct_name(each.name, each.peer)
         for each in origins
         if each.peer and counts[shown[each.service]] > 1
     }

@@ -26,6 +26,7 @@ from zerostate.trace_analysis.incidents.thresholds import (
     ONSET_S,
 )
 from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.peer_names import with_names
 
 STATES: Final = {
     "peer_lost": "disconnected",
@@ -265,8 +266,7 @@ def failure_of(timeline: Timeline, rows: Array, code: str = "") -> Failure | Non
         if each.partition(": ")[0] == code
     ]
     message = max(dict.fromkeys(own), key=own.count)
-    for peer_id, name in timeline.peers.items():
-        message = message.replace(peer_id, name)
+    message = with_names(message, timeline.peers)
     return Failure(code, message, len(own), len(rows))
 
 
