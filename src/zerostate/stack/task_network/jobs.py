@@ -30,6 +30,7 @@ from zerostate.stack.task_network.schemas import (
     ProgramPhase,
     TaskError,
 )
+from zerostate.trace_analysis.peer_names import recorded_names
 from zerostate.units import NS_PER_S
 
 STRAGGLER_RATIO: Final = 3
@@ -117,6 +118,7 @@ def job_details(
     limit_ns = None
     if median_ns is not None:
         limit_ns = max(median_ns * STRAGGLER_RATIO, median_ns + MIN_STRAGGLER_EXCESS_NS)
+    names = {**recorded_names(each.span.attributes for each in executions), **services}
     stragglers = _stragglers(executions, limit_ns, services)
     times = attribute_time(_intervals(runs, tasks))
     failures, groups = group_failures(tasks)
@@ -126,7 +128,7 @@ def job_details(
     phases_cost = sum(int(phase["price"]) for phase in phases if not phase["depth"])
     return {
         **summary,
-        "summary": summarise(times, services, median_low(waits_ns or [0])),
+        "summary": summarise(times, names, median_low(waits_ns or [0])),
         "phases": [
             {"phase": phase, "executor": peer_id or None, "durationNano": time_ns}
             for (phase, peer_id), time_ns in times.most_common()
@@ -145,7 +147,7 @@ def job_details(
         "extentNano": end_ns - start_ns,
         "medianNano": median_ns,
         "stragglerNano": limit_ns,
-        "executors": _executors(tasks, stragglers, services),
+        "executors": _executors(tasks, stragglers, names),
         "failures": failures,
         "tasks": [
             _task_entry(task, start_ns, stragglers, suspects, groups.get(id(task)))
@@ -263,6 +265,20 @@ def _executors(
         if peer_id in services:
             entries[-1]["service"] = services[peer_id]
     return entries
+
+
+def mark_disconnected(job: Job, lost_ns: Mapping[str, int]) -> None:
+    """Mark the executors that were lost at the given times, and have not worked since."""
+    start_ns = int(job["startTimeUnixNano"])
+    returned = {
+        execution["executor"]
+        for task in job["tasks"]
+        for execution in task["executions"]
+        if start_ns + execution["offsetNano"] > lost_ns.get(execution["executor"], 0)
+    }
+    for executor in job["executors"]:
+        if executor["peerId"] in lost_ns and executor["peerId"] not in returned:
+            executor["isDisconnected"] = True
 
 
 def _task_entry(

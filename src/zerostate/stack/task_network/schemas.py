@@ -232,6 +232,7 @@ class JobPhase(TypedDict):
 class JobExecutor(TypedDict):
     peerId: str
     service: NotRequired[str]
+    isDisconnected: NotRequired[bool]
     completed: int
     failedInputs: int
     failed: int

@@ -621,6 +621,7 @@ export interface JobExecution {
 export interface JobExecutor {
   peerId: string;
   service?: string;
+  isDisconnected?: boolean;
   completed: number;
   failedInputs: number;
   failed: number;
@@ -857,6 +858,7 @@ export interface Network {
   peers: Peer[];
   connections: PeerConnection[];
   duplicatedPeers: string[];
+  disconnectedUnixNano: Record<string, string>;
 }
 
 export interface NotificationStatus {
@@ -978,6 +980,7 @@ export interface OutlineSummaries {
   templates?: Record<string, number>;
   queueWaitsNs?: Record<string, number>;
   hasMessages?: boolean;
+  profiledSpanIds?: string[];
   tokens?: TokenUsage;
   /** `true` if the trace is too large for the fields that are derived from attributes */
   summariesOmitted?: boolean;

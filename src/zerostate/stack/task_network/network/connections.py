@@ -10,6 +10,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.otlp import AnyValue, StatusCode
 from zerostate.stack.store import StoredSpan
+from zerostate.trace_analysis.peer_names import recorded_names
 from zerostate.units import NS_PER_S
 
 SPAN_NAMES: Final = (spans.P2P_HEALTH_CHECK.name, spans.P2P_CONNECTION_CLOSE.name)
@@ -27,6 +28,7 @@ class Connection:
         relay: The relay used at the last check, or None for a direct connection.
         checks: The last successful health check, by checking peer.
         failures: Failed checks by either peer since the last success.
+        lost: The peers that closed the connection or timed out, according to the other end.
     """
 
     peers: tuple[str, str]
@@ -36,6 +38,7 @@ class Connection:
     relay: str | None = None
     checks: dict[str, "Check"] = field(default_factory=dict)
     failures: int = 0
+    lost: set[str] = field(default_factory=set)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +62,8 @@ def peer_names(stored_spans: Iterable[StoredSpan]) -> dict[str, str]:
 
 
 def roster_names(stored_spans: Iterable[StoredSpan]) -> dict[str, str]:
-    """Return the latest name that other peers have recorded for each member of a group."""
-    names = {}
-    for peer, attributes in _by_subject(stored_spans):
-        if name := as_str(attributes.get(attr.PEER_NAME)):
-            names[peer] = name
-    return names
+    """Return the latest name that other peers have recorded for each peer."""
+    return recorded_names(attributes for _, attributes in _by_subject(stored_spans))
 
 
 def duplicated_peers(stored_spans: Iterable[StoredSpan]) -> list[str]:
@@ -117,6 +116,27 @@ def connections_of(stored_spans: Iterable[StoredSpan]) -> list[Connection]:
     )
 
 
+def disconnected_peers(connections: Iterable[Connection]) -> dict[str, int]:
+    """Return the peers that others have lost, and when their last connection closed.
+
+    A peer that has merely outlived all its neighbours is not among them.
+    """
+    connected: set[str] = set()
+    latest: dict[str, tuple[int, bool]] = {}
+    for connection in connections:
+        if connection.closed_ns is None:
+            connected.update(connection.peers)
+            continue
+        for peer in connection.peers:
+            close = connection.closed_ns, peer in connection.lost
+            latest[peer] = max(close, latest.get(peer, close))
+    return {
+        peer: closed_ns
+        for peer, (closed_ns, is_lost) in latest.items()
+        if is_lost and peer not in connected
+    }
+
+
 def _connection(pair: tuple[str, str], stored_spans: list[StoredSpan]) -> Connection:
     connection = Connection(pair)
     for stored in sorted(stored_spans, key=attrgetter("span.start_ns")):
@@ -125,11 +145,12 @@ def _connection(pair: tuple[str, str], stored_spans: list[StoredSpan]) -> Connec
         if isinstance(uptime_s, float | int):
             connection.since_ns = span.start_ns - round(uptime_s * NS_PER_S)
         if span.name == spans.P2P_CONNECTION_CLOSE.name:
+            reason = as_str(attributes.get(attr.CONNECTION_CLOSE_REASON))
             # Both ends report the close, but one of them only knows "remote".
             if connection.close_reason in {None, "remote"}:
-                connection.close_reason = as_str(
-                    attributes.get(attr.CONNECTION_CLOSE_REASON)
-                )
+                connection.close_reason = reason
+            if reason in {"remote", "watchdog"}:
+                connection.lost.add(str(attributes[attr.PEER_ID]))
             connection.closed_ns = span.start_ns
         elif span.status.code == StatusCode.ERROR:
             connection.failures += 1
@@ -144,6 +165,7 @@ def _apply_check(
     if connection.closed_ns is not None:
         # Reconnected.
         connection.closed_ns = connection.close_reason = None
+        connection.lost.clear()
         if attr.CONNECTION_STOOD_S not in attributes:
             connection.since_ns = None
     connection.failures = 0

@@ -10,6 +10,7 @@ from zerostate.semconv.model import SpanSpec
 from zerostate.stack.task_network.schemas import Peer, TaskError, TaskState, TaskSummary
 from zerostate.stack.task_network.tasks.progress import progress_of
 from zerostate.trace_analysis.error_groups.program_errors import message_lines
+from zerostate.trace_analysis.peer_names import recorded_names, with_names
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 from zerostate.verification.field_comparison import judgement_of
@@ -52,7 +53,7 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> TaskSummary:
         ),
         "state": state,
         "progress": progress,
-        "error": None if state == "paid" else _error(trace, root),
+        "error": None if state == "paid" else _error(trace, root, services),
         "startTimeUnixNano": str(start_ns),
         "durationNano": elapsed_ns if not is_open else None,
         "elapsedNano": elapsed_ns if is_open else None,
@@ -87,7 +88,9 @@ def attribute(trace: Trace, specs: Iterable[SpanSpec], key: str) -> str | None:
 
 
 def services_of(trace: Trace) -> dict[str, str]:
-    return {
+    # A peer that returns spans must not name other peers.
+    own = (s.attributes for s in trace.spans if attr.REPORTED_BY not in s.resource)
+    return recorded_names(own) | {
         str(span.resource[attr.PEER_ID]): span.service
         for span in trace.spans
         if attr.PEER_ID in span.resource
@@ -137,13 +140,15 @@ def _state(
     return "paid" if verdict.payment else "done"
 
 
-def _error(trace: Trace, root: TraceSpan | None) -> TaskError | None:
+def _error(
+    trace: Trace, root: TraceSpan | None, services: Mapping[str, str]
+) -> TaskError | None:
     if root is None or root.status != "ERROR":
         return None
     results = result_spans(trace)
     stderr = results[-1].attributes.get(attr.STDERR) if results else None
     code = str(root.attributes.get(attr.ERROR_TYPE, ""))
-    error = TaskError(type=code, message=root.status_message)
+    error = TaskError(type=code, message=with_names(root.status_message, services))
     if stderr:
         error["stderr"] = "\n".join(message_lines(str(stderr)))
     return error

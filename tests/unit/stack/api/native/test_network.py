@@ -127,6 +127,7 @@ def test_spans_without_peer_id_are_ignored():
         "peers": [],
         "connections": [],
         "duplicatedPeers": [],
+        "disconnectedUnixNano": {},
     }
 
 
@@ -143,3 +144,20 @@ def test_latest_check_gives_the_roster_name_and_duplicate_identity():
 
     assert [item["service"] for item in body["peers"]] == ["alice", "laptop", "new"]
     assert body["duplicatedPeers"] == ["id-bob"]
+
+
+def test_lost_peer_is_disconnected_but_its_survivor_is_not():
+    body = get("", peer("alice", check(1, "bob"), close(2, "bob", start_ms=9))).json()
+
+    assert body["disconnectedUnixNano"] == {"id-bob": str(T0_NS + 9 * MS_NS)}
+
+
+def test_peer_that_is_reachable_or_was_closed_locally_is_not_disconnected():
+    body = get(
+        "",
+        peer("alice", close(1, "bob", start_ms=1), check(2, "bob", start_ms=9)),
+        peer("alice", close(3, "carol", start_ms=1)),
+        peer("bob", check(4, "carol"), close(5, "dave", start_ms=1, reason="local")),
+    ).json()
+
+    assert body["disconnectedUnixNano"] == {}

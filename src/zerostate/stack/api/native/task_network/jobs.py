@@ -22,7 +22,16 @@ from zerostate.stack.running.table import Entry
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.task_network.job_spans import PAYMENT_NAMES, PHASES, JobSpan
-from zerostate.stack.task_network.jobs import job_details, job_summaries
+from zerostate.stack.task_network.jobs import (
+    job_details,
+    job_summaries,
+    mark_disconnected,
+)
+from zerostate.stack.task_network.network.connections import (
+    connections_of,
+    disconnected_peers,
+    emitter_id,
+)
 from zerostate.stack.task_network.schemas import Job, JobList
 from zerostate.stack.traceql.parser import parse
 from zerostate.stack.traceql.syntax import SpansetExpression
@@ -43,6 +52,9 @@ MIN_PHASE: Final = "50ms"
 
 MAX_NAMED_EXECUTORS: Final = 100
 """Maximum number of executors whose service names are looked up; twice a guild's size."""
+
+MAX_CLOSES: Final = 1_000
+"""Maximum number of connection closes read for one job, newest first; ten per executor."""
 
 _NAMES: Final = (
     spans.JOB_RUN.name,
@@ -78,7 +90,21 @@ class JobsApi:
         job = await self.details(trace_id, request.query_params.get("job"))
         if job is None:
             raise TraceNotFoundError("trace contains no such job")
+        await asyncio.to_thread(mark_disconnected, job, await self._lost_peers(job))
         return await build_in_thread(lambda: json_response(job))
+
+    async def _lost_peers(self, job: Job) -> dict[str, int]:
+        """Return when the requester lost peers. A loss between tasks is not in the job's trace."""
+        start_ns = int(job["startTimeUnixNano"])
+        query = TraceQuery(
+            operation=spans.P2P_CONNECTION_CLOSE.name,
+            start_min_ns=start_ns,
+            start_max_ns=start_ns + job["extentNano"],
+            limit=MAX_CLOSES,
+        )
+        closes = (await self._reader.find_spans(query)).spans
+        own = (row for row in closes if emitter_id(row) == job["requester"]["peerId"])
+        return disconnected_peers(connections_of(own))
 
     async def details(self, trace_id: bytes, job_id: str | None = None) -> Job | None:
         """Return `job_details`, and whether spans may be missing as ``partial``."""

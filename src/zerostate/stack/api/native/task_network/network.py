@@ -33,6 +33,7 @@ from zerostate.stack.task_network.network.connections import (
     as_str,
     clock_measurements,
     connections_of,
+    disconnected_peers,
     duplicated_peers,
     emitter_id,
     peer_names,
@@ -101,6 +102,10 @@ class NetworkApi:
                 peers=[_peer(peer, names) for peer in peers],
                 connections=[_connection(connection) for connection in connections],
                 duplicatedPeers=duplicated,
+                disconnectedUnixNano={
+                    peer: str(at_ns)
+                    for peer, at_ns in disconnected_peers(connections).items()
+                },
             )
         )
 

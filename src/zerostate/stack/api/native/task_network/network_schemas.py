@@ -35,6 +35,7 @@ class Network(TypedDict):
     peers: list[Peer]
     connections: list[PeerConnection]
     duplicatedPeers: list[str]
+    disconnectedUnixNano: dict[str, str]
 
 
 class GossipMessage(TypedDict):

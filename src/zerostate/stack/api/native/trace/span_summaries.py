@@ -64,6 +64,7 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
         "templates": templates,
         "queueWaitsNs": waits_ns,
         "hasMessages": has_messages,
+        "profiledSpanIds": [span.span_id.hex() for span in spans if _has_profile(span)],
     }
     if title:
         fields["title"] = cast("Title", title._asdict())
@@ -75,6 +76,10 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
             "text": tokens_text(usage[1:], ", "),
         }
     return cast("OutlineSummaries", {name: v for name, v in fields.items() if v})
+
+
+def _has_profile(span: Span) -> bool:
+    return any(event.name == PROFILE_EVENT for event in span.events)
 
 
 def _markers(span: Span) -> list[tuple[int, str]]:

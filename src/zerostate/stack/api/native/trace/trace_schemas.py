@@ -41,6 +41,7 @@ class OutlineSummaries(TypedDict, total=False):
     templates: dict[str, int]
     queueWaitsNs: dict[str, int]
     hasMessages: bool
+    profiledSpanIds: list[str]
     tokens: TokenUsage
     summariesOmitted: bool
 
