@@ -1,5 +1,5 @@
 // @ts-check
-// Flame graph tab. Frame width is proportional to total time.
+// Flame graph tab: the spans, and then their stack samples. Frame width is proportional to total time.
 
 /** @import { Frame, Operation } from "./operations.js" */
 /** @import { TraceContext } from "./trace.js" */
@@ -10,6 +10,7 @@ import { duration, escapeName, percent, plural } from "../base/format.js";
 import { readableName } from "../base/readable_names.js";
 import { buildUrl } from "../base/timerange.js";
 import { framesOf, operationsOf } from "./operations.js";
+import { samplesSection } from "./samples.js";
 
 const FRAME_PX = 22;
 
@@ -23,18 +24,24 @@ const HELP =
   "Click a frame or press Enter to zoom in, Escape to zoom out, and the arrow keys to navigate.";
 
 /** @param {TraceContext} traceContext */
-export function draw({ trace, colour }) {
+export function draw(traceContext) {
+  const samples = samplesSection(traceContext);
+  if (!samples) return { nodes: spansGraph(traceContext) };
+  const hasOneSpan = traceContext.trace.spans.length === 1;
+  return { nodes: hasOneSpan ? [samples] : [...spansGraph(traceContext), samples] };
+}
+
+/** @param {TraceContext} traceContext */
+function spansGraph({ trace, colour }) {
   const whole = operationsOf(trace);
   if (!whole.totalNs)
-    return {
-      nodes: [
-        notice(
-          "empty",
-          "No flame graph available",
-          h("p", {}, "All spans in this trace have zero duration."),
-        ),
-      ],
-    };
+    return [
+      notice(
+        "empty",
+        "No flame graph available",
+        h("p", {}, "All spans in this trace have zero duration."),
+      ),
+    ];
   const canvas = h("canvas", {
     class: "flame",
     tabindex: 0,
@@ -176,23 +183,21 @@ export function draw({ trace, colour }) {
   });
   keepDrawn(canvas, paint);
   status.append(...describe(whole));
-  return {
-    nodes: [
-      status,
-      canvas,
+  return [
+    status,
+    canvas,
+    h(
+      "p",
+      { class: "note" },
+      `${HELP} A red line marks errors. `,
       h(
-        "p",
-        { class: "note" },
-        `${HELP} A red line marks errors. `,
-        h(
-          "a",
-          { href: buildUrl(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true },
-          "Statistics",
-        ),
-        " shows the same data as a table.",
+        "a",
+        { href: buildUrl(`/trace/${trace.traceId}`, { view: "statistics" }), "data-nav": true },
+        "Statistics",
       ),
-    ],
-  };
+      " shows the same data as a table.",
+    ),
+  ];
 }
 
 /**

@@ -216,7 +216,8 @@ function criticalPathSummary({ trace, path }) {
   path.then(
     ({ summary }) => {
       const span = summary && trace.bySpanId.get(summary.spanId);
-      if (!span) return;
+      // A single span is always the entire path.
+      if (!span || trace.spans.length === 1) return;
       const { spanCount, share, idleRatio } = summary;
       const href = buildUrl(`/trace/${trace.traceId}`, { span: span.spanId });
       const name = h(

@@ -55,6 +55,7 @@ const ID_DIGITS = 16;
  * @property {Outline["tokens"]} tokens
  * @property {Outline["title"]} title
  * @property {boolean} hasMessages
+ * @property {Set<string>} profiledSpanIds The spans that have stack samples.
  * @property {boolean} summariesOmitted
  * @property {Map<string, Span>} bySpanId The first span with each ID.
  * @property {Map<string, number>} services Span count by service.
@@ -109,6 +110,7 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
     folds: foldRepeats(preOrder, outline.templates ?? {}),
     tokens: outline.tokens,
     title: outline.title,
+    profiledSpanIds: new Set(outline.profiledSpanIds),
     hasMessages: Boolean(outline.hasMessages),
     summariesOmitted: Boolean(outline.summariesOmitted),
     bySpanId,

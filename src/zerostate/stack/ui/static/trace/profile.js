@@ -7,8 +7,6 @@ import { duration, escapeName, percent, plural } from "../base/format.js";
 
 export const PROFILE_EVENT = "zerostate.profile";
 
-const FRAME_PX = 19;
-
 const MAX_LINES = 5;
 
 /** Narrower frames are not drawn until zoomed in. */
@@ -29,34 +27,67 @@ export function profileSection(profile, isRunning) {
       codeLine(innermost),
       ...callers.slice(0, MAX_LINES - 1).map((line) => codeLine(line, "called from ")),
     );
-  const lines = profile.lines
-    .slice(0, MAX_LINES)
-    .map((line) =>
-      h(
-        "li",
-        { "data-testid": "hot-line" },
-        h(
-          "div",
-          { class: "hot-time" },
-          h("b", {}, percent(line.wallNanos / profile.wallNanos)),
-          h("small", {}, duration(line.wallNanos)),
-        ),
-        codeLine(line, "", [line.callee && !line.source ? `in ${line.callee}` : "", cpuText(line)]),
-      ),
-    );
   return h(
     "details",
     { open: true, class: "part", "data-testid": "profile" },
     h("summary", {}, "Code"),
     position,
-    h("ol", { class: "hot-lines", "aria-label": "Hottest lines" }, ...lines),
+    hotLines(profile, MAX_LINES),
     flameGraph(profile),
-    h(
-      "p",
-      { class: "aside" },
-      `Estimated from ${plural(profile.samples, "stack sample")} covering ${duration(profile.wallNanos)}, including child spans.`,
-    ),
+    h("p", { class: "aside" }, basis(profile)),
   );
+}
+
+/**
+ * Render a profile for the full width of the page.
+ *
+ * @param {SpanProfile} profile
+ */
+export function fullProfile(profile) {
+  const help = "Your own functions are highlighted. Select one to zoom in, and again to zoom out.";
+  const status = h("p", { class: "hint frame-status" }, help);
+  const graph = flameGraph(profile);
+  // Tooltips are not available with a keyboard or a touch screen.
+  for (const type of ["focusin", "mouseover"]) {
+    graph.addEventListener(type, ({ target }) => {
+      if (target instanceof HTMLButtonElement) status.textContent = target.title;
+    });
+  }
+  return [
+    h("p", { class: "hint" }, basis(profile)),
+    graph,
+    status,
+    h("h3", {}, "Hottest lines"),
+    hotLines(profile, profile.lines.length),
+  ];
+}
+
+/** @param {SpanProfile} profile */
+const basis = ({ samples, wallNanos }) =>
+  `Estimated from ${plural(samples, "stack sample")} covering ${duration(wallNanos)}, including child spans.`;
+
+/**
+ * @param {SpanProfile} profile
+ * @param {number} count
+ */
+function hotLines(profile, count) {
+  const items = profile.lines.slice(0, count).map((line) => {
+    const share = line.wallNanos / profile.wallNanos;
+    const item = h(
+      "li",
+      { "data-testid": "hot-line" },
+      h(
+        "div",
+        { class: "hot-time" },
+        h("b", {}, percent(share)),
+        h("small", {}, duration(line.wallNanos)),
+      ),
+      codeLine(line, "", [line.callee && !line.source ? `in ${line.callee}` : "", cpuText(line)]),
+    );
+    item.style.setProperty("--share", `${100 * share}%`);
+    return item;
+  });
+  return h("ol", { class: "hot-lines", "aria-label": "Hottest lines" }, ...items);
 }
 
 /** @param {TimedLine} line */
@@ -114,18 +145,19 @@ function flameGraph(profile) {
           onclick,
         },
         escapeName(frame.function),
+        h("small", {}, ` ${duration(frame.wallNanos)}`),
       );
       Object.assign(button.style, {
         left: `${100 * left}%`,
         width: `${100 * width}%`,
-        top: `${frame.depth * FRAME_PX}px`,
+        top: `calc(${frame.depth} * var(--frame))`,
       });
       levels = Math.max(levels, frame.depth + 1);
       if (frame === zoomed) focused = button;
       buttons.push(button);
     }
     graph.replaceChildren(...buttons);
-    graph.style.height = `${levels * FRAME_PX}px`;
+    graph.style.height = `calc(${levels} * var(--frame))`;
     return focused ?? buttons[0];
   }
   draw(null);

@@ -36,7 +36,7 @@ import { readPath } from "./critical_path.js";
 
 /** @type {Record<string, [string, () => Promise<{draw: (traceContext: TraceContext) => TabContent}>]>} */
 const TABS = {
-  "": ["Timeline", () => import("./timeline_view.js")],
+  timeline: ["Timeline", () => import("./timeline_view.js")],
   conversation: ["Conversation", () => import("./conversation.js")],
   flame: ["Flame graph", () => import("./flame_view.js")],
   logs: ["Logs", () => import("./logs_view.js")],
@@ -86,8 +86,10 @@ export async function show(page) {
     setTitle(`Trace ${shortId(traceId)}`);
     page.view.replaceChildren(h("p", { class: "loading" }, "Loading trace…"));
   }
-  const view = page.url.searchParams.get("view") ?? "";
-  const loading = (TABS[view] ?? TABS[""])[1]();
+  const requested = page.url.searchParams.get("view") ?? "";
+  const chosen = Object.hasOwn(TABS, requested) ? requested : null;
+  // Load the likely tab's code while the trace loads.
+  const loading = TABS[chosen ?? "timeline"][1]();
   try {
     last ??= await read(traceId, page.signal);
   } catch (error) {
@@ -95,9 +97,26 @@ export async function show(page) {
     if (!page.signal.aborted) page.view.replaceChildren(failure(error, page, traceId, oldest));
     return;
   }
-  const { draw } = await loading;
+  const { outline, services } = last;
+  const trace = buildTrace(outline, {
+    isUnadjusted: page.url.searchParams.get("times") === "sent",
+  });
+  const view = chosen ?? (page.url.searchParams.has("span") ? "timeline" : defaultView(trace));
+  const [{ draw }] = await Promise.all([TABS[view][1](), loading]);
   if (page.signal.aborted) return;
-  drawTrace(page, view, draw);
+  drawTrace(page, trace, services, view, draw);
+}
+
+/**
+ * The timeline of a single span is one bar, so its stack samples say more. A span that has
+ * failed or is running stays on the timeline, which has its exception and its live position.
+ *
+ * @param {Trace} trace
+ */
+function defaultView(trace) {
+  const isOnlyProfile = trace.spans.length === 1 && trace.profiledSpanIds.size === 1;
+  const hasSucceeded = !trace.errorCount && !trace.unfinished.length && !isLive(trace);
+  return isOnlyProfile && hasSucceeded ? "flame" : "timeline";
 }
 
 /**
@@ -115,14 +134,12 @@ async function read(traceId, signal) {
 
 /**
  * @param {Page} page
+ * @param {Trace} trace
+ * @param {string[]} services
  * @param {string} view
  * @param {(traceContext: TraceContext) => TabContent} draw
  */
-function drawTrace(page, view, draw) {
-  const { outline, services } = /** @type {NonNullable<typeof last>} */ (last);
-  const trace = buildTrace(outline, {
-    isUnadjusted: page.url.searchParams.get("times") === "sent",
-  });
+function drawTrace(page, trace, services, view, draw) {
   const { traceId } = trace;
   const url = new URL(page.url);
   url.pathname = withPrefix(`/trace/${traceId}`);
@@ -144,9 +161,12 @@ function drawTrace(page, view, draw) {
     links: getLinks(traceId, page.signal),
   };
   const tabs = Object.entries(TABS)
-    .filter(([name]) => name !== "conversation" || outline.hasMessages)
+    .filter(([name]) => name !== "conversation" || trace.hasMessages)
     .map(([name, [label]]) => {
-      const href = buildUrl(routePath(url), { view: name, times: url.searchParams.get("times") });
+      const href = buildUrl(routePath(url), {
+        view: name === defaultView(trace) ? "" : name,
+        times: url.searchParams.get("times"),
+      });
       return h("a", { href, "data-nav": true, "aria-current": name === view && "page" }, label);
     });
   const { nodes, start, update } = draw(traceContext);
