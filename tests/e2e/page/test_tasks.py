@@ -1,6 +1,8 @@
 """Browser tests of the task views."""
 
 import re
+from dataclasses import replace
+from pathlib import Path
 
 import httpx
 import pytest
@@ -10,9 +12,11 @@ from playwright.sync_api import Browser, Page, expect
 from kit.page.access import accessible
 from kit.page.spans import LONG_NAME, MARKUP_NAME, RIGHT_TO_LEFT, send
 from kit.processes.stack import StackProcess
+from kit.stack.peers import close, peer
 from kit.stack.recorded_task import TaskRecording, record_task_trace
-from kit.stack.spans import of_service, span, trace_id
+from kit.stack.spans import T0_NS, of_service, span, trace_id
 from zerostate.semconv import attributes as attr
+from zerostate.stack.otlp import Event
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -84,6 +88,12 @@ def test_paid_task_fields_are_confirmed(page: Page, ui: str, paid: str) -> None:
     expect(verdict).to_contain_text("Signatures and amounts agree.")
     expect(verdict).to_contain_text("The result was not re-executed")
     price = verdict.locator("[data-figure=price]")
+    expect(page.locator(".card").first).to_contain_text("Timeline")
+    expect(page.get_by_test_id("output")).to_contain_text(
+        re.compile("zerostate task result task-[0-9a-f]{32} --output -")
+    )
+    expect(price).to_be_hidden()
+    verdict.locator("summary").first.press("Enter")
     expect(price.get_by_role("cell")).to_have_text(["1,026"] * 3 + ["Confirmed"])
     accessible(page)
     with page.expect_response(re.compile("/critical-path")) as path:
@@ -103,6 +113,8 @@ def test_contradicted_field_is_flagged_on_phone(
     expect(task).to_contain_text("Contradicted")
     task.get_by_role("link").click()
     fuel = phone.locator("[data-figure=fuel_used]")
+    expect(fuel).to_be_visible()
+    expect(phone.locator(".card").first).to_contain_text("Contradicted")
     expect(fuel).to_contain_text("999,999 units")
     expect(fuel).to_contain_text("Contradicted")
     accessible(phone)
@@ -166,7 +178,7 @@ def test_job_and_task_pages_lead_with_standard_error(
     spans = [span(trace, 1, "job.run", duration_ms=5000, attributes=(job,))]
     for number in (10, 11):
         task = (attr.TASK_ID, f"task-{number:032}")
-        stderr = (attr.STDERR, f"Error: {MARKUP_NAME} {number}")
+        stderr = (attr.STDERR, f"Traceback:\n    run()\nError: {MARKUP_NAME} {number}")
         for offset, parent, name, attributes in (
             (0, 1, "task.run", (task, job, (attr.TASK_LABEL, f"{number}.csv"))),
             (10, number, "task.result", (task, (attr.PEER_ID, "bob"), stderr)),
@@ -179,6 +191,9 @@ def test_job_and_task_pages_lead_with_standard_error(
     failures = page.get_by_test_id("failures")
     expect(failures).to_contain_text("2 tasks, 1 cause")
     expect(failures).to_contain_text(f"Error: {MARKUP_NAME}")
+    assert "\n    run()\n" in failures.locator("pre").inner_text()
+    expect(page.get_by_test_id("verdict")).to_be_visible()
+    expect(page.locator(".card").first).to_contain_text("Failures")
     accessible(page)
     failures.get_by_role("link", name="11.csv").click()
     expect(page.get_by_test_id("failure")).to_be_visible()
@@ -200,3 +215,58 @@ def test_page_opened_before_its_spans_arrive_refreshes(
         expect(page.get_by_test_id("notice-empty")).to_contain_text("not found")
         send(stack, of_service("alice", *spans))
         expect(page.get_by_role("link", name="View trace")).to_be_visible()
+
+
+def test_standard_error_is_output_and_invalid_task_id_is_not_a_command(
+    page: Page, ui: str, stack: StackProcess
+) -> None:
+    trace = 0x10E1
+    written = Event(T0_NS, attr.EVENT_STDERR, ((attr.STDERR, "read 9 rows"),))
+    run = span(trace, 1, "task.run", attributes=((attr.TASK_ID, "task-1; echo"),))
+    execute = span(trace, 2, "execution.wasm.execute", parent=1)
+    send(stack, of_service("alice", run, replace(execute, events=(written,))))
+
+    page.goto(f"{ui}/task/{trace_id(trace).hex()}")
+    expect(page.get_by_test_id("output")).to_contain_text("read 9 rows")
+    expect(page.get_by_test_id("output")).not_to_contain_text("zerostate")
+    expect(page.get_by_role("main")).not_to_contain_text("Warning")
+    expect(page.get_by_role("heading", level=2)).to_have_text(["Timeline", "Output"])
+
+
+def test_lost_executor_is_named_and_marked_until_it_returns(
+    page: Page, tmp_path: Path
+) -> None:
+    trace, job = 0x10E2, (attr.JOB_ID, "job-3")
+    spans = [span(trace, 1, "job.run", duration_ms=5000, attributes=(job,))]
+    executions = (("laptop", True), ("server", True), ("server", False))
+    for number, (name, is_lost) in enumerate(executions, 10):
+        task = (attr.TASK_ID, f"task-{number:032}")
+        result = (task, (attr.PEER_ID, f"id-{name}"), (attr.PEER_NAME, name))
+        if is_lost:
+            result += ((attr.ERROR_TYPE, "peer_lost"),)
+            spans.append(close(0x10E00 + number, name, start_ms=100 * number + 40))
+        fields = {"start_ms": 100 * number, "duration_ms": 50, "error": is_lost}
+        spans += (
+            span(trace, number, "task.run", parent=1, attributes=(task, job), **fields),
+            span(
+                trace,
+                number + 10,
+                "task.result",
+                parent=number,
+                attributes=result,
+                **fields,
+            ),
+        )
+    # A dedicated stack, because the Network view's tests count all connections.
+    with StackProcess(tmp_path) as stack:
+        send(stack, peer("alice", *spans))
+
+        page.goto(f"{stack.ready['ui']}/job/{trace_id(trace).hex()}")
+        expect(page.get_by_test_id("executors").get_by_role("rowheader")).to_have_text(
+            ["laptop id-laptop Disconnected", "server id-server"]
+        )
+        page.get_by_test_id("tasks").get_by_role("link").first.press("Enter")
+        expect(page.get_by_test_id("timeline")).to_contain_text("Execution on laptop")
+        expect(page.get_by_test_id("timeline")).to_contain_text("Disconnected")
+        accessible(page)
+        page.goto("about:blank")

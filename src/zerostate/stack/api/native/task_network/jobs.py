@@ -94,7 +94,7 @@ class JobsApi:
         return await build_in_thread(lambda: json_response(job))
 
     async def _lost_peers(self, job: Job) -> dict[str, int]:
-        """Return when the requester lost peers. A loss between tasks is not in the job's trace."""
+        """Return the time of each peer's loss, which the job's trace lacks between tasks."""
         start_ns = int(job["startTimeUnixNano"])
         query = TraceQuery(
             operation=spans.P2P_CONNECTION_CLOSE.name,

@@ -1,7 +1,7 @@
 // @ts-check
 // Peer topology graph. The connections table is its accessible equivalent.
 
-/** @import { PeerConnection } from "../../responses.js" */
+/** @import { Network, PeerConnection } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { Peer } from "../base/peers.js" */
 import { h, svg } from "../base/dom.js";
@@ -13,13 +13,15 @@ import { HEIGHT, WIDTH, ringLayout } from "./layout.js";
 /** Larger graphs are unreadable and are not drawn. */
 const MAX_DRAWN = 40;
 
+/** Path of a cross around the current point, so that colour is not the only sign. */
+const CROSS = "m-3.5 -3.5l7 7m0 -7l-7 7";
+
 /**
  * @param {Page} page
- * @param {Peer[]} peers
- * @param {PeerConnection[]} connections
+ * @param {Network} topology
  * @param {string | null} chosen The peer whose connections are highlighted.
  */
-export function graph(page, peers, connections, chosen) {
+export function graph(page, { peers, connections, disconnectedUnixNano }, chosen) {
   if (peers.length > MAX_DRAWN)
     return h(
       "p",
@@ -31,7 +33,9 @@ export function graph(page, peers, connections, chosen) {
     connections,
   );
   const lines = connections.flatMap((connection) => line(connection, at, chosen));
-  const nodes = peers.map((peer) => node(page, peer, at, chosen));
+  const nodes = peers.map((peer) =>
+    node(page, peer, at, chosen, Object.hasOwn(disconnectedUnixNano, peer.peerId)),
+  );
   return h(
     "div",
     { class: "network-graph" },
@@ -90,8 +94,9 @@ function controlPoint(relay, from, to) {
  * @param {Peer} peer
  * @param {ReturnType<typeof ringLayout>} at
  * @param {string | null} chosen
+ * @param {boolean} isDisconnected
  */
-function node(page, peer, at, chosen) {
+function node(page, peer, at, chosen, isDisconnected) {
   const place = at.get(peer.peerId) ?? { x: 0, y: 0, anchor: "middle" };
   const isChosen = peer.peerId === chosen;
   const url = new URL(page.url);
@@ -106,10 +111,12 @@ function node(page, peer, at, chosen) {
     {
       href: routePath(url) + url.search,
       "data-nav": true,
-      "aria-label": `${name} ${shortPeer(peer.peerId)}`,
+      "aria-label": `${name} ${shortPeer(peer.peerId)}${isDisconnected ? ", disconnected" : ""}`,
+      class: isDisconnected && "disconnected",
       "aria-current": isChosen && "true",
     },
     svg("circle", { cx: place.x, cy: place.y, r: 8 }),
+    isDisconnected && svg("path", { d: `M${place.x} ${place.y}${CROSS}` }),
     svg("text", { x: place.x + dx, y: place.y + dy, "text-anchor": place.anchor }, name),
   );
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // Network view: peer connections and gossip propagation.
 
-/** @import { HealthCheck, PeerConnection } from "../../responses.js" */
+/** @import { HealthCheck, Network, PeerConnection } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { Peer } from "../base/peers.js" */
 import { h, notice, untrustedText } from "../base/dom.js";
@@ -30,8 +30,8 @@ export function show(page) {
     h(
       "div",
       { class: "cards network" },
-      asyncSection(page, network, ({ peers, connections, duplicatedPeers }) => [
-        connections.length ? graphCard(page, peers, connections, duplicatedPeers) : empty(),
+      asyncSection(page, network, (topology) => [
+        topology.connections.length ? graphCard(page, topology) : empty(),
       ]),
       gossipCard(page, times),
     ),
@@ -69,11 +69,11 @@ function empty() {
 
 /**
  * @param {Page} page
- * @param {Peer[]} peers
- * @param {PeerConnection[]} connections
- * @param {string[]} duplicated The IDs that several running peers use.
+ * @param {Network} topology
  */
-function graphCard(page, peers, connections, duplicated) {
+function graphCard(page, topology) {
+  const { peers, connections, duplicatedPeers, disconnectedUnixNano } = topology;
+  const disconnected = new Map(Object.entries(disconnectedUnixNano));
   const open = connections.filter(({ isOpen }) => isOpen).length;
   const ended = connections.length - open;
   return h(
@@ -90,7 +90,7 @@ function graphCard(page, peers, connections, duplicated) {
       ),
     ),
     ...peers
-      .filter(({ peerId }) => duplicated.includes(peerId))
+      .filter(({ peerId }) => duplicatedPeers.includes(peerId))
       .map((peer) =>
         h(
           "p",
@@ -101,7 +101,27 @@ function graphCard(page, peers, connections, duplicated) {
           ". Stop one, and set it up again with an empty data directory.",
         ),
       ),
-    graph(page, peers, connections, page.url.searchParams.get("peer")),
+    disconnected.size > 0 && disconnectedNote(peers, disconnected),
+    graph(page, topology, page.url.searchParams.get("peer")),
+  );
+}
+
+/**
+ * @param {Peer[]} peers
+ * @param {Map<string, string>} disconnected The time of each disconnection, by peer ID.
+ */
+function disconnectedNote(peers, disconnected) {
+  const entries = peers.flatMap((peer) => {
+    const at = disconnected.get(peer.peerId);
+    if (!at) return [];
+    const atNs = BigInt(at);
+    return h("span", { title: dateTime(atNs) }, peerName(peer), ` ${ago(atNs, Date.now())}`);
+  });
+  return h(
+    "p",
+    { class: "disconnected-peers", "data-testid": "disconnected" },
+    h("span", { class: "mark error" }, "Disconnected"),
+    ...entries,
   );
 }
 

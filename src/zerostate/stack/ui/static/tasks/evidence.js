@@ -22,14 +22,8 @@ const RECEIPT_FIELDS = [
 
 /** @param {Task} task */
 export function receiptCard({ receipt }) {
+  if (!receipt) return null;
   const title = h("h2", {}, "Receipt ", h("small", {}, "signed by the executor"));
-  if (!receipt)
-    return h(
-      "section",
-      { class: "card" },
-      title,
-      h("p", { class: "hint" }, "The trace contains no receipt with a valid signature."),
-    );
   const rows = RECEIPT_FIELDS.filter((name) => receipt[name]).map((name) => {
     const value = receipt[name];
     if (name === "started_unix_ns") return row("Started", h("span", {}, dateTime(BigInt(value))));
@@ -40,31 +34,25 @@ export function receiptCard({ receipt }) {
 }
 
 /** @param {Task} task */
-export function paymentCard({ payment, settlement, price }) {
+export function paymentCard({ payment, settlement }) {
+  if (!payment && !settlement) return null;
   const title = h("h2", {}, "Payment ", h("small", {}, "signed by both peers"));
-  const none =
-    price === "0" ? "This task is free." : "The trace contains no payment with valid signatures.";
   return h(
     "section",
     { class: "card" },
     title,
-    payment
-      ? h(
-          "dl",
-          { class: "fields" },
-          ...row("Amount", h("strong", {}, groupDigits(payment.amount))),
-          ...row(
-            "Channel total",
-            h(
-              "span",
-              {},
-              `${groupDigits(payment.paidInChannel)} of ${groupDigits(payment.deposit)}`,
-            ),
-          ),
-          ...row("Nonce", h("span", {}, groupDigits(payment.nonce))),
-          ...hashRow("Channel", payment.channelId),
-        )
-      : h("p", { class: "hint" }, none),
+    payment &&
+      h(
+        "dl",
+        { class: "fields" },
+        ...row("Amount", h("strong", {}, groupDigits(payment.amount))),
+        ...row(
+          "Channel total",
+          h("span", {}, `${groupDigits(payment.paidInChannel)} of ${groupDigits(payment.deposit)}`),
+        ),
+        ...row("Nonce", h("span", {}, groupDigits(payment.nonce))),
+        ...hashRow("Channel", payment.channelId),
+      ),
     settlement
       ? h(
           "dl",
@@ -87,12 +75,11 @@ export function paymentCard({ payment, settlement, price }) {
           ...settlement.blocks.flatMap((block) => row("Block", untrustedText(block))),
           ...settlement.transactions.flatMap((tx) => hashRow("Transaction", tx)),
         )
-      : payment &&
-          h(
-            "p",
-            { class: "hint" },
-            "The channel is still open. Its payments are settled on-chain later, in one batch.",
-          ),
+      : h(
+          "p",
+          { class: "hint" },
+          "The channel is still open. Its payments are settled on-chain later, in one batch.",
+        ),
     settlement &&
       h(
         "p",

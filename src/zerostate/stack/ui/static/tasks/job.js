@@ -15,7 +15,7 @@ import { executorName, taskLink, time } from "./job_cells.js";
 import { executorsCard } from "./job_executors.js";
 import { taskList } from "./job_tasks.js";
 import { jobMark } from "./jobs.js";
-import { JUDGEMENTS, groupDigits } from "./labels.js";
+import { JUDGEMENTS, SIGNATURES_ONLY, groupDigits } from "./labels.js";
 import { keepFresh, showOnArrival, stderrFigure } from "./progress.js";
 import { phasesCard } from "./timeline.js";
 
@@ -50,7 +50,7 @@ export async function show(page) {
   const shown = sections(job);
   const list = taskList(page, job);
   const verdict = h("section", { hidden: true });
-  page.view.replaceChildren(...shown.slice(0, 2), verdict, ...shown.slice(2), list.element);
+  page.view.replaceChildren(...shown, verdict, list.element);
   if (job.state !== "running") return void showVerdict(page, job, verdict);
   page.view.append(
     keepFresh(page, async () => {
@@ -71,19 +71,17 @@ export async function show(page) {
 
 /**
  * Replace `place` with the verdict on all tasks, which takes longer than the rest of the page.
+ * A contradiction moves to the top.
  *
  * @param {Page} page
  * @param {Job} job
  * @param {Element} place
  */
-async function showVerdict(page, { traceId, suspectOutputs }, place) {
+async function showVerdict(page, { traceId, state, suspectOutputs }, place) {
   try {
     const { judgement, text, reasons, taskId } = await getVerdict(traceId, page.signal);
-    // Valid signatures do not make an output right.
-    const isQualified = judgement === "confirmed" && suspectOutputs > 0;
-    const { label, mark } = isQualified
-      ? { label: "Signatures only", mark: "quiet" }
-      : JUDGEMENTS[judgement];
+    const isQualified = judgement === "confirmed" && (state !== "completed" || suspectOutputs > 0);
+    const { label, mark } = isQualified ? SIGNATURES_ONLY : JUDGEMENTS[judgement];
     const link =
       taskId &&
       h(
@@ -92,10 +90,11 @@ async function showVerdict(page, { traceId, suspectOutputs }, place) {
         "View task",
       );
     const summary = h("p", {}, h("span", { class: `mark ${mark}` }, label), " ", text);
+    if (judgement === "contradicts") page.view.querySelector(".task-head")?.after(place);
     place.replaceWith(
       h(
         "section",
-        { class: `card verdict ${isQualified ? "" : judgement}`, "data-testid": "verdict" },
+        { class: `card verdict ${judgement}`, "data-testid": "verdict" },
         summary,
         reasons.length > 0 && h("p", {}, untrustedText(reasons[0]), " ", link),
       ),
@@ -123,9 +122,9 @@ function sections(job) {
     head(job),
     suspectsCard(job),
     failuresCard(job),
-    phases,
     executorsCard(job),
-    h("div", { class: "cards" }, stragglersCard(job)),
+    phases,
+    stragglersCard(job),
   ];
 }
 

@@ -8,10 +8,10 @@ import { peerName } from "../base/peers.js";
 import { labelOf, time, urlOf } from "./job_cells.js";
 import { dataTable } from "./jobs.js";
 import { groupDigits } from "./labels.js";
+import { timeAxis } from "./timeline.js";
 
 const LANE_PX = 14;
 const MAX_TIMELINE_PX = 112;
-const AXIS_TICKS = 4;
 
 /** @param {Job} job */
 export function executorsCard(job) {
@@ -39,7 +39,13 @@ export function executorsCard(job) {
       h(
         "tr",
         {},
-        h("th", { scope: "row" }, peerName(executor)),
+        h(
+          "th",
+          { scope: "row" },
+          peerName(executor),
+          " ",
+          executor.isDisconnected && h("span", { class: "mark error" }, "Disconnected"),
+        ),
         ...cells.map((text, index) =>
           h("td", { class: "n", "data-label": columns[index + 1][0] }, text),
         ),
@@ -51,9 +57,6 @@ export function executorsCard(job) {
       ),
     ];
   });
-  const ticks = Array.from({ length: AXIS_TICKS + 1 }, (_, index) =>
-    h("span", {}, index ? duration((job.extentNano * index) / AXIS_TICKS) : "0 s"),
-  );
   const legend = ["compiling", "completed", "running", "straggler", "failed"].map((name) =>
     h("span", { class: `job-key ${name}` }, name),
   );
@@ -62,7 +65,7 @@ export function executorsCard(job) {
     { class: "card", "data-testid": "executors" },
     h("h2", {}, "Executors ", h("small", {}, ...legend)),
     ...(rows.length
-      ? [dataTable(columns, rows, "job-executors"), h("div", { class: "job-axis hint" }, ...ticks)]
+      ? [dataTable(columns, rows, "job-executors"), timeAxis(job.extentNano)]
       : [h("p", { class: "hint" }, "No executor has accepted a task.")]),
   );
 }

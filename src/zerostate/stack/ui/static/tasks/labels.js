@@ -16,6 +16,9 @@ export const JUDGEMENTS = {
   unchecked: { label: "Unverified", mark: "quiet" },
 };
 
+/** Replaces "Confirmed" for failed or suspect work, which must not look like a success. */
+export const SIGNATURES_ONLY = { label: "Signatures only", mark: "quiet" };
+
 /** @type {Record<State, {label: string, mark: string, title: string}>} */
 export const STATES = {
   running: { label: "Running", mark: "warn", title: "The task is in progress" },
@@ -126,13 +129,20 @@ export function stageLabel(name) {
   return STAGES[name] ?? name;
 }
 
+/** @param {string} type The `error.type` of a span. */
+export function errorLabel(type) {
+  return type === "peer_lost" || type === "peer_unreachable" ? "Disconnected" : type;
+}
+
+/** The API lists this event among the warnings, although it is ordinary output. */
+export const STDERR_EVENT = "wasm.stderr_written";
+
 /** @type {Record<string, string>} */
 const WARNINGS = {
   high_memory_usage: "Memory usage near limit",
   approaching_timeout: "Execution time near limit",
   approaching_fuel_limit: "Fuel usage near limit",
   approaching_output_limit: "Output size near limit",
-  "wasm.stderr_written": "Module wrote to stderr",
 };
 
 /** @param {string} name Event name. */

@@ -4,7 +4,7 @@
 /** @import { TaskProgress, TaskSummary } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { h, untrustedText } from "../base/dom.js";
-import { duration, truncate } from "../base/format.js";
+import { duration, escapeValue, truncate } from "../base/format.js";
 import { peerName } from "../base/peers.js";
 import { poll } from "../base/poll.js";
 
@@ -40,13 +40,13 @@ export function progressSummary(progress) {
     ` ${progress.isStopped ? "stopped while " : ""}${progress.phase}`,
     progress.reason &&
       h("span", {}, ": ", untrustedText(truncate(progress.reason, MAX_LIST_CHARS))),
-    line && h("code", {}, untrustedText(line)),
+    line && h("code", {}, untrustedText(line.trim())),
   );
 }
 
 /** @param {TaskSummary} task */
 export function progressCard({ progress, executor, traceId }) {
-  if (!progress) return h("div", { hidden: true });
+  if (!progress) return null;
   const phase = h(
     "a",
     { href: `/trace/${traceId}?span=${progress.spanId}`, "data-nav": true },
@@ -85,11 +85,8 @@ export function stderrFigure(source, count = Infinity) {
       "figure",
       { class: "task-stderr" },
       h("figcaption", { class: "hint" }, "Standard error (tail)"),
-      h(
-        "pre",
-        {},
-        ...lines.flatMap((line) => [untrustedText(line.replaceAll("\t", "    "), "", ""), "\n"]),
-      ),
+      // It scrolls, because wrapping would separate a traceback's markers from their line.
+      h("pre", { tabindex: 0 }, escapeValue(lines.join("\n"))),
     )
   );
 }

@@ -1,30 +1,24 @@
 // @ts-check
-// Task detail view: compares span values with the signed receipt and payment.
+// Task detail view: its timeline across the peers, its output and its evidence.
 
-/** @import { Figure, Task } from "../../responses.js" */
+/** @import { Task } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { ApiError } from "../base/api.js";
-import { h, notice, untrustedText } from "../base/dom.js";
+import { copyButton, h, notice, untrustedText } from "../base/dom.js";
 import { dateTime, duration, truncate } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { refreshElement } from "../base/poll.js";
 import { routePath } from "../base/prefix.js";
 import { getTask, jobUrl } from "./api.js";
-import { guildCard, messagesCard, phasesCard, stagesCard } from "./timeline.js";
+import { guildCard, messagesCard, phasesCard, stagesCard, usageCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
-import {
-  JUDGEMENTS,
-  STATES,
-  figureLabel,
-  figureValue,
-  groupDigits,
-  splitFigures,
-} from "./labels.js";
+import { STATES, STDERR_EVENT, groupDigits } from "./labels.js";
 import { keepFresh, progressCard, showOnArrival, stderrFigure } from "./progress.js";
+import { verdictCard } from "./verdict.js";
 
-/** Longer values are truncated; the tooltip has the full value. */
-const MAX_VALUE_CHARS = 26;
+/** Spans are untrusted, so only an ID of this form becomes part of a command. */
+const TASK_ID = /^task-[0-9a-f]{32}$/;
 
 /** @param {Page} page */
 export async function show(page) {
@@ -85,22 +79,56 @@ export async function show(page) {
 
 /** @param {Task} task */
 function sections(task) {
+  const isContradicted = task.judgement === "contradicts";
   // Until there is a receipt, there is nothing to verify.
-  const verdict =
-    task.state === "running" && task.verdict === "no evidence"
-      ? h("div", { hidden: true })
-      : verdictCard(task);
-  const stages = h("div", { class: "cards" }, stagesCard(task), guildCard(task));
-  return [
+  const isPending = task.state === "running" && task.verdict === "no evidence";
+  const parts = [
     head(task),
+    isContradicted && verdictCard(task),
     failureCard(task),
     progressCard(task),
-    // A confirmed receipt of a failure must not look like a success.
-    ...(task.error && task.judgement === "confirmed" ? [stages, verdict] : [verdict, stages]),
+    stagesCard(task),
+    !isContradicted && !isPending && verdictCard(task),
+    outputCard(task),
     phasesCard(task.programPhases),
+    sideBySide(usageCard(task), guildCard(task)),
+    sideBySide(receiptCard(task), paymentCard(task)),
     messagesCard(task),
-    h("div", { class: "cards" }, receiptCard(task), paymentCard(task)),
   ];
+  // A refresh replaces the sections by position.
+  return parts.map((part) => part || h("div", { hidden: true }));
+}
+
+/** @param {...(HTMLElement | null)} cards */
+function sideBySide(...cards) {
+  return cards.some(Boolean) && h("div", { class: "cards" }, ...cards);
+}
+
+/** @param {Task} task */
+function outputCard({ state, taskId, requester, warnings, error, progress }) {
+  const canFetch = (state === "done" || state === "paid") && TASK_ID.test(taskId ?? "");
+  const written = warnings.findLast(({ name }) => name === STDERR_EVENT);
+  const isShownAbove = Boolean(error?.stderr || progress?.stderr);
+  const stderr = !isShownAbove && stderrFigure({ stderr: written?.text });
+  if (!canFetch && !stderr) return null;
+  const command = `zerostate task result ${taskId} --output -`;
+  const instructions = [
+    h(
+      "p",
+      { class: "hint" },
+      "Spans do not contain the output. Fetch it on ",
+      peerName(requester),
+      ":",
+    ),
+    h("div", { class: "command" }, h("pre", {}, command), copyButton(command, "command")),
+  ];
+  return h(
+    "section",
+    { class: "card", "data-testid": "output" },
+    h("h2", {}, "Output"),
+    ...(canFetch ? instructions : []),
+    stderr,
+  );
 }
 
 /** @param {Task} task */
@@ -150,7 +178,7 @@ function head(task) {
 
 /** @param {Task} task */
 function failureCard({ error }) {
-  if (!error) return h("div", { hidden: true });
+  if (!error) return null;
   return h(
     "section",
     { class: "card task-failure", "data-testid": "failure" },
@@ -164,123 +192,4 @@ function failureCard({ error }) {
     ),
     stderrFigure(error),
   );
-}
-
-/** @type {Record<string, string>} Description of each verdict. */
-const VERDICT_DESCRIPTIONS = {
-  verified: "Signatures and amounts agree.",
-  differs: "Evidence conflicts.",
-  "no evidence": "No signed evidence supports the spans.",
-  unpaid: "The receipt matches the spans, but no signed payment covers the price.",
-  forged: "The trace contains evidence with an invalid signature.",
-  conflicting: "Two validly signed records contradict each other.",
-};
-
-/** @param {Task} task */
-function verdictCard(task) {
-  const { label, mark } = JUDGEMENTS[task.judgement];
-  const { main, others } = splitFigures(task.figures);
-  return h(
-    "section",
-    { class: `card verdict ${task.judgement}`, "data-testid": "verdict" },
-    h(
-      "h2",
-      {},
-      h("span", { class: `mark ${mark}` }, label),
-      " ",
-      VERDICT_DESCRIPTIONS[task.verdict] ?? task.verdict,
-    ),
-    task.receipt && h("p", { class: "rerun" }, task.rerunText),
-    task.reasons.length > 0 &&
-      h(
-        "ul",
-        { class: "reasons" },
-        ...task.reasons.map((reason) => h("li", {}, untrustedText(reason))),
-      ),
-    figuresTable(main, task, "Resource usage and cost"),
-    others.length > 0 &&
-      h(
-        "details",
-        {},
-        h("summary", {}, `${others.length} more fields compared`),
-        figuresTable(others, task, "Other fields"),
-      ),
-    h(
-      "p",
-      { class: "hint" },
-      "Span values are self-reported; the server checked all signatures. To verify independently: ",
-      h("code", {}, `zerostate trace verify ${task.traceId.slice(0, 12)}`),
-    ),
-  );
-}
-
-/**
- * @param {Figure[]} figures
- * @param {Task} task
- * @param {string} caption
- */
-function figuresTable(figures, task, caption) {
-  const columns = ["Field", "Spans", "Receipt", "Payment", "Verdict"];
-  return h(
-    "div",
-    { class: "scroll", tabindex: 0, role: "region", "aria-label": caption },
-    h(
-      "table",
-      { class: "data figures blocks" },
-      h("caption", { class: "visually-hidden" }, caption),
-      h("thead", {}, h("tr", {}, ...columns.map((name) => h("th", { scope: "col" }, name)))),
-      h("tbody", {}, ...figures.map((figure) => figureRow(figure, task))),
-    ),
-  );
-}
-
-/**
- * @param {Figure} figure
- * @param {Task} task
- */
-function figureRow(figure, task) {
-  const { label, mark } = JUDGEMENTS[figure.judgement];
-  const sources = [
-    figure.claimed,
-    ...[figure.signed, figure.paid].map((value) => (value === null ? [] : [value])),
-  ];
-  const columns = ["Spans", "Receipt", "Payment"];
-  // Values from a forged receipt or payment are shown, but flagged.
-  const isProven = [true, task.receipt !== null, task.payment !== null];
-  return h(
-    "tr",
-    { class: figure.judgement, "data-figure": figure.name },
-    h("th", { scope: "row" }, figureLabel(figure.name)),
-    ...sources.map((values, index) => {
-      const isForged = values.length > 0 && !isProven[index];
-      return h(
-        "td",
-        { "data-label": columns[index], class: isForged ? "unproven" : "" },
-        ...cells(figure.name, values),
-        isForged && h("small", {}, " invalid signature"),
-      );
-    }),
-    h(
-      "td",
-      { class: "why" },
-      h("span", { class: `mark ${mark}` }, label),
-      figure.why && h("small", {}, " ", untrustedText(figure.why)),
-    ),
-  );
-}
-
-/**
- * @param {string} name
- * @param {string[]} values
- */
-function cells(name, values) {
-  if (!values.length) return [h("span", { class: "nothing" }, "–")];
-  return values.flatMap((value, index) => {
-    const shown = h(
-      "span",
-      { title: value },
-      untrustedText(truncate(figureValue(name, value), MAX_VALUE_CHARS)),
-    );
-    return index ? [", ", shown] : [shown];
-  });
 }

@@ -1,16 +1,28 @@
 // @ts-check
-// Timeline, guild and message cards of a task.
+// Timeline, usage, guild and message cards of a task.
 
 /** @import { ProgramPhase, Stage, Task, TaskMessage } from "../../responses.js" */
+import { serviceColours } from "../base/colours.js";
 import { h, untrustedText } from "../base/dom.js";
 import { bytes, duration, number, plural } from "../base/format.js";
 import { peerName } from "../base/peers.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { dataTable } from "./jobs.js";
-import { figureLabel, figureValue, groupDigits, stageLabel, warningLabel } from "./labels.js";
+import {
+  STDERR_EVENT,
+  errorLabel,
+  figureLabel,
+  figureValue,
+  groupDigits,
+  stageLabel,
+  warningLabel,
+} from "./labels.js";
+
+const AXIS_TICKS = [0, 0.25, 0.5, 0.75, 1];
 
 /** @param {Task} task */
 export function stagesCard(task) {
+  if (!task.stages.length) return null;
   const starts = task.stages.map((item) =>
     Number(BigInt(item.startTimeUnixNano) - BigInt(task.startTimeUnixNano)),
   );
@@ -18,32 +30,43 @@ export function stagesCard(task) {
     1,
     ...task.stages.map((item, index) => starts[index] + Number(item.durationNano)),
   );
+  const colour = serviceColours(task.stages.map(({ service }) => service));
+  const rows = task.stages.map((item, index) => {
+    const row = stage(task, item, Math.max(0, starts[index]), total);
+    row.classList.add(colour(item.service));
+    row.classList.toggle("same-peer", item.service === task.stages[index - 1]?.service);
+    return row;
+  });
   return h(
     "section",
-    { class: "card" },
-    h("h2", {}, "Timeline"),
-    h(
-      "ol",
-      { class: "stages" },
-      ...task.stages.map((item, index) => stage(task, item, Math.max(0, starts[index]), total)),
-    ),
-    ...task.limits.filter(({ used }) => used !== null).map(limit),
-    task.warnings.length > 0 &&
-      h(
-        "ul",
-        { class: "warnings" },
-        ...task.warnings.map(({ name, ratio, text }) =>
-          h(
-            "li",
-            {},
-            h("span", { class: "mark warn" }, "Warning"),
-            ` ${warningLabel(name)}`,
-            ratio !== null && `: ${Math.round(ratio * 100)}%`,
-            text && h("pre", {}, text),
-          ),
-        ),
-      ),
+    { class: "card task-timeline", "data-testid": "timeline" },
+    h("header", {}, h("h2", {}, "Timeline"), timeAxis(total)),
+    h("ol", { class: "stages" }, ...rows),
   );
+}
+
+/** @param {number} extentNs */
+export function timeAxis(extentNs) {
+  const ticks = AXIS_TICKS.map((share) => h("span", {}, share ? duration(extentNs * share) : "0"));
+  return h("div", { class: "task-axis", "aria-hidden": "true" }, ...ticks);
+}
+
+/** @param {Task} task */
+export function usageCard(task) {
+  const meters = task.limits.filter(({ used }) => used !== null).map(limit);
+  const warnings = task.warnings
+    .filter(({ name }) => name !== STDERR_EVENT)
+    .map(({ name, ratio }) =>
+      h(
+        "p",
+        { class: "limit" },
+        h("b", { class: "mark warn" }, "Warning"),
+        ` ${warningLabel(name)}`,
+        ratio !== null && `: ${Math.round(ratio * 100)}%`,
+      ),
+    );
+  if (!meters.length && !warnings.length) return null;
+  return h("section", { class: "card" }, h("h2", {}, "Resource usage"), ...meters, ...warnings);
 }
 
 /**
@@ -62,20 +85,21 @@ function stage(task, step, startNs, totalNs) {
   return h(
     "li",
     { class: `${step.isPhase ? "phase" : ""} ${step.error ? "failed" : ""}` },
-    h(
-      "a",
-      { href: `/trace/${task.traceId}?span=${step.spanId}`, "data-nav": true, title: step.name },
-      ...label,
-    ),
-    h("span", { class: "stage-track" }, bar),
+    untrustedText(step.service, "stage-peer"),
     h(
       "span",
-      { class: "stage-time" },
-      duration(Number(step.durationNano)),
+      { class: "stage-name" },
+      h(
+        "a",
+        { href: `/trace/${task.traceId}?span=${step.spanId}`, "data-nav": true, title: step.name },
+        ...label,
+      ),
       step.state && step.state !== "ended" && h("span", { class: "mark warn" }, step.state),
       step.isCancelled && h("span", { class: "mark quiet" }, "cancelled"),
-      step.error && h("span", { class: "mark error" }, untrustedText(step.error)),
+      step.error && h("span", { class: "mark error" }, untrustedText(errorLabel(step.error))),
     ),
+    h("span", { class: "stage-track" }, bar),
+    h("span", { class: "stage-time" }, duration(Number(step.durationNano))),
   );
 }
 
@@ -133,14 +157,8 @@ function limit({ name, used, limit: most }) {
 }
 
 /** @param {Task} task */
-export function guildCard({ guild, executor }) {
-  if (!guild)
-    return h(
-      "section",
-      { class: "card" },
-      h("h2", {}, "Guild"),
-      h("p", { class: "hint" }, "No guild recorded."),
-    );
+export function guildCard({ guild }) {
+  if (!guild) return null;
   return h(
     "section",
     { class: "card" },
@@ -173,8 +191,6 @@ export function guildCard({ guild, executor }) {
       guild.candidates !== null && plural(guild.candidates, "candidate"),
       guild.bids !== null && `, ${plural(guild.bids, "bid")}`,
       guild.asked !== null && `, ${plural(guild.asked, "request")} sent`,
-      guild.candidates !== null && ". ",
-      executor && h("span", {}, "Executed by ", peerName(executor), "."),
     ),
     ...guild.declined.map(({ peer, error }) =>
       h(
@@ -194,6 +210,7 @@ const PATHS = { gossip: "gossip", direct: "direct", relayed: "relayed" };
 
 /** @param {Task} task */
 export function messagesCard({ messages, traceId }) {
+  if (!messages.length) return null;
   const columns = ["Message", "From", "To", "Route", "Size", "Duration"];
   const count = (/** @type {TaskMessage["path"]} */ path) =>
     messages.filter((message) => message.path === path).length;
@@ -203,43 +220,31 @@ export function messagesCard({ messages, traceId }) {
   return h(
     "section",
     { class: "card" },
+    h("h2", {}, "Messages ", h("small", {}, routes.join(", "))),
     h(
-      "h2",
-      {},
-      "Messages ",
+      "div",
+      { class: "scroll", tabindex: 0, role: "region", "aria-label": "Task messages" },
       h(
-        "small",
-        {},
-        messages.length
-          ? `${plural(messages.length, "message")}: ${routes.join(", ")}`
-          : "none recorded",
-      ),
-    ),
-    messages.length > 0 &&
-      h(
-        "div",
-        { class: "scroll", tabindex: 0, role: "region", "aria-label": "Task messages" },
+        "table",
+        { class: "data messages blocks" },
         h(
-          "table",
-          { class: "data messages blocks" },
+          "thead",
+          {},
           h(
-            "thead",
+            "tr",
             {},
-            h(
-              "tr",
-              {},
-              ...columns.map((name) =>
-                h(
-                  "th",
-                  { scope: "col", class: name === "Size" || name === "Duration" ? "n" : "" },
-                  name,
-                ),
+            ...columns.map((name) =>
+              h(
+                "th",
+                { scope: "col", class: name === "Size" || name === "Duration" ? "n" : "" },
+                name,
               ),
             ),
           ),
-          h("tbody", {}, ...messages.map((message) => messageRow(message, traceId))),
         ),
+        h("tbody", {}, ...messages.map((message) => messageRow(message, traceId))),
       ),
+    ),
   );
 }
 

@@ -108,7 +108,7 @@ export async function show(page) {
 }
 
 /**
- * The timeline of a single span is one bar, so its stack samples say more. A span that has
+ * The timeline of a single span is one bar, so its stack samples open first. A span that has
  * failed or is running stays on the timeline, which has its exception and its live position.
  *
  * @param {Trace} trace
