@@ -203,12 +203,12 @@ async def stalled_group_spans():
 
 
 async def duplicate_scenario(world):
-    """Check and disconnect a named peer whose identity is reported as duplicated."""
+    """Check and reconnect a named peer whose identity is reported as duplicated."""
     requester, member = (world.layers[name].peers for name in ("requester", "member"))
-    requester._context.tracer.name_of = {member.peer_id: "member"}.get
     requester.health.set_duplicated(frozenset({member.peer_id}))
     await requester.health.check(member.peer_id)
     await requester.disconnect(member.peer_id)
+    await requester.connect(member.addresses[0])
 
 
 async def doctor_scenario(world):
@@ -250,6 +250,8 @@ async def run_scenarios(directory):
         world_dir = directory / name
         world_dir.mkdir()
         async with open_world(world_dir, **settings) as world:
+            roster = {each.peers.peer_id: key for key, each in world.layers.items()}
+            world.layers["requester"].spans.peer_names.members = roster.copy
             for scenario in scenarios:
                 await scenario(world)
         spans += world.all_spans()
