@@ -1,5 +1,7 @@
 """Browser tests of the header: trace ID lookup and keyboard shortcuts."""
 
+from collections.abc import Iterator
+
 import pytest
 from playwright.sync_api import Page, expect
 
@@ -7,6 +9,14 @@ from kit.page.access import accessible
 from kit.page.spans import TASK_ID
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
+
+
+@pytest.fixture(autouse=True)
+def _restore_viewport(page: Page) -> Iterator[None]:
+    """Undo a test's resizing, because all browser tests share the page."""
+    size = page.viewport_size
+    yield
+    page.set_viewport_size(size)
 
 
 def test_trace_id_prefix_opens_trace(page: Page, ui: str) -> None:
@@ -51,3 +61,27 @@ def test_every_link_of_the_navigation_is_visible(
     }""")
 
     assert hidden_px == 0
+
+
+def test_header_is_one_row_with_the_links_of_the_task_network(
+    page: Page, ui: str
+) -> None:
+    page.set_viewport_size({"width": 1_280, "height": 800})
+    page.goto(f"{ui}/about")
+    page.evaluate("document.body.classList.add('has-peers')")
+
+    expect(page.get_by_label("Main").get_by_role("link")).to_have_count(13)
+    assert page.get_by_role("banner").bounding_box()["height"] < 60
+
+
+def test_tab_key_follows_the_groups_of_the_navigation(page: Page, ui: str) -> None:
+    page.goto(f"{ui}/about")
+    page.get_by_role("link", name="Overview").focus()
+    problems = page.get_by_role("group", name="Problems")
+    for name in ("Incidents", "Errors", "Alerts"):
+        page.keyboard.press("Tab")
+        expect(problems.get_by_role("link", name=name)).to_be_focused()
+
+    page.keyboard.press("Enter")
+
+    expect(problems.locator("[aria-current]")).to_have_text("Alerts")

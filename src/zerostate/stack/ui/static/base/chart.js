@@ -26,7 +26,10 @@ const TICKS_S = [
 ];
 
 /** The width of the value axis of lanes, which must align. */
-const LANE_AXIS_PX = 62;
+const LANE_AXIS_PX = 76;
+
+/** The widest time label. It is centred on its tick, so half of it may extend beyond the plot. */
+const TIME_LABEL_PX = "00:00:00".length * LABEL_CHAR_PX;
 
 /**
  * Time axis label formats by tick interval in seconds, with the suffixes added at year, day and
@@ -217,8 +220,8 @@ export function timeChart({
         },
         // Deployments are labelled above the plot, where they hide no values.
         padding: lane
-          ? [lane === "first" ? 24 : 8, 16, lane === "last" ? 0 : 8, 0]
-          : [deployments ? 18 : null, null, null, null],
+          ? [lane === "first" ? 24 : 8, TIME_LABEL_PX / 2, lane === "last" ? 0 : 8, 0]
+          : [deployments ? 18 : null, TIME_LABEL_PX / 2, null, null],
         legend: {
           live: true,
           markers: {
@@ -233,7 +236,7 @@ export function timeChart({
             ...axis,
             values: TIME_FORMATS,
             incrs: TICKS_S,
-            space: 62,
+            space: TIME_LABEL_PX + LABEL_CHAR_PX,
             ...(lane &&
               (lane === "last"
                 ? { size: 48 }

@@ -101,7 +101,7 @@ export function updateNavigation(signal) {
 /** Scroll the navigation, which overflows on narrow screens, to the current view's link. */
 function revealCurrentLink() {
   const link = document.querySelector(".top nav a[aria-current]");
-  link?.parentElement?.scrollBy(link.getBoundingClientRect().left - innerWidth / 2, 0);
+  link?.closest("nav")?.scrollBy(link.getBoundingClientRect().left - innerWidth / 2, 0);
 }
 
 /** @param {AbortSignal} signal */

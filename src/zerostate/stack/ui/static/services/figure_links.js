@@ -48,7 +48,7 @@ export function figureLink(text, figures, outcome, range) {
 }
 
 /**
- * Render the footnote of the inexact links among some figures, if there are any.
+ * Render the footnote of the inexact links among some figures, if there are any. Its parent must contain them.
  *
  * @param {{traces?: TraceQueries}[]} figures
  */
@@ -56,7 +56,7 @@ export function inexactNote(figures) {
   const caveats = new Set(figures.flatMap(({ traces }) => Object.values(traces?.inexact ?? {})));
   if (!caveats.size) return [];
   const reason = caveats.size === 1 ? [...caveats][0] : "Its tooltip has the reason.";
-  return [h("p", { class: "hint" }, `* The link may not find exactly what is counted. ${reason}`)];
+  return [h("p", { class: "hint inexact-note" }, `* The link may not find exactly what is counted. ${reason}`)];
 }
 
 /**
