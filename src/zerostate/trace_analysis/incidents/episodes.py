@@ -41,6 +41,7 @@ from zerostate.trace_analysis.incidents.mechanisms import (
     describe_silence,
     explain,
 )
+from zerostate.trace_analysis.incidents.network.examples import illustrating_symptom
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.sentences import describe
@@ -258,6 +259,7 @@ def _episode(
     alarm_s = max(
         min(each.alarm_s for each in (change, *changes)), start_s // STEP_S * STEP_S
     )
+    shown = illustrating_symptom(timeline, fault)
     return Episode(
         excuse=group.excuse,
         is_minor=all(each.is_minor for each in own),
@@ -285,8 +287,8 @@ def _episode(
         causes=_causes(timeline, group, explanation),
         path=path_to_entry(timeline, main),
         abnormal=_abnormal_weights(own),
-        example=Example.of(main.rows),
-        healthy_example=_healthy_example(timeline, main, found),
+        example=Example.of(shown.rows),
+        healthy_example=_healthy_example(timeline, shown, found),
         chart=symptom_chart(timeline, main, start_s, end_s),
     )
 

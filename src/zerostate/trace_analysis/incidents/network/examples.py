@@ -1,0 +1,35 @@
+"""The tasks that illustrate an incident of the task network."""
+
+from dataclasses import replace
+
+from zerostate.trace_analysis.incidents.grouping.affected import Fault
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.network import faults, tasks
+from zerostate.trace_analysis.incidents.symptoms import Symptom
+from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, ONSET_S
+from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.waiting import rows_of
+
+
+def illustrating_symptom(timeline: Timeline, fault: Fault) -> Symptom:
+    """Return the main symptom, with the affected tasks in place of a peer's checks.
+
+    Checks detect most faults, because a faulty executor soon gets no more tasks. The few
+    tasks that it lost need not amount to a symptom.
+    """
+    party, main, symptoms, start_s, end_s = fault
+    is_probe = main.series.operation in (*tasks.CHECKS, *tasks.HINTS)
+    if not (is_probe and faults.is_of_network(timeline, main)):
+        return main
+    of_tasks = {"operation": tasks.TASK, "server": party}
+    calls = rows_of(timeline, main.series, start_s - BASELINE_S, end_s, **of_tasks)
+    is_earlier = calls["start_s"] + calls["request_time_s"] < start_s - ONSET_S
+    lost = calls[calls["failed"] & ~is_earlier]
+    if len(lost):
+        return replace(main, rows=lost, baseline=calls[~calls["failed"] & is_earlier])
+    harmed = (
+        each
+        for each in symptoms
+        if each.series.operation == tasks.TASK and each.effect is not Effect.SILENT
+    )
+    return next(harmed, main)
