@@ -196,6 +196,11 @@ fields:
   otlpGrpc: empty if the receiver is disabled
   Silence.endsAt: when the silence expires
   foldedName: the name that the span would have as an endpoint, if that differs
+  Incident.brief: the statements that add to the title, by the question that each answers
+  Brief.advice: the first thing to check
+  BriefLine.reason: the index in `reasons` of its evidence
+  BriefLine.location: the innermost application frame of an exception
+  Title.purpose: "`request` includes messages, tasks and jobs"
   omittedOperations: the number of affected operations that are not listed
   inexact: for each query that may not select exactly what is counted, the reason
   topics: what is reported without rules

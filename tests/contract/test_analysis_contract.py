@@ -210,10 +210,10 @@ def test_titles_have_route_of_backend_and_status_of_root(query_store):
     assert query_store(
         [spans], lambda reader: adapt_reader(reader).analysis.titles(ids)
     ) == {
-        ids[0]: ("GET /b/{id}", "api", "200", False),
-        ids[1]: ("GET /b/7", "", "502", True),
-        ids[2]: ("b", "api", "", True),
-        ids[3]: ("mail", "worker", "", False),
+        ids[0]: ("GET /b/{id}", "api", "200", False, "request"),
+        ids[1]: ("GET /b/7", "", "502", True, "request"),
+        ids[2]: ("b", "api", "", True, "request"),
+        ids[3]: ("mail", "worker", "", False, "request"),
     }
 
 

@@ -3,7 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.call_status import grpc_status, http_status
@@ -20,7 +20,7 @@ from zerostate.trace_analysis.requests.model import (
     Requests,
     is_abandoned,
 )
-from zerostate.trace_analysis.requests.roles import Role, role_of
+from zerostate.trace_analysis.requests.roles import Role, is_health_check, role_of
 from zerostate.trace_analysis.sender_conventions import (
     DIALECT_KEYS,
     EVENT_KEYS,
@@ -47,6 +47,11 @@ _NAMED_ROUTE: Final = re.compile(r"(?:[A-Z]+ )?(/\S*)")
 _PATH: Final = re.compile(r"(?:\w+://[^/?#]*)?([^?#]*)")
 _PARAMETER: Final = re.compile(r"[{:<\[]")
 
+_TASK_SPANS: Final = ("task.run", "job.run", "execution.task")
+_PEER_MESSAGES: Final = ("p2p.", "guild.")
+
+Purpose: TypeAlias = Literal["request", "background", "health_check"]
+
 
 class Title(NamedTuple):
     """The title of a trace.
@@ -56,12 +61,14 @@ class Title(NamedTuple):
         service: The service that has this route, unless a root span has the same.
         status: The HTTP or gRPC status of the root span, or an empty string.
         failed: Whether the request failed, as opposed to only spans within it.
+        purpose: Why the trace ran. Messages, tasks and jobs count as requests.
     """
 
     name: str
     service: str
     status: str
     failed: bool
+    purpose: Purpose = "request"
 
 
 def title_of(spans: Sequence[AnalysedSpan]) -> Title | None:
@@ -113,6 +120,25 @@ def title_of(spans: Sequence[AnalysedSpan]) -> Title | None:
         # gRPC reports its errors in responses whose HTTP status is 200.
         keys.GRPC_STATUSES[grpc] if grpc is not None else http[:MAX_VALUE_CHARS],
         http.startswith("5") or failed,
+        _purpose(name, entries),
+    )
+
+
+def _purpose(name: str, entries: Sequence[AnalysedSpan]) -> Purpose:
+    if is_health_check(name):
+        return "health_check"
+    return "request" if any(map(_is_requested, entries)) else "background"
+
+
+def _is_requested(entry: AnalysedSpan) -> bool:
+    # Peers exchange messages all the time, whether or not they have tasks.
+    if entry.timed.is_client or entry.name.startswith(_PEER_MESSAGES):
+        return False
+    return (
+        entry.is_server
+        or entry.timed.is_consumer
+        or entry.name in _TASK_SPANS
+        or bool(first_text(entry.attributes, *keys.HTTP_METHOD))
     )
 
 

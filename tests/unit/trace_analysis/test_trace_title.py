@@ -74,11 +74,30 @@ def test_title_is_route_that_serves_root_path(spans, name, service):
 )
 def test_title_has_outcome_of_root_span(span, status, failed):
     failed_call = replace(server("/other"), is_failed=True)
-    assert title_of([span, failed_call])[2:] == (status, failed)
+    assert title_of([span, failed_call])[2:4] == (status, failed)
 
 
 def test_trace_without_root_is_named_after_its_first_entry_span():
     entry = replace(root("GET /books"), timed=replace(ROOT, parent_id="gateway"))
 
-    assert title_of([server("/other", 9), entry]) == ("GET /books", "proxy", "", False)
+    assert title_of([server("/other", 9), entry]) == Title(
+        "GET /books", "proxy", "", failed=False
+    )
     assert title_of([]) is None
+
+
+@pytest.mark.parametrize(
+    ("span", "purpose"),
+    [
+        (root(), "request"),
+        (root(path="/healthz"), "health_check"),
+        (AnalysedSpan(ROOT, "cron", "sync", {}), "background"),
+        (AnalysedSpan(ROOT, "alice", "task.run", {}), "request"),
+        (
+            AnalysedSpan(ROOT, "bob", "p2p.message.guild_update", {}, is_server=True),
+            "background",
+        ),
+    ],
+)
+def test_title_has_the_purpose_of_the_trace(span, purpose):
+    assert title_of([span]).purpose == purpose

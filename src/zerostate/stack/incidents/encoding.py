@@ -6,6 +6,7 @@ from zerostate.stack.comparison.evidence import reason_json
 from zerostate.stack.comparison.schemas import ExampleSpan
 from zerostate.stack.incidents import schemas
 from zerostate.stack.selection.incident_queries import affected_traces
+from zerostate.trace_analysis.incidents.brief import Line, brief_of
 from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.episodes import Example
@@ -14,7 +15,7 @@ from zerostate.trace_analysis.incidents.holds import stalls
 from zerostate.trace_analysis.incidents.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
 from zerostate.trace_analysis.incidents.narration import narrate
-from zerostate.trace_analysis.incidents.titles import title_of
+from zerostate.trace_analysis.incidents.titles import change_title, title_of
 from zerostate.trace_analysis.incidents.tracks import Effect, Track
 from zerostate.trace_analysis.requests.roles import is_health_check
 from zerostate.units import NS_PER_MS, NS_PER_S
@@ -44,6 +45,7 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         "id": incident.id,
         "title": title_of(incident, status),
         "summary": narrate(incident, status),
+        "brief": _brief(incident, status),
         "environment": main.environment,
         "startTimeUnixNano": nanos(incident.start_s),
         "endTimeUnixNano": None if status is Status.ONGOING else nanos(incident.end_s),
@@ -101,6 +103,27 @@ def add_traces(body: schemas.Incident, incident: Incident, now_s: float) -> None
         row["traces"] = affected_traces(incident, impact, end_s)
 
 
+def _brief(incident: Incident, status: Status) -> schemas.Brief:
+    kinds = [each.kind for each in incident.reasons]
+
+    def encode(line: Line) -> schemas.BriefLine:
+        body: schemas.BriefLine = {"text": line.text}
+        if line.reason:
+            body["reason"] = kinds.index(line.reason.kind)
+            if location := line.reason.value("thrown_at"):
+                body["location"] = location
+        return body
+
+    brief = brief_of(incident, status)
+    return {
+        "what": list(map(encode, brief.what)),
+        "who": list(map(encode, brief.who)),
+        "where": list(map(encode, brief.where)),
+        "why": list(map(encode, brief.why)),
+        "advice": brief.advice,
+    }
+
+
 def _operation(impact: Impact) -> schemas.AffectedOperation:
     row: schemas.AffectedOperation = {
         "service": impact.service,
@@ -124,6 +147,7 @@ def hold_json(
 ) -> schemas.Hold:
     series = track.series
     return {
+        "title": change_title(track),
         "rule": hold.rule,
         "reason": str(hold.reason),
         "environment": series.environment,

@@ -50,6 +50,7 @@ class Acknowledgement(TypedDict):
 
 
 class Hold(TypedDict):
+    title: NotRequired[str]
     rule: str
     reason: str
     environment: str
@@ -76,10 +77,25 @@ class Transitions(TypedDict):
     transitions: list[Transition]
 
 
+class BriefLine(TypedDict):
+    text: str
+    reason: NotRequired[int]
+    location: NotRequired[str]
+
+
+class Brief(TypedDict):
+    what: list[BriefLine]
+    who: list[BriefLine]
+    where: list[BriefLine]
+    why: list[BriefLine]
+    advice: str
+
+
 class Incident(TypedDict):
     id: str
     title: NotRequired[str]
     summary: str
+    brief: NotRequired[Brief]
     environment: str
     startTimeUnixNano: str
     endTimeUnixNano: str | None

@@ -120,6 +120,23 @@ export interface Baseline extends ComparedSpans {
   sameOperations?: boolean;
 }
 
+export interface Brief {
+  what: BriefLine[];
+  who: BriefLine[];
+  where: BriefLine[];
+  why: BriefLine[];
+  /** the first thing to check */
+  advice: string;
+}
+
+export interface BriefLine {
+  text: string;
+  /** the index in `reasons` of its evidence */
+  reason?: number;
+  /** the innermost application frame of an exception */
+  location?: string;
+}
+
 export interface CallMetrics {
   /** number of calls */
   calls: number;
@@ -515,6 +532,7 @@ export interface HealthCheck {
 }
 
 export interface Hold {
+  title?: string;
   rule: string;
   reason: string;
   environment: string;
@@ -544,6 +562,8 @@ export interface Incident {
   id: string;
   title?: string;
   summary: string;
+  /** the statements that add to the title, by the question that each answers */
+  brief?: Brief;
   environment: string;
   startTimeUnixNano: string;
   endTimeUnixNano: string | null;
@@ -1536,6 +1556,8 @@ export interface Title {
   status: string;
   /** `true` if the request failed, as opposed to only spans within it */
   failed: boolean;
+  /** `request` includes messages, tasks and jobs */
+  purpose?: "request" | "background" | "health_check";
 }
 
 export interface TokenUsage {

@@ -33,14 +33,14 @@ def narrate(incident: Incident, status: Status) -> str:
     main = incident.main
     stated = [each for each in main.reasons if each.is_stated]
     circumstance = _with_exception(main.circumstance, stated)
-    observation = f"{_lead(incident, status)}{circumstance}{_lately(incident)}"
-    has_error, consequence = bool(message_key(main.error)), _consequence(incident)
+    observation = f"{lead_of(incident, status)}{circumstance}{lately_of(incident)}"
+    has_error = bool(message_key(main.error))
     if not main.is_period:
-        ending = f"{consequence}{_sequel(incident)}"
+        ending = f"{_consequence(incident)}{sequel_of(incident)}"
         return released_summary_of(
             observation, ending, incident.reasons, has_error=has_error
         )
-    ending = _sequel(incident)
+    ending = sequel_of(incident)
     is_explained = incident.reasons or main.mechanism or has_error or ending
     if main.operations and not is_explained:
         ending = f" {fact('no_reason')}"
@@ -49,12 +49,15 @@ def narrate(incident: Incident, status: Status) -> str:
     ):
         # The observation quotes only one part of the requests, which would seem to be at fault.
         ending = f" {main.evidence}"
-    harm = f"{_harm(incident, consequence)} " if isinstance(consequence, Fact) else ""
+    harm = f"{harmed} " if (harmed := harm_of(incident)) else ""
     return summary_of(harm, observation, ending, incident.reasons, has_error=has_error)
 
 
-def _harm(incident: Incident, consequence: Fact) -> Fact:
+def harm_of(incident: Incident) -> Fact | None:
     """Return the harmed requests, out of all requests if the spans show that number."""
+    consequence = _consequence(incident)
+    if not isinstance(consequence, Fact):
+        return None
     verb = {"failed": "failed", "never_ended": "did not end"}.get(consequence.kind)
     values = {"noun": "request", "state": verb, **consequence.values}
     first, *others = incident.counted
@@ -71,7 +74,7 @@ def _with_exception(statement: Statement, reasons: Sequence[Reason]) -> Statemen
     return statement
 
 
-def _lead(incident: Incident, status: Status) -> Fact:
+def lead_of(incident: Incident, status: Status) -> Fact:
     """Return the subject and its state, with the time for which it has had that state."""
     main, start_s, end_s, slow_s = incident.main, incident.start_s, incident.end_s, 0.0
     has_paused = False
@@ -134,7 +137,7 @@ def _resumed_s(changes: Sequence[Change]) -> float:
     )
 
 
-def _lately(incident: Incident) -> Statement:
+def lately_of(incident: Incident) -> Statement:
     """Qualify the times of the first minutes if they have changed since."""
     main = incident.main
     if not incident.outlasts_spans or main.effect is not Effect.SLOW:
@@ -150,7 +153,7 @@ def _lately(incident: Incident) -> Statement:
     )
 
 
-def _sequel(incident: Incident) -> str:
+def sequel_of(incident: Incident) -> str:
     """Return a sentence about the last minutes of an incident that has ended."""
     if incident.is_open or not (latest := incident.development):
         return ""

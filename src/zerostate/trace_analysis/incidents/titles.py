@@ -7,7 +7,7 @@ from zerostate.trace_analysis.incidents.blame import Mechanism
 from zerostate.trace_analysis.incidents.detector.records import Status
 from zerostate.trace_analysis.incidents.episodes import Episode
 from zerostate.trace_analysis.incidents.incident import Incident
-from zerostate.trace_analysis.incidents.tracks import DELAYS
+from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect, Track
 from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
 
 MAX_TITLE_CHARS: Final = 80
@@ -16,6 +16,26 @@ _SYSTEMS: Final = {"mongodb": "MongoDB", "mysql": "MySQL", "postgresql": "Postgr
 """The database systems whose names need more than a capital letter."""
 
 _ADDRESS: Final = re.compile(r"[.:/]")
+
+_CHANGES: Final[dict[str, str]] = {
+    Effect.SLOW: "became slower",
+    Effect.MORE_CALLS: "made more calls",
+    Effect.FAILING: "had failures",
+    Effect.REJECTING: "rejected requests",
+    Effect.HANGING: "had unfinished requests",
+    Effect.LOGGING: "logged errors",
+    Effect.SILENT: "went quiet",
+    "traffic_loss": "received fewer requests",
+}
+
+
+def change_title(track: Track) -> str:
+    """Return the title of a change that is on hold."""
+    series = track.series
+    subject = fact(
+        "resource", name=series.service or series.server, part=series.operation
+    )
+    return f"{subject} {_CHANGES.get(track.symptom, _CHANGES[track.effect])}"
 
 
 def title_of(incident: Incident, status: Status) -> str:

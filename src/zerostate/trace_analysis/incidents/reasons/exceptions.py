@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
 from zerostate.trace_analysis.incidents.symptoms import label_of
 from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE, MIN_AFFECTED
-from zerostate.trace_analysis.incidents.wording.facts import fact, shorten_error
+from zerostate.trace_analysis.incidents.wording.facts import Fact, fact, shorten_error
 
 _HEADING: Final = re.compile(r":$|^\d+ (?:\w+ )?errors?\b")
 _MAX_LINES: Final = 3
@@ -50,6 +50,16 @@ def root_exception(case: Case) -> Iterator[Reason]:
         yield from sorted(found, key=lambda each: is_response(each.value("error")))[:1]
 
 
+def _claim(fields: Sequence[str]) -> Fact:
+    """Return the exception with its innermost application frame, if it has one."""
+    location = ""
+    if frames := root_cause(*fields).frames:
+        path, function, line, _ = frames[0]
+        position = f"{path}:{line}" if line else path
+        location = shorten_error(" in ".join(filter(None, (position, function))))
+    return fact("exception", error=exception_text(fields), thrown_at=location)
+
+
 def _of_spans(case: Case) -> Reason | None:
     rows, counts = case.sample.affected, Counter[str]()
     examples: dict[str, Sequence[str]] = {}
@@ -76,8 +86,7 @@ def _of_spans(case: Case) -> Reason | None:
         proof = fact("second_exception", proof=proof, hits=counts[second], error=error)
     kind, *_ = fields = examples[first]
     conditions = [f"event.{conventions.EXCEPTION[0]} = {literal(kind)}"] if kind else []
-    claim = fact("exception", error=exception_text(fields))
-    return Reason("exception", claim, proof, case.query(*conditions))
+    return Reason("exception", _claim(fields), proof, case.query(*conditions))
 
 
 def _of_logs(case: Case) -> Reason | None:
@@ -102,7 +111,7 @@ def _of_logs(case: Case) -> Reason | None:
     covered = len(failed.intersection(traces)) if hits else len(traces)
     if covered < max(MIN_AFFECTED, CERTAIN_SHARE * max(len(failed), len(set(traces)))):
         return None
-    claim = fact("exception", error=exception_text(own[0].exception))
+    claim = _claim(own[0].exception)
     proof = fact(
         "records",
         count=len(traces),

@@ -12,6 +12,7 @@ _SAMPLED: Final = "{is_sampled:?sampled }"
 _TIMES: Final = "{time_s:time}{has_usual:? instead of {usual_s:time}}"
 _MOSTLY: Final = "{step:?, mostly {step:short}}"
 _ABOUT: Final = "{is_estimate:?about }"
+_OBSERVED: Final = "{symptom}{stopped:?, and {stopped:names} stopped at the same time}"
 _STATE: Final = (
     "{is_handled:?affected}{is_handled:^{is_failure:?failed}{is_failure:^slow}}"
 )
@@ -87,8 +88,8 @@ _SUMMARIES: Final = {
     "contention": "contention",
     "concurrency_limit": "a concurrency limit",
     "more_load": "more load",
-    "detail": "{is_release:? after its deployment}: {is_latest:?lately, }{symptom}"
-    "{stopped:?, and {stopped:names} stopped at the same time}",
+    "detail": "{is_release:? after its deployment}: {is_latest:?lately, }" + _OBSERVED,
+    "observation": "{is_latest:?Lately, }" + _OBSERVED,
     "pool_holders": " while {count}{count:^several} {operation} request{is_single:^s} ran{is_peak:? at a time}",
     "cut_off": "{names:?, which cut off {names:names}}",
     "at_first": " at first{recent_s:?, and lately {recent_s:time}}",

@@ -45,6 +45,7 @@ def test_outline_columns():
         "service": "",
         "status": "",
         "failed": False,
+        "purpose": "request",
     }
     assert body == {
         "traceId": _HEX1,

@@ -1,7 +1,7 @@
 """Response types of a single trace, and of span searches. The rules of `schemas` apply."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from zerostate.stack.api.native.otlp_schemas import TracesData
 from zerostate.stack.api.paging import Paginated
@@ -24,6 +24,7 @@ class Title(TypedDict):
     service: str
     status: str
     failed: bool
+    purpose: NotRequired[Literal["request", "background", "health_check"]]
 
 
 class TokenUsage(TypedDict):

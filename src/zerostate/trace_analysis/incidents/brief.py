@@ -1,0 +1,122 @@
+"""The brief of an incident: the facts of its summary, by the question that each answers.
+
+A summary stands alone in a notification. A brief is read below the title and the period,
+so it omits what they state, and has every other fact once.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from zerostate.trace_analysis.error_groups.fingerprint import message_key
+from zerostate.trace_analysis.incidents.advice import advice_for
+from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.detector.records import Reason, Status
+from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.narration import (
+    harm_of,
+    lately_of,
+    lead_of,
+    sequel_of,
+)
+from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement, fact
+
+_STAGES: Final = ("slow_s", "before_s", "then", "is_intermittent")
+"""The fields of a summary's lead that neither the title nor the period has."""
+
+_OPENING_WORDS: Final = ("an", "by", "calls", "it", "its", "messages", "no", "the")
+"""The words with which our clauses start. Any other is a name, which keeps its case."""
+
+_OF_THE_CODE: Final = ("exception", "line")
+
+_SAME_AS_MECHANISM: Final = {
+    "served_by": (Mechanism.DEPLOYMENT, *PLACES),
+    "cache_misses": (Mechanism.CACHE_MISSES,),
+    "unresolved": (Mechanism.NAME_RESOLUTION,),
+    "route": (Mechanism.MORE_LOAD,),
+    "blocker": (Mechanism.BLOCKED,),
+}
+"""The claims of reasons that restate a mechanism with figures."""
+
+
+class Line(NamedTuple):
+    """A statement, and the reason that has its evidence."""
+
+    text: str
+    reason: Reason | None = None
+
+
+class Brief(NamedTuple):
+    what: list[Line]
+    who: list[Line]
+    where: list[Line]
+    why: list[Line]
+    advice: str
+
+
+def brief_of(incident: Incident, status: Status) -> Brief:
+    main, harm = incident.main, harm_of(incident)
+    places = [e for e in incident.reasons if _kind(e.claim) == "served_by"]
+    # The error that a peer recorded is the observation itself.
+    quoted = next((e for e in main.reasons if e.kind == "peer"), None)
+    reasons = [e for e in incident.reasons if e not in places and e is not quoted]
+    # A measurement explains more than a log record of the same time.
+    reasons.sort(key=lambda each: each.kind == "log")
+    if main.mechanism is Mechanism.DEPLOYMENT:
+        reasons.sort(key=lambda each: each.kind not in _OF_THE_CODE)
+    claims = [_kind(each.claim) for each in (quoted, *reasons) if each]
+    return Brief(
+        what=list(_observations(incident, status, quoted)),
+        who=[Line(str(harm))] if harm else [],
+        where=[Line(each.text, each) for each in places],
+        why=[*(Line(each.text, each) for each in reasons), *_inference(incident)],
+        advice=advice_for(main, claims),
+    )
+
+
+def _kind(statement: Statement) -> str:
+    return statement.kind if isinstance(statement, Fact) else ""
+
+
+def _observations(
+    incident: Incident, status: Status, quoted: Reason | None
+) -> Iterator[Line]:
+    main, lead = incident.main, lead_of(incident, status)
+    circumstance = _without_exception(main.circumstance, main.reasons)
+    # A title omits the part of its subject, such as an instance or an operation.
+    has_news = any(map(lead.values.get, _STAGES)) or main.subject.values.get("part")
+    if isinstance(circumstance, Fact) and circumstance.kind == "detail":
+        clause = Fact("observation", circumstance.values)
+        yield Line(_sentence(f"{clause}{lately_of(incident)}"), quoted)
+        if has_news:
+            yield Line(f"{lead}.")
+    else:
+        # Other circumstances only continue the lead.
+        yield Line(_sentence(f"{lead}{circumstance}{lately_of(incident)}"), quoted)
+    if sequel := sequel_of(incident):
+        yield Line(sequel.strip())
+
+
+def _sentence(clause: str) -> str:
+    if clause.partition(" ")[0] in _OPENING_WORDS:
+        clause = clause[0].upper() + clause[1:]
+    return f"{clause.removesuffix('.')}."
+
+
+def _without_exception(statement: Statement, reasons: Sequence[Reason]) -> Statement:
+    is_repeated = any(e.kind == "exception" and e.is_stated for e in reasons)
+    if is_repeated and isinstance(statement, Fact):
+        return statement.revised("failure", error="")
+    return statement
+
+
+def _inference(incident: Incident) -> Iterator[Line]:
+    """Yield the mechanism unless a reason states it, or else that nothing is known."""
+    main = incident.main
+    is_stated = any(
+        main.mechanism in _SAME_AS_MECHANISM.get(_kind(each.claim), ())
+        for each in incident.reasons
+    )
+    if main.mechanism and not is_stated:
+        yield Line(str(main.evidence))
+    elif not (incident.reasons or message_key(main.error)):
+        yield Line(str(fact("no_reason")))

@@ -1,0 +1,69 @@
+"""Tests of the brief of an incident, and of the example of a peer's incident."""
+
+from kit.stack.reasons import FAULT, examine, failing, requests, slowdown, thrown
+from kit.stack.task_network import Network
+
+_TRACEBACK = """\
+Traceback (most recent call last):
+  File "/app/cart.py", line 12, in total
+    return prices[item]
+KeyError: no price
+"""
+_CRASH = "peer_lost", "it crashed"
+
+
+def _texts(incident, question):
+    return [each["text"] for each in incident["brief"][question]]
+
+
+def test_release_that_throws_is_explained_by_the_exception_and_its_line():
+    def fields(at):
+        if at not in FAULT:
+            return {"resource": {"service.version": "1"}}
+        return {
+            "resource": {"service.version": "2"},
+            "error": "no price",
+            "events": [thrown("KeyError", "no price", _TRACEBACK)],
+        }
+
+    incident = examine(requests(fields)).incident
+
+    [why] = incident["brief"]["why"]
+    assert why["text"] == "The root exception is KeyError: no price"
+    assert why["location"] == "/app/cart.py:12 in total"
+    assert incident["reasons"][why["reason"]]["kind"] == "exception"
+    assert _texts(incident, "what") == ["GET failed."]
+    assert _texts(incident, "who") == ["40 of 40 requests failed."]
+    assert _texts(incident, "where") == [
+        "The affected requests were served by version 2"
+    ]
+    assert "rolling it back" in incident["brief"]["advice"]
+
+
+def test_error_without_an_exception_stays_in_the_observation():
+    incident = examine(requests(lambda at: failing(at in FAULT))).incident
+
+    assert _texts(incident, "what") == ["GET failed with boom."]
+    assert _texts(incident, "why") == []
+
+
+def test_slowdown_without_evidence_has_an_unknown_reason():
+    incident = examine(slowdown()).incident
+
+    assert _texts(incident, "why") == ["The underlying reason is unknown."]
+
+
+def test_peer_incident_quotes_its_error_once_and_shows_the_lost_task():
+    network = Network()
+    healthy = [network.task("bob", at) for at in range(0, 198, 2)]
+    lost = network.task("bob", 199, failure=_CRASH)
+    network.check("bob", range(200, 260, 2), _CRASH)
+    for at in range(1, 260, 2):
+        network.task("carol", at)
+
+    [incident] = network.incidents(260)
+
+    assert incident["brief"]["what"] == [{"text": "It crashed.", "reason": 0}]
+    assert _texts(incident, "why") == []
+    assert incident["example"]["traceId"] == lost.trace_id.hex()
+    assert incident["healthyExample"]["traceId"] in {e.trace_id.hex() for e in healthy}
