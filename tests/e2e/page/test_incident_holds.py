@@ -74,7 +74,7 @@ def _open_incident(
 
 def test_every_list_shows_an_active_hold_and_the_notice(page: Page, url: str) -> None:
     start_s = int(time.time()) - 300
-    active = hold(start_s, reason=_MARKUP, operation="<i>a", symptom="more_calls")
+    active = hold(start_s, reason=_MARKUP, title="billing (<i>a) made more calls")
     ended = hold(start_s, active=False, endTimeUnixNano=str(time.time_ns()))
     _override_listing(
         page, holds=[active, ended], complete=False, notice="A part failed."
@@ -83,7 +83,12 @@ def test_every_list_shows_an_active_hold_and_the_notice(page: Page, url: str) ->
     for path in ("/", "/service?name=api", "/incidents"):
         page.goto(url + path)
         row = page.locator("[data-testid=hold]:visible")
-        for text in ("since", "billing <i>a: more calls", "held until", _MARKUP):
+        if path != "/incidents":
+            fold = page.get_by_text("1 change with a harmless explanation")
+            expect(fold).to_be_visible()
+            expect(row).to_have_count(0)
+            fold.press("Enter")
+        for text in ("since", active["title"], "tolerated until", _MARKUP):
             expect(row).to_contain_text(text)
         expect(page.get_by_test_id("incident-notice")).to_have_text("A part failed.")
 
@@ -104,7 +109,8 @@ def test_new_hold_appears_while_the_pointer_rests_on_no_incidents(
 
     fields["holds"] = [hold(int(time.time()))]
 
-    expect(page.get_by_test_id("hold")).to_be_visible()
+    expect(page.get_by_text("harmless explanation")).to_be_visible()
+    expect(page.get_by_test_id("hold")).to_have_count(1)
 
 
 def test_incident_page_shows_its_hold_and_history(page: Page, url: str) -> None:
@@ -190,7 +196,6 @@ def test_traffic_loss_is_shown_although_its_history_fails(page: Page, url: str) 
     page.reload()
 
     expect(page.get_by_text("The history cannot be loaded. busy")).to_be_visible()
-    expect(page.get_by_text("no example trace")).to_be_visible()
-    expect(page.get_by_role("heading", name="Last trace")).to_be_visible()
     expect(page.locator("[aria-busy]")).to_have_count(0)
+    expect(page.get_by_text("last trace")).to_have_count(0)
     expect(page.get_by_test_id("notice-error")).to_have_count(0)

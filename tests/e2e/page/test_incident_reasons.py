@@ -1,11 +1,13 @@
-"""A browser test of the reasons of an incident and of a comparison."""
+"""Browser tests of the evidence of an incident and of a comparison."""
 
 import pytest
 from playwright.sync_api import Page, expect
 
 from kit.page.access import accessible, fits
+from kit.page.spans import send
 from kit.processes.stack import StackProcess
 from kit.stack.incident_traffic import export, incidents_at
+from kit.stack.task_network import Network
 from kit.stack.traffic import during
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e, pytest.mark.slow]
@@ -43,3 +45,29 @@ def test_reason_is_shown_as_text_and_links_to_the_affected_traces(
             expect(phone.locator(".results-head")).to_contain_text("40 traces")
         # The page's remaining requests would fail when the stack stops.
         phone.goto("about:blank")
+
+
+def test_peer_incident_links_to_the_lost_task_and_its_job(page: Page, tmp_path) -> None:
+    network, crash = Network(), ("peer_lost", "it crashed")
+    for at_s in range(198):
+        network.task("bob", at_s)
+    job = network.span("job.run", 190, 20, facts={"job.id": "j"})
+    task = network.span(
+        "task.run", 199, 1, parent=job, facts={"job.id": "j", "task.id": "t"}
+    )
+    network.task("bob", 199, top=task, failure=crash)
+    network.check("bob", range(200, 260, 2), crash)
+    with StackProcess(tmp_path) as stack:
+        send(stack, *network.batch().resource_spans, ago_min=5)
+        url, trace_id = stack.ready["ui"], job.trace_id.hex()
+        [incident] = incidents_at(url)
+
+        page.goto(f"{url}/incidents/{incident['id']}")
+
+        for name, path in (
+            ("Open affected task", f"/task/{trace_id}?task=t"),
+            ("Open job", f"/job/{trace_id}?job=j"),
+        ):
+            expect(page.get_by_role("link", name=name)).to_have_attribute("href", path)
+        expect(page.get_by_role("heading", name="Affected task: 1 s")).to_be_visible()
+        page.goto("about:blank")

@@ -119,9 +119,14 @@ def test_incident_page_copes_with_episodes_and_missing_evidence(
     expect(page.locator(".incident-episodes li")).to_contain_text(
         ["for 16 min", "Since"]
     )
-    for text in ("Error log records", "no example trace", "no longer stored"):
-        expect(page.get_by_text(text)).to_be_visible()
     expect(page.locator("[aria-busy]")).to_have_count(0)
+    for text in (
+        "Error log records",
+        "Affected operations",
+        "Affected trace",
+        "Healthy",
+    ):
+        expect(page.get_by_text(text)).to_have_count(0)
     expect(page.get_by_test_id("notice-error")).to_have_count(0)
     accessible(page)
 

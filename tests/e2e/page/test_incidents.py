@@ -11,6 +11,7 @@ from playwright.sync_api import Page, expect
 from kit.page.access import accessible, fits
 from kit.page.spans import send
 from kit.processes.stack import StackProcess
+from kit.stack.incident_traffic import incidents_at
 from kit.stack.metrics import T0_S, metric_request, point
 from kit.stack.traffic import DATABASE, during, traffic
 
@@ -121,9 +122,8 @@ def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> No
     expect(healthy).not_to_contain_text("error")
     metric = page.get_by_test_id("metric-change")
     expect(metric).to_contain_text("1 → 40")
-    # No reason cites it, so it is folded away.
     expect(metric).to_be_hidden()
-    page.get_by_text("Other changes at the same time").click()
+    page.get_by_text("Changes at the same time").click()
     # A negative value stays inside its sparkline.
     line, frame = (metric.locator(name).bounding_box() for name in ("path", "svg"))
     assert line["height"] <= frame["height"] + 4
@@ -140,6 +140,30 @@ def test_incident_page_has_the_evidence(page: Page, phone: Page, url: str) -> No
         phone.goto(address)
         _loaded(phone)
         fits(phone)
+
+
+def test_first_screen_of_an_incident_leads_to_its_trace_by_keyboard(
+    page: Page, phone: Page, url: str
+) -> None:
+    [release] = (each for each in incidents_at(url) if "api 2" in each["title"])
+    for screen in (page, phone):
+        screen.goto(f"{url}/incidents/{release['id']}")
+        _loaded(screen)
+        brief = screen.get_by_role("region", name="Brief")
+        expect(brief.get_by_role("heading")).to_have_text(
+            ["What happened", "Impact", "Where", "Next"]
+        )
+        expect(brief).to_be_in_viewport(ratio=0.99)
+        for text in ("after its deployment", release["causes"][0]["evidence"]):
+            expect(screen.get_by_text(text)).to_have_count(1)
+        accessible(screen)
+
+        brief.get_by_role("link", name="View traces").press("Tab")
+        screen.keyboard.press("Enter")
+
+        expect(screen.get_by_test_id("trace-id")).to_have_text(
+            release["example"]["traceId"]
+        )
 
 
 def test_last_step_before_a_gap_is_drawn(page: Page, url: str) -> None:

@@ -6,6 +6,7 @@ from zerostate.units import NS_PER_S
 def hold(start_s: int = 0, **fields: object) -> dict[str, object]:
     """Return an active hold that is decided an hour after `start_s`."""
     return {
+        "title": "billing went quiet",
         "rule": "schedule",
         "reason": "billing pauses at this time every day. It should resume within an hour.",
         "environment": "",

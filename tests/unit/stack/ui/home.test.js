@@ -118,11 +118,11 @@ test("verdictOf claims nothing unless the state is current, and always has the n
   }
 });
 
-test("verdictOf is not green while a hold is active, and counts it", () => {
+test("verdictOf is not green while a hold is active", () => {
   const holds = [{ active: true }, { active: false }];
   const cases = [
-    [holds, busy(0), "quiet", "No ongoing incidents, 1 change on hold"],
-    [holds, null, "quiet", "No incidents in the selected range, 1 change on hold"],
+    [holds, busy(0), "quiet", "No ongoing incidents"],
+    [holds, null, "quiet", "No incidents in the selected range"],
     [holds.slice(1), busy(0), "good", "No ongoing incidents"],
   ];
   for (const [each, current, ...expected] of cases) {
@@ -354,4 +354,14 @@ test("verdictOf is green for idle peers, unless an incident has not recovered", 
   const idle = { incidents: [], state: "idle", notice: "Idle." };
   assert.equal(verdictOf(idle, []).tone, "good");
   assert.equal(verdictOf({ ...idle, incidents: [{ status: "no_data" }] }, []).tone, "warn");
+});
+
+test("groupByRoot puts requests before newer background work and health checks", () => {
+  const purposes = ["health_check", "background", "request"];
+  const summaries = purposes.map((purpose) => ({
+    rootOperationName: purpose,
+    title: { name: purpose, purpose },
+  }));
+  const operations = groupByRoot(summaries).map(({ operation }) => operation);
+  assert.deepEqual(operations, purposes.toReversed());
 });

@@ -1,7 +1,7 @@
 // @ts-check
 // Overview: the current state, a timeline, incidents, findings, errors, services, recent traces and tasks in a time range.
 
-/** @import { Incidents } from "../../responses.js" */
+/** @import { Incident, Incidents } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { Recent, ServiceMetrics } from "./api.js" */
 import { firingAlerts } from "../alerts/alerts.js";
@@ -31,6 +31,9 @@ import { drawTimeline, drawVerdict } from "./status.js";
 
 const MAX_TRACE_GROUPS = 10;
 const MAX_TASKS = 6;
+
+/** @param {Incident} incident One whose data has ended may well continue. */
+const needsAttention = ({ status }) => status === "ongoing" || status === "no_data";
 
 const allLink = (/** @type {string} */ href) => link(href, "View all");
 
@@ -142,10 +145,10 @@ function columns(page, services, recent, onEnvironments) {
   }));
   const hasEnvironment = (/** @type {ServiceMetrics} */ { environments = [] }) =>
     !range.environment && environments.length > 1;
-  /** @type {(result: Incidents, metrics: ServiceMetrics, isOngoing: boolean) => Node[]} */
-  const list = ({ incidents }, figures, isOngoing) =>
+  /** @type {(result: Incidents, metrics: ServiceMetrics, isCurrent: boolean) => Node[]} */
+  const list = ({ incidents }, figures, isCurrent) =>
     incidentList(
-      incidents.filter(({ status }) => (status === "ongoing") === isOngoing),
+      incidents.filter((each) => needsAttention(each) === isCurrent),
       findings.all,
       hasEnvironment(figures),
     );
@@ -173,14 +176,12 @@ function columns(page, services, recent, onEnvironments) {
     "Past incidents",
     allLink("/incidents"),
     asyncSection(page, Promise.all([events, metrics]), ([result, figures]) => {
-      pastCard.toggleAttribute(
-        "hidden",
-        !result?.incidents.some(({ status }) => status !== "ongoing"),
-      );
+      pastCard.toggleAttribute("hidden", (result?.incidents ?? []).every(needsAttention));
       return result ? list(result, figures, false) : [];
     }),
   );
   pastCard.hidden = true;
+  pastCard.classList.add("home-past");
   // The first view of the table does not wait for the incidents, which take longer.
   const serviceTable = asyncSection(
     page,
@@ -199,8 +200,9 @@ function columns(page, services, recent, onEnvironments) {
     },
   );
   return [
-    [statusCard, alertCard, timeline, pastCard],
+    [statusCard, alertCard, timeline],
     [
+      pastCard,
       card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable),
       card("Findings", null, findings.element),
       taskCard,

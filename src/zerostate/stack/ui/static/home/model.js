@@ -144,15 +144,14 @@ export function verdictOf(
   if (state === "current" && complete === false) return verdict("warn", "Incidents may be missing");
   if (warnings.length)
     return verdict("warn", `The stack reports ${plural(warnings.length, "problem")} of its own`);
-  const held = holds.filter(({ active }) => active).length;
-  const onHold = held ? `, ${plural(held, "change")} on hold` : "";
+  const held = holds.some(({ active }) => active);
   if (!current && incidents.length)
     return verdict("quiet", `${plural(incidents.length, "incident")} in the selected range`);
   if (!current)
     return verdict(
       "quiet",
       state === "current"
-        ? `No incidents in the selected range${onHold}`
+        ? "No incidents in the selected range"
         : "The selected range cannot be judged",
     );
   const isIdle = state === "idle";
@@ -174,11 +173,11 @@ export function verdictOf(
   if (unresolved) return verdict("warn", `${plural(unresolved, "incident")} without a recovery`);
   if (isIdle)
     return {
-      ...verdict(held ? "quiet" : "good", `No ongoing incidents${onHold}`, notice),
+      ...verdict(held ? "quiet" : "good", "No ongoing incidents", notice),
       notice: "",
     };
   return state === "current"
-    ? verdict(held ? "quiet" : "good", `No ongoing incidents${onHold}`)
+    ? verdict(held ? "quiet" : "good", "No ongoing incidents")
     : verdict("quiet", "Receiving spans");
 }
 
@@ -194,6 +193,9 @@ export function byUrgency(services) {
   );
 }
 
+/** The purposes of traces, most interesting first. */
+const PURPOSES = ["request", "background", "health_check"];
+
 /**
  * @typedef {object} TraceGroup Traces with the same title, across services (every peer sends
  *   heartbeats, for example).
@@ -203,7 +205,7 @@ export function byUrgency(services) {
 
 /**
  * @param {Summary[]} summaries Newest first.
- * @returns {TraceGroup[]} Ordered by each group's newest trace.
+ * @returns {TraceGroup[]} Ordered by purpose, and then by each group's newest trace.
  */
 export function groupByRoot(summaries) {
   /** @type {Map<string | undefined, TraceGroup>} */
@@ -215,7 +217,9 @@ export function groupByRoot(summaries) {
     kind.traces.push(summary);
     kinds.set(title, kind);
   }
-  return [...kinds.values()];
+  const rank = (/** @type {TraceGroup} */ { traces }) =>
+    PURPOSES.indexOf(traces[0].title?.purpose ?? "background");
+  return [...kinds.values()].sort((a, b) => rank(a) - rank(b));
 }
 
 /** Query length limit. The most frequent operations are excluded first. */

@@ -122,9 +122,7 @@ export function actionBar(page, incident) {
     incident = latest;
     const taken = incident.acknowledgement;
     controls.hidden = !isOpen(incident);
-    [acknowledge.textContent, acknowledge.className] = taken
-      ? ["Withdraw acknowledgement", ""]
-      : ["Acknowledge", "primary"];
+    acknowledge.textContent = taken ? "Withdraw acknowledgement" : "Acknowledge";
     const lines = (await silencesOf(incident, page.signal)).map(silenceState);
     if (taken)
       lines.unshift(

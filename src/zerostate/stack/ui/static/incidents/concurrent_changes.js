@@ -3,7 +3,7 @@
 
 /** @import { ConcurrentChanges, Incident } from "../../responses.js" */
 import { sparkline } from "../base/chart.js";
-import { displayName, h, untrustedText } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { card } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
@@ -12,7 +12,7 @@ import { viewParams } from "../services/urls.js";
 import { attributesText, axisOf, changeText, periodOf, rangeAround, severityOf } from "./model.js";
 
 /**
- * Render the changes that a reason cites. The others are probably effects, and are folded away.
+ * Render the changes, folded away: a reason states those that matter, and the others are probably effects.
  *
  * @param {Incident} incident
  * @param {ConcurrentChanges} changes
@@ -24,14 +24,11 @@ export function changeCards(incident, { services, logs, metrics, complete }) {
     card(
       `${noun} that changed`,
       link(href, "View all"),
-      items.length
-        ? h("ul", { class: "entries" }, ...items)
-        : h("p", { class: "nothing" }, `None found for ${displayName(services.join(", "))}.`),
+      h("ul", { class: "entries" }, ...items),
       h(
         "p",
         { class: "hint" },
-        items.length > 0 &&
-          "Before → during the incident. A change at the same time need not be its cause. ",
+        "Before → during the incident. A change at the same time need not be its cause. ",
         !complete && "The comparison is incomplete, so changes may be missing.",
       ),
     );
@@ -88,36 +85,19 @@ export function changeCards(incident, { services, logs, metrics, complete }) {
       values.length > 0 && trend,
     );
   });
-  const queries = (incident.reasons ?? []).map(({ query }) => query);
-  /** @type {(signal: string, service: string, text: string) => boolean} */
-  const isCited = (signal, service, text) =>
-    queries.some(
-      (query) => query.signal === signal && query.service === service && query.text === text,
-    );
-  const cited = [
-    ...logItems.filter((_, at) => isCited("logs", logs[at].service, logs[at].words.join(" "))),
-    ...metricItems.filter((_, at) => isCited("metrics", metrics[at].service, metrics[at].name)),
-  ];
-  const [otherLogs, otherMetrics] = [logItems, metricItems].map((items) =>
-    items.filter((item) => !cited.includes(item)),
-  );
-  const others = h(
+  if (!logs.length && !metrics.length) return [];
+  const cards = h(
     "div",
     { class: "cards" },
-    section("Logs", logsUrl({ service: services[0] }), otherLogs),
-    section("Metrics", metricsUrl({ service: services[0] }), otherMetrics),
+    logs.length > 0 && section("Logs", logsUrl({ service: services[0] }), logItems),
+    metrics.length > 0 && section("Metrics", metricsUrl({ service: services[0] }), metricItems),
   );
-  const label = `Other changes at the same time: ${plural(otherLogs.length, "log message")}, ${plural(otherMetrics.length, "metric")}`;
+  const counts = [
+    logs.length && plural(logs.length, "log message"),
+    metrics.length && plural(metrics.length, "metric"),
+  ];
+  const label = `Changes at the same time: ${counts.filter(Boolean).join(", ")}`;
   return [
-    ...(cited.length
-      ? [
-          card(
-            "Logs and metrics behind the reasons",
-            null,
-            h("ul", { class: "entries incident-cards" }, ...cited),
-          ),
-        ]
-      : []),
-    h("details", { class: "incident-cards incident-effects" }, h("summary", {}, label), others),
+    h("details", { class: "incident-cards incident-effects" }, h("summary", {}, label), cards),
   ];
 }

@@ -2,19 +2,16 @@
 // Holds: the changes that a rule against false alarms does not report.
 
 /** @import { Hold } from "../../responses.js" */
-import { h, untrustedName, untrustedText } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { escapeName, plural } from "../base/format.js";
 import { card } from "../base/page.js";
 import { clockPeriod, periodText, timeOf, withheldText } from "./model.js";
-
-/** Beside other content, more holds would push that content off the screen. */
-const MAX_SUMMARISED = 3;
 
 const EXPLANATION =
   "A change is on hold, and is not notified, while it has a harmless explanation.";
 
 /**
- * Render the active holds below a list of incidents.
+ * Render the active holds below a list of incidents, folded because they need no action.
  *
  * @param {Hold[]} holds
  * @param {boolean} hasEnvironment Whether to name the environment of each hold.
@@ -22,22 +19,12 @@ const EXPLANATION =
 export function holdSummary(holds, hasEnvironment) {
   const active = holds.filter((hold) => hold.active);
   if (!active.length) return [];
-  const rest = active.slice(MAX_SUMMARISED);
-  const more =
-    rest.length > 0 &&
-    h(
-      "details",
-      { class: "hint" },
-      h("summary", {}, plural(rest.length, "more hold")),
-      holdList(rest, hasEnvironment),
-    );
   return [
     h(
-      "div",
+      "details",
       { class: "hold-summary" },
-      h("h3", { title: EXPLANATION }, "On hold"),
-      holdList(active.slice(0, MAX_SUMMARISED), hasEnvironment),
-      more,
+      h("summary", {}, `${plural(active.length, "change")} with a harmless explanation`),
+      holdList(active, hasEnvironment),
     ),
   ];
 }
@@ -109,17 +96,7 @@ function holdList(holds, hasEnvironment) {
  * @param {boolean} hasEnvironment
  */
 function holdRow(hold, hasEnvironment) {
-  const {
-    rule,
-    reason,
-    environment,
-    service,
-    operation,
-    symptom,
-    active,
-    incident,
-    untilUnixNano,
-  } = hold;
+  const { title = "", reason, environment, active, incident, untilUnixNano } = hold;
   return h(
     "li",
     { "data-testid": "hold" },
@@ -128,20 +105,8 @@ function holdRow(hold, hasEnvironment) {
       "p",
       {},
       hasEnvironment && environment && untrustedText(environment, "mark quiet"),
-      h(
-        "span",
-        { class: "hold-subject" },
-        untrustedText(service),
-        operation && " ",
-        operation && untrustedName(operation),
-        `: ${symptom.replaceAll("_", " ")}`,
-      ),
-      h(
-        "span",
-        { class: "mark quiet", title: "The rule that explains the change" },
-        rule.replaceAll("_", " "),
-      ),
-      active && h("span", { class: "mark quiet" }, `held until ${timeOf(untilUnixNano)}`),
+      h("bdi", { class: "hold-subject" }, escapeName(title)),
+      active && h("span", { class: "mark quiet" }, `tolerated until ${timeOf(untilUnixNano)}`),
       incident &&
         h(
           "a",

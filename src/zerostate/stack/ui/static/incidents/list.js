@@ -100,10 +100,10 @@ export function incidentRow(incident, hasEnvironment, recurrences = []) {
     environment,
     acknowledgement,
     hold,
-    reasons = [],
-    causes,
+    brief,
     episodes = [],
   } = incident;
+  const gist = brief?.why.find(({ reason }) => reason !== undefined) ?? brief?.what[0];
   const others = recurrences.map((each) => incidentRow(each, false));
   const [label, explanation] = STATUSES[status];
   return h(
@@ -124,7 +124,7 @@ export function incidentRow(incident, hasEnvironment, recurrences = []) {
       acknowledgement && h("span", { class: "mark quiet" }, "acknowledged"),
       hold?.active &&
         h("span", { class: "mark quiet", title: escapeName(hold.reason) }, "notification withheld"),
-      h("bdi", { class: "hint" }, escapeName(reasons[0]?.text ?? causes[0].evidence)),
+      h("bdi", { class: "hint" }, escapeName(gist?.text ?? "")),
     ),
     others.length > 0 &&
       h(
@@ -143,7 +143,7 @@ export function minorMark({ minor }) {
 }
 
 /** @param {Incident} incident */
-export function impactMark(incident) {
+function impactMark(incident) {
   const { affectedRequests, failedRequests, estimated, effect, series } = incident;
   const others = affectedRequests - failedRequests;
   const state =

@@ -101,7 +101,8 @@ export function clockTime(atMs, todayMs = Date.now()) {
 export const timeOf = (unixNano) => clockTime(Number(unixNano) / 1e6);
 
 /** @param {Incident} incident Missing requests leave no trace, so the example is the last one before them. */
-export const exampleTitle = ({ effect }) => (effect === "silent" ? "Last trace" : "Affected trace");
+export const exampleTitle = ({ effect }, noun = "trace") =>
+  `${effect === "silent" ? "Last" : "Affected"} ${noun}`;
 
 /**
  * Format a period for a row of a list.
@@ -122,7 +123,7 @@ export const withheldText = ({ active, untilUnixNano }) =>
     : "The notification was withheld.";
 
 /**
- * An ongoing incident has no duration here. Its summary states how long it has been observed.
+ * An ongoing incident has no duration here. The time since its start need not have been observed.
  *
  * @param {Period} incident
  */

@@ -9,14 +9,25 @@ import { queryLink } from "./model.js";
 
 /** @param {Reason[]} reasons */
 export function reasonList(reasons) {
-  const items = reasons.map(({ text, evidence, query }) => {
-    const { label, url } = queryLink(query);
-    return h(
+  const items = reasons.map((reason) =>
+    h(
       "li",
       { "data-testid": "reason" },
-      h("strong", {}, h("bdi", {}, escapeName(text))),
-      h("p", {}, h("bdi", {}, escapeName(evidence)), " · ", link(url, label)),
-    );
-  });
+      h("strong", {}, h("bdi", {}, escapeName(reason.text))),
+      evidenceLine(reason),
+    ),
+  );
   return h("ul", { class: "reasons", "aria-label": "Reasons" }, ...items);
+}
+
+/** @param {Reason} reason */
+export function evidenceLine({ evidence, query }) {
+  const { label, url } = queryLink(query);
+  return h(
+    "p",
+    { class: "reason-evidence" },
+    h("bdi", {}, escapeName(evidence)),
+    " · ",
+    link(url, label),
+  );
 }

@@ -65,8 +65,8 @@ function operationRow(row, isEstimate) {
 }
 
 /** @param {Incident} incident */
-export function operationTable({ operations, omittedOperations, estimated }) {
-  if (!operations.length) return null;
+export function operationCard({ operations, omittedOperations, estimated }) {
+  if (!operations.length) return h("div");
   const parts = Object.entries(PARTS).map(([title, meaning]) => {
     const rows = operations.filter((row) => countedAs(row) === title);
     const heading = h(
@@ -84,9 +84,9 @@ export function operationTable({ operations, omittedOperations, estimated }) {
   const heads = ["Operation", "Affected", "Failed"].map((title, at) =>
     h("th", { scope: "col", class: at > 0 && "n" }, title),
   );
-  return h(
-    "div",
-    {},
+  return card(
+    "Affected operations",
+    null,
     h(
       "div",
       { class: "scroll incident-operations", tabindex: 0 },
@@ -153,9 +153,7 @@ export function comparisonCard(page, incident) {
         params,
       },
       {
-        attributes: attributes.filter(
-          ({ score, restatesSelection }) => score >= MIN_SCORE && !restatesSelection,
-        ),
+        attributes,
         selection,
         baseline,
         estimated,
@@ -164,8 +162,15 @@ export function comparisonCard(page, incident) {
       [condition],
     ),
   ];
-  // A comparison selects spans by their own fields, which do not show every failure.
-  return asyncSection(page, getJson(buildUrl("/api/zs/compare", params), page.signal), (result) =>
-    result.selection.spans ? [card("Affected and healthy requests", null, ...draw(result))] : [],
+  return asyncSection(
+    page,
+    getJson(buildUrl("/api/zs/compare", params), page.signal),
+    (/** @type {Comparison} */ result) => {
+      const attributes = result.attributes.filter(
+        ({ score, restatesSelection }) => score >= MIN_SCORE && !restatesSelection,
+      );
+      if (!attributes.length) return [];
+      return [card("Affected and healthy requests", null, ...draw({ ...result, attributes }))];
+    },
   );
 }

@@ -77,11 +77,12 @@ export function waterfallRows(trace, spanId) {
  */
 export function waterfall(trace, { traceId, spanId }, scaleNs, colour) {
   const rows = waterfallRows(trace, spanId);
+  const originNs = Math.min(...rows.map(({ startNs }) => startNs));
   const items = rows.map(({ spans, depth, startNs, endNs }) => {
     const example = spans.find((span) => span.spanId === spanId);
     const { service, name, summary, spanId: linked } = example ?? spans[0];
     const bar = h("i");
-    bar.style.marginLeft = `${Math.min(99, (startNs / scaleNs) * 100)}%`;
+    bar.style.marginLeft = `${Math.min(99, ((startNs - originNs) / scaleNs) * 100)}%`;
     bar.style.width = `${((endNs - startNs) / scaleNs) * 100}%`;
     const label = h(
       "a",

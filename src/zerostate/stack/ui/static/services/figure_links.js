@@ -56,7 +56,13 @@ export function inexactNote(figures) {
   const caveats = new Set(figures.flatMap(({ traces }) => Object.values(traces?.inexact ?? {})));
   if (!caveats.size) return [];
   const reason = caveats.size === 1 ? [...caveats][0] : "Its tooltip has the reason.";
-  return [h("p", { class: "hint inexact-note" }, `* The link may not find exactly what is counted. ${reason}`)];
+  return [
+    h(
+      "p",
+      { class: "hint inexact-note" },
+      `* The link may not find exactly what is counted. ${reason}`,
+    ),
+  ];
 }
 
 /**
