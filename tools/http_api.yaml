@@ -196,7 +196,7 @@ fields:
   otlpGrpc: empty if the receiver is disabled
   Silence.endsAt: when the silence expires
   foldedName: the name that the span would have as an endpoint, if that differs
-  Incident.brief: the statements that add to the title, by the question that each answers
+  Incident.brief: the statements that add to the title, in sections
   Brief.advice: the first thing to check
   BriefLine.reason: the index in `reasons` of its evidence
   BriefLine.location: the innermost application frame of an exception

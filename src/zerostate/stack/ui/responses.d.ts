@@ -562,7 +562,7 @@ export interface Incident {
   id: string;
   title?: string;
   summary: string;
-  /** the statements that add to the title, by the question that each answers */
+  /** the statements that add to the title, in sections */
   brief?: Brief;
   environment: string;
   startTimeUnixNano: string;

@@ -1,4 +1,4 @@
-"""The brief of an incident: the facts of its summary, by the question that each answers.
+"""The brief of an incident: the facts of its summary, in sections.
 
 A summary stands alone in a notification. A brief is read below the title and the period,
 so it omits what they state, and has every other fact once.

@@ -12,8 +12,8 @@ KeyError: no price
 _CRASH = "peer_lost", "it crashed"
 
 
-def _texts(incident, question):
-    return [each["text"] for each in incident["brief"][question]]
+def _statements(incident, section):
+    return [each["text"] for each in incident["brief"][section]]
 
 
 def test_release_that_throws_is_explained_by_the_exception_and_its_line():
@@ -32,9 +32,9 @@ def test_release_that_throws_is_explained_by_the_exception_and_its_line():
     assert why["text"] == "The root exception is KeyError: no price"
     assert why["location"] == "/app/cart.py:12 in total"
     assert incident["reasons"][why["reason"]]["kind"] == "exception"
-    assert _texts(incident, "what") == ["GET failed."]
-    assert _texts(incident, "who") == ["40 of 40 requests failed."]
-    assert _texts(incident, "where") == [
+    assert _statements(incident, "what") == ["GET failed."]
+    assert _statements(incident, "who") == ["40 of 40 requests failed."]
+    assert _statements(incident, "where") == [
         "The affected requests were served by version 2"
     ]
     assert "rolling it back" in incident["brief"]["advice"]
@@ -43,14 +43,14 @@ def test_release_that_throws_is_explained_by_the_exception_and_its_line():
 def test_error_without_an_exception_stays_in_the_observation():
     incident = examine(requests(lambda at: failing(at in FAULT))).incident
 
-    assert _texts(incident, "what") == ["GET failed with boom."]
-    assert _texts(incident, "why") == []
+    assert _statements(incident, "what") == ["GET failed with boom."]
+    assert _statements(incident, "why") == []
 
 
 def test_slowdown_without_evidence_has_an_unknown_reason():
     incident = examine(slowdown()).incident
 
-    assert _texts(incident, "why") == ["The underlying reason is unknown."]
+    assert _statements(incident, "why") == ["The underlying reason is unknown."]
 
 
 def test_peer_incident_quotes_its_error_once_and_shows_the_lost_task():
@@ -64,6 +64,6 @@ def test_peer_incident_quotes_its_error_once_and_shows_the_lost_task():
     [incident] = network.incidents(260)
 
     assert incident["brief"]["what"] == [{"text": "It crashed.", "reason": 0}]
-    assert _texts(incident, "why") == []
+    assert _statements(incident, "why") == []
     assert incident["example"]["traceId"] == lost.trace_id.hex()
     assert incident["healthyExample"]["traceId"] in {e.trace_id.hex() for e in healthy}
