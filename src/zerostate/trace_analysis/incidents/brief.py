@@ -59,6 +59,7 @@ def brief_of(incident: Incident, status: Status) -> Brief:
     # The error that a peer recorded is the observation itself.
     quoted = next((e for e in main.reasons if e.kind == "peer"), None)
     reasons = [e for e in incident.reasons if e not in places and e is not quoted]
+    reasons = _without_echoes(reasons)
     # A measurement explains more than a log record of the same time.
     reasons.sort(key=lambda each: each.kind == "log")
     if main.mechanism is Mechanism.DEPLOYMENT:
@@ -77,13 +78,24 @@ def _kind(statement: Statement) -> str:
     return statement.kind if isinstance(statement, Fact) else ""
 
 
+def _without_echoes(reasons: Sequence[Reason]) -> list[Reason]:
+    """Drop a log record that only repeats the message of the root exception."""
+    error = next((e.value("error") for e in reasons if e.kind == "exception"), "")
+    return [
+        each
+        for each in reasons
+        if not (error and each.kind == "log" and each.value("message") in error)
+    ]
+
+
 def _observations(
     incident: Incident, status: Status, quoted: Reason | None
 ) -> Iterator[Line]:
     main, lead = incident.main, lead_of(incident, status)
     circumstance = _without_exception(main.circumstance, main.reasons)
-    # A title omits the part of its subject, such as an instance or an operation.
-    has_news = any(map(lead.values.get, _STAGES)) or main.subject.values.get("part")
+    # A title omits the part of its subject, which a reason names only if it is a place.
+    has_part = main.subject.values.get("part") and main.mechanism not in PLACES
+    has_news = has_part or any(map(lead.values.get, _STAGES))
     if isinstance(circumstance, Fact) and circumstance.kind == "detail":
         clause = Fact("observation", circumstance.values)
         yield Line(_sentence(f"{clause}{lately_of(incident)}"), quoted)
@@ -99,7 +111,7 @@ def _observations(
 def _sentence(clause: str) -> str:
     if clause.partition(" ")[0] in _OPENING_WORDS:
         clause = clause[0].upper() + clause[1:]
-    return f"{clause.removesuffix('.')}."
+    return clause if clause.endswith((".", "…")) else f"{clause}."
 
 
 def _without_exception(statement: Statement, reasons: Sequence[Reason]) -> Statement:
@@ -118,5 +130,5 @@ def _inference(incident: Incident) -> Iterator[Line]:
     )
     if main.mechanism and not is_stated:
         yield Line(str(main.evidence))
-    elif not (incident.reasons or message_key(main.error)):
+    elif main.operations and not (incident.reasons or message_key(main.error)):
         yield Line(str(fact("no_reason")))
