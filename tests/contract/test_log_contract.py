@@ -1,6 +1,7 @@
 """Contract tests for log stores."""
 
 import asyncio
+import json
 from math import inf
 
 import pytest
@@ -8,8 +9,11 @@ import pytest
 from kit.stack.logs import log_request, text_record
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.otlp import ValueMap
+from zerostate.stack.otlp.protobuf_encode import encode_value
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
+from zerostate.stack.store.model.log_severity import body_level
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.logs import LogReader
 
@@ -215,6 +219,116 @@ def test_words_match_structured_body_as_displayed(tmp_path):
         return counts
 
     assert asyncio.run(scenario()) == expected
+
+
+def as_map(value):
+    if not isinstance(value, dict):
+        return value
+    return ValueMap(tuple((key, as_map(item)) for key, item in value.items()))
+
+
+def structured_records(fields, time_ns):
+    """Return `fields` as a map and as JSON, each in a body and in attributes."""
+    records = []
+    for encode in (as_map, json.dumps):
+        in_body, in_attributes = text_record("", time_ns), text_record("x", time_ns)
+        in_body.body.CopyFrom(encode_value(encode(fields)))
+        for key, value in fields.items():
+            in_attributes.attributes.add(key=key, value=encode_value(encode(value)))
+        records += [in_body, in_attributes]
+    return records
+
+
+@pytest.mark.parametrize("other_keys", [0, 40], ids=["columns", "overflow"])
+def test_tags_match_fields_of_maps_and_json(with_store, other_keys):
+    order = {"id": 7, "sum": 2.0, "paid": True, "to": "Zoë \"\\'", "note": ""}
+    order |= {"a/b~'\\": "x", "$ref": "y", "big": 2**60 + 1, "tax.rate": {"de": 0.5}}
+    fields = {
+        "order": order,
+        "Ship.To": {"zip": "01"},
+        "a": {"b": {"c": {"d": {"e": 1}}}},
+    }
+    plain = text_record("{Order} id 7", 3)
+    for number in range(other_keys):
+        plain.attributes.add(key=f"key{number}").value.int_value = number
+    request = log_request(
+        *structured_records(fields, 1),
+        *structured_records({"order": {"id": "77", "item": {"id": 7}}}, 2),
+        text_record('{"order": {"id": 7}, "truncat', 3),
+        *[plain] * 5,
+    )
+    found = (
+        *("order.id=7", "order.id=7.0", "order.sum=2", "order.paid=true"),
+        *(f"order.to={order['to']}", "order.note=", "order.a/b~'\\=x", "order.$ref=y"),
+        *(f"order.big={2**60 + 1}", "order.tax.rate.de=0.5", "Ship.To.zip=01"),
+        "a.b.c.d.e=1",
+    )
+    missing = (
+        *("id=7", "order.paid=1", "order.absent=", "order.*=7", "Ship.To.zip=1"),
+        *(f"order.big={2**60}", "." * 500 + "=1", "order.id=1e999"),
+    )
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(request)
+        results = {}
+        for text in found + missing:
+            query = LogQuery(tags=(TagCondition.from_text(*text.split("=")),))
+            page = await store.logs.find(query)
+            results[text] = [log.record.time_ns for log in page.logs]
+        query = LogQuery(tags=(TagCondition.from_text("order.id", "77"),), end_ns=9)
+        return results, await store.logs.volume(query, 1)
+
+    results, volume = with_store(scenario)
+    assert results == {text: [1] * 4 for text in found} | {text: [] for text in missing}
+    assert volume == {0: {2: 4}}
+
+
+def test_severity_falls_back_to_level_of_structured_body(with_store):
+    bodies = [
+        {"level": "error"},
+        {"level": 50},
+        {"level": 500, "level_name": "CRITICAL"},
+        {"level": None, "severity": "", "log": {"level": "Warning"}},
+        {"level": 3},
+        {"player": {"level": "error"}},
+    ]
+    records = [text_record(json.dumps(body)) for body in bodies]
+    records += [
+        structured_records({"level": "info"}, 1)[0],
+        text_record('{"level": "error", "truncat'),
+        text_record('{"level": "error"}', severity_number=5),
+        text_record('{"level": "error"}', severity_text="debug"),
+    ]
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(log_request(*records))
+        return (
+            await store.logs.find(LogQuery(oldest_first=True)),
+            await find_bodies(store.logs, severity_min=17, oldest_first=True),
+            await store.logs.volume(LogQuery(start_ns=1, end_ns=2), 2),
+        )
+
+    page, errors, volume = with_store(scenario)
+    levels = [body_level(log.record) for log in page.logs]
+    assert levels == ["ERROR", "ERROR", "FATAL", "WARN", "", "", "INFO", "", "", ""]
+    assert list(map(json.loads, errors)) == bodies[:3]
+    assert volume == {0: {0: 3}, 2: {0: 2}, 3: {0: 1}, 4: {0: 1}, 5: {0: 2}, 6: {0: 1}}
+
+
+def test_tags_match_json_body_among_plain_segments_after_restart(tmp_path):
+    bodies = ['{"user": 1}', "plain", "text"]
+    tags = (TagCondition.from_text("user", "1"),)
+
+    async def run(new_bodies):
+        store = DurableStore.open(tmp_path, log_bounds=StoreBounds(generation_spans=1))
+        for body in new_bodies:
+            await store.log_writer.write_protobuf(log_request(text_record(body)))
+        # The second search skips the segments that the first found to be plain.
+        results = [await find_bodies(store.logs, tags=tags) for _ in range(2)]
+        await store.aclose()
+        return results
+
+    assert asyncio.run(run(bodies)) == asyncio.run(run([])) == [bodies[:1]] * 2
 
 
 def test_record_fields_round_trip(with_store):

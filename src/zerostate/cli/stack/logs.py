@@ -42,6 +42,8 @@ async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> in
             ["if logs are being dropped, the stack reports it in its own output"]
         )
     print_lines(lines_of(records))
+    if response.get("partial") and not query.warning:
+        print_notes(["the search timed out; matching records may be missing"])
     if "nextPageToken" in response:
         print_notes(
             [f"showing the newest {len(records)} records; increase --limit for more"]
@@ -55,13 +57,14 @@ def lines_of(records: Sequence[Mapping[str, object]]) -> Iterator[tuple[str, boo
     lines = columns(rows) if rows else ()
     for record, line in zip(reversed(records), lines, strict=True):
         severity = record.get("severityNumber")
-        yield line, isinstance(severity, int) and severity >= _ERROR
+        is_error = isinstance(severity, int) and severity >= _ERROR
+        yield line, is_error or record.get("level") in ("ERROR", "FATAL")
 
 
 def _row(record: Mapping[str, object]) -> tuple[str, ...]:
     time_s = int(str(record.get("timeUnixNano") or 0)) / NS_PER_S
     number = record.get("severityNumber")
-    severity = str(record.get("severityText") or "")
+    severity = str(record.get("severityText") or record.get("level") or "")
     if isinstance(number, int) and 0 < number <= 4 * len(_SEVERITIES):
         severity = _SEVERITIES[(number - 1) // 4]
     trace_id = str(record.get("traceId") or "")

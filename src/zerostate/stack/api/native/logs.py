@@ -32,6 +32,7 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import attributes_to_json, log_record_to_json
 from zerostate.stack.otlp.log_model import SEVERITIES, SEVERITY_NUMBERS
 from zerostate.stack.store import LogPage, LogQuery, LogReader, Reader, StoredLog
+from zerostate.stack.store.model.log_severity import body_level
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.records import END_OF_TIME_NS
 
@@ -198,6 +199,7 @@ def log_json(stored: StoredLog) -> dict[str, object]:
         "service": origin.service_name,
         **log_record_to_json(stored.record),
         **({"message": text} if (text := fill_template(stored.record)) else {}),
+        **({"level": level} if (level := body_level(stored.record)) else {}),
         "resource": {"attributes": attributes_to_json(origin.resource.attributes)},
         "scope": {
             "name": origin.scope.name,

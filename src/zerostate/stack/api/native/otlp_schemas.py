@@ -88,6 +88,7 @@ class Log(Attributed):
     observedTimeUnixNano: str
     severityNumber: int
     severityText: NotRequired[str]
+    level: NotRequired[str]
     body: AnyValue
     message: NotRequired[str]
     eventName: NotRequired[str]

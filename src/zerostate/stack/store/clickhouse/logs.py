@@ -16,6 +16,7 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.otlp import LogRecord, Resource, Scope
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.aggregates.exception_shapes import (
@@ -36,7 +37,17 @@ from zerostate.stack.store.clickhouse.schema import (
 )
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.context.result_memory import reserve
-from zerostate.stack.store.model.log_severity import severity_sql
+from zerostate.stack.store.model.log_fields import (
+    FieldPath,
+    attribute_paths,
+    field_paths,
+    json_literals,
+)
+from zerostate.stack.store.model.log_severity import (
+    LEVEL_PATHS,
+    level_sql,
+    severity_sql,
+)
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
     PLACEHOLDER,
@@ -47,12 +58,14 @@ from zerostate.stack.store.model.logs import (
     LogQuery,
     LogVolume,
     StoredLog,
+    environment_tags,
     json_escaped,
-    tag_alternatives,
 )
 from zerostate.stack.store.model.records import Accepted, SpanOrigin
+from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.queries.failed_spans import exception_columns
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
+from zerostate.stack.traceql.tags import TagCondition
 
 _COLUMNS: Final = (
     *("TraceId", "SpanId", "TraceFlags", "SeverityNumber", "SeverityText"),
@@ -78,7 +91,18 @@ A part is named after its partition and its first insert. Inserts and merges sor
 _CONTENT_HASH: Final = ("cityHash64(TraceId, SpanId, Body)",)
 """Replaces `_ARRIVAL` for tables without parts, such as views, to keep pages stable."""
 
-_SEVERITY: Final = severity_sql("SeverityNumber", "SeverityText")
+_LEVELS: Final = ", ".join(
+    f"""trim(BOTH '"' FROM JSONExtractRaw(Body, {", ".join(map(repr, path))}))"""
+    for path in LEVEL_PATHS
+)
+_LEVEL: Final = f"arrayFirst(raw -> raw NOT IN ('', 'null'), [{_LEVELS}])"
+_BODY_SEVERITY: Final = f"arrayMap(one -> {level_sql('one')}, [{_LEVEL}])[1]"
+_SENT_SEVERITY: Final = severity_sql("SeverityNumber", "SeverityText")
+_SEVERITY: Final = severity_sql("SeverityNumber", "SeverityText", _BODY_SEVERITY)
+_LACKS_SEVERITY: Final = (
+    f"(SeverityText = '' AND SeverityNumber NOT BETWEEN 1 AND {len(SEVERITY_NUMBERS)})"
+)
+"""A separate condition on this lets ClickHouse skip the bodies of all other records."""
 
 _NAME: Final = f"extract(token, '^{PLACEHOLDER}')"
 _FILLED: Final = f"""
@@ -212,10 +236,16 @@ class LogsTable:
 
     def _volume(self, query: LogQuery, step_ns: int) -> LogVolume:
         counts: LogVolume = {}
+        records = f"FROM {self._table} WHERE {self.condition(query)}"
+        severities = (
+            f"SELECT Timestamp, {_SENT_SEVERITY} AS severity {records} "
+            f"AND NOT {_LACKS_SEVERITY} UNION ALL "
+            f"SELECT Timestamp, {_BODY_SEVERITY} AS severity {records} AND {_LACKS_SEVERITY}"
+        )
         rows = self._rows(
             f"intDiv({_TIME} - {query.start_ns}, {step_ns}) AS step, "
-            f"intDiv({_SEVERITY} + 3, 4) AS level, count() FROM {self._table} "
-            f"WHERE {_condition(query, self._columns())} GROUP BY step, level",
+            f"intDiv(severity + 3, 4) AS level, count() FROM ({severities}) "
+            "GROUP BY step, level",
             query,
         )
         for step, level, count in rows:
@@ -273,10 +303,11 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
             "" if query.service == UNKNOWN_SERVICE else query.service,
         }
         terms.append(exp.column("ServiceName").isin(*sorted(names)))
-    if query.severity_min:
-        terms.append(
-            exp.paren(exp.condition(_SEVERITY, "clickhouse")) >= query.severity_min
-        )
+    if lowest := query.severity_min:
+        terms += [
+            exp.Var(this=f"({_SENT_SEVERITY} >= {lowest:d} OR {_LACKS_SEVERITY})"),
+            exp.Var(this=f"({_SEVERITY} >= {lowest:d})"),
+        ]
     for name, value in (("TraceId", query.trace_id), ("SpanId", query.span_id)):
         if value:
             terms.append(exp.column(name).eq(value.hex()))
@@ -291,12 +322,47 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
         )
         for word in query.words
     )
-    attributes = ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
-    terms += [
-        exp.or_(*(map_matches(exp.column(n), tag) for tag in group for n in attributes))
-        for group in map(stringified_conditions, tag_alternatives(query))
-    ]
+    terms += (exp.or_(_has_attribute([tag]), _has_field(tag)) for tag in query.tags)
+    if environments := environment_tags(query):
+        terms.append(_has_attribute(environments))
     return exp.and_(*terms).sql("clickhouse")
+
+
+def _has_attribute(alternatives: Sequence[TagCondition]) -> exp.Expr:
+    matches = (
+        map_matches(exp.column(name), tag)
+        for tag in stringified_conditions(alternatives)
+        for name in ("LogAttributes", "ResourceAttributes", "ScopeAttributes")
+    )
+    return exp.or_(*matches)
+
+
+def _has_field(tag: TagCondition) -> exp.Expr:
+    """Return the equivalent of `log_fields.has_field`. Maps are stored as JSON."""
+    terms = [_field_matches(exp.column("Body"), field_paths(tag.key), tag)]
+    for key, paths in attribute_paths(tag.key).items():
+        terms.append(_field_matches(_attribute(key), paths, tag))
+    return exp.or_(*terms)
+
+
+def _field_matches(
+    document: exp.Expr, paths: Sequence[FieldPath], tag: TagCondition
+) -> exp.Expr:
+    raw = exp.column("raw")
+    is_equal = exp.If(
+        this=call("startsWith", raw, exp.convert('"')),
+        true=call("has", exp.convert(tag.strings), call("JSONExtractString", raw)),
+        false=call("has", exp.convert(json_literals(tag)), raw),
+    )
+    values = [
+        call("JSONExtractRaw", document, *map(exp.convert, path)) for path in paths
+    ]
+    test = exp.Lambda(this=is_equal, expressions=[raw.this.copy()])
+    return call("arrayExists", test, exp.Array(expressions=values))
+
+
+def _attribute(key: str) -> exp.Expr:
+    return exp.Bracket(this=exp.column("LogAttributes"), expressions=[exp.convert(key)])
 
 
 def _mentions(body: exp.Expr, word: str) -> exp.Expr:

@@ -31,7 +31,7 @@ class LogQuery:
         severity_min: The minimum severity (see `log_severity`); 0 matches all.
         words: Substrings that the body, or else the event name, must contain,
             case-insensitive. A template also matches with its values filled in.
-        tags: Conditions on record, resource or scope attributes.
+        tags: Conditions on record, resource or scope attributes, or on `log_fields`.
         environment: The deployment environment; empty disables the filter.
         has_exception: Require ``exception.type`` or ``exception.message`` in the record.
         trace_id: The trace id; empty disables the filter.
@@ -60,11 +60,10 @@ class LogQuery:
     timeout_s: float = DEFAULT_TIMEOUT_S
 
 
-def tag_alternatives(query: LogQuery) -> list[list[TagCondition]]:
-    """Return the conditions on attributes, in groups of which any member must match."""
+def environment_tags(query: LogQuery) -> list[TagCondition]:
+    """Return the conditions on attributes of which one must match, if there are any."""
     name = query.environment
-    either = [TagCondition.from_value(key, name) for key in ENVIRONMENT_KEYS]
-    return [[tag] for tag in query.tags] + ([either] if name else [])
+    return [TagCondition.from_value(key, name) for key in ENVIRONMENT_KEYS if name]
 
 
 def json_escaped(word: str) -> str:

@@ -17,11 +17,8 @@ from zerostate.stack.store.queries.failed_spans import (
     json_text,
 )
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
-from zerostate.stack.store.segments.logs.log_search import (
-    SEVERITY,
-    LogConditions,
-    LogSnapshot,
-)
+from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
+from zerostate.stack.store.segments.logs.structured_logs import severity_of
 from zerostate.stack.store.segments.read.span_lookup import trace_id_in
 
 CACHE_BYTES: Final = 16 * 10**6
@@ -29,7 +26,7 @@ CACHE_BYTES: Final = 16 * 10**6
 
 _FIELDS: Final = ("type", "message", "stacktrace")
 _STORED: Final = (
-    *("time_ns", "trace_id", "span_id", "service", "severity", "severity_text"),
+    *("time_ns", "trace_id", "span_id", "service", "severity", "severity_text", "body"),
     *("resource", "scope", "attributes", *(f"exception.{name}:s" for name in _FIELDS)),
 )
 
@@ -92,7 +89,7 @@ def _scan(snapshot: LogSnapshot, segment: Segment, deadline_s: float) -> pa.Tabl
         select(
             exp.Var(
                 this="time_ns, coalesce(trace_id, ''::BLOB), coalesce(span_id, ''::BLOB), "
-                f"CAST(service AS TEXT), {SEVERITY.sql('duckdb')}, {hashes}"
+                f"CAST(service AS TEXT), {severity_of([segment]).sql('duckdb')}, {hashes}"
             )
         )
         .from_("logged")

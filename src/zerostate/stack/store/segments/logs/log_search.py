@@ -13,7 +13,7 @@ from sqlglot import exp, parse_one, select
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.aggregates.exception_shapes import EXCEPTION_KEYS
-from zerostate.stack.store.model.log_severity import severity_sql
+from zerostate.stack.store.model.log_fields import has_field
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
     PLACEHOLDER,
@@ -23,15 +23,21 @@ from zerostate.stack.store.model.logs import (
     LogPage,
     LogQuery,
     StoredLog,
+    environment_tags,
     json_escaped,
-    tag_alternatives,
 )
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.columns import attribute_key
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
+from zerostate.stack.store.segments.logs.structured_logs import (
+    FieldFilter,
+    inspect_bodies,
+    severity_of,
+)
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
+from zerostate.stack.traceql.tags import TagCondition
 
 _GROWTH: Final = 4
 """Factor by which each batch of segments is larger than the previous one."""
@@ -43,8 +49,6 @@ _TIME: Final = exp.column("time_ns")
 _ROW: Final = "row_in_segment"
 _ROW_NUMBER: Final = parse_one("row_number() OVER ()", dialect="duckdb")
 """Increases in order of arrival, which sealing, compaction and DuckDB's scans preserve."""
-
-SEVERITY: Final = parse_one(severity_sql("severity", "severity_text"), dialect="duckdb")
 
 _BYTES: Final = r"""'\{"\$bytes":"([A-Za-z0-9+/=]*)"\}'"""
 _CONTAINS: Final = parse_one(
@@ -97,8 +101,13 @@ class LogConditions:
 
     def __init__(self, query: LogQuery) -> None:
         self._query = query
-        self._tags = tag_alternatives(query)
-        self._filters = [list(map(TagFilter, group)) for group in self._tags]
+        self._environments = environment_tags(query)
+        self._filters: list[Sequence[TagFilter | FieldFilter]] = [
+            (TagFilter(tag), FieldFilter(tag)) for tag in query.tags
+        ]
+        """Groups of alternatives."""
+        if self._environments:
+            self._filters.append(list(map(TagFilter, self._environments)))
         self._trace = trace_fingerprints([query.trace_id] if query.trace_id else [])
 
     def may_match(self, segment: Segment) -> bool:
@@ -112,6 +121,15 @@ class LogConditions:
             and (not query.has_exception or _may_have_exception(segment))
             and all(any(t.may_occur(segment) for t in each) for each in self._filters)
         )
+
+    def prune(
+        self, engine: Engine, segments: Sequence[Segment], deadline_s: float
+    ) -> list[Segment]:
+        """Return the segments that `may_match`, after inspecting their bodies if that helps."""
+        if self._query.tags:
+            for segment in filter(self.may_match, segments):
+                inspect_bodies(engine, segment, deadline_s)
+        return list(filter(self.may_match, segments))
 
     def _may_match_service_and_severity(self, segment: Segment) -> bool:
         query, listing = self._query, segment.labels.operations
@@ -130,7 +148,7 @@ class LogConditions:
         if query.service is not None:
             terms.append(exp.column("service").eq(query.service))
         if query.severity_min:
-            terms.append(exp.paren(SEVERITY) >= query.severity_min)
+            terms.append(exp.paren(severity_of(segments)) >= query.severity_min)
         for name, value in (("trace_id", query.trace_id), ("span_id", query.span_id)):
             if value:
                 text = exp.convert(value.hex())
@@ -149,11 +167,18 @@ class LogConditions:
         return exp.and_(*terms)
 
     def matches_attributes(self, log: StoredLog) -> bool:
-        owners = log.record, log.origin.resource, log.origin.scope
-        return all(
-            any(tag.accepts_any(owner.attributes) for tag in group for owner in owners)
-            for group in self._tags
+        in_environment = not self._environments or any(
+            _has_attribute(log, tag) for tag in self._environments
         )
+        return in_environment and all(
+            _has_attribute(log, tag) or has_field(log.record, tag)
+            for tag in self._query.tags
+        )
+
+
+def _has_attribute(log: StoredLog, tag: TagCondition) -> bool:
+    owners = log.record, log.origin.resource, log.origin.scope
+    return any(tag.accepts_any(owner.attributes) for owner in owners)
 
 
 def _may_have_exception(segment: Segment) -> bool:
@@ -280,7 +305,10 @@ class LogSearch:
         )
         times: list[int] = []
         try:
-            for group, rest in _groups(self._segments):
+            for batch, rest in _groups(self._segments):
+                group = self._conditions.prune(self._engine, batch, self._deadline_s)
+                if not group:
+                    continue
                 condition = exp.and_(self._conditions.over(group), cursor_filter)
                 rows = self._engine.rows(group, condition, query, self._deadline_s)
                 times = sorted(

@@ -6,22 +6,20 @@ from sqlglot import select
 
 from zerostate.stack.store.model.logs import LogQuery, LogVolume
 from zerostate.stack.store.queries.backend import SPANS
-from zerostate.stack.store.segments.logs.log_search import (
-    SEVERITY,
-    LogConditions,
-    LogSnapshot,
-)
+from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
+from zerostate.stack.store.segments.logs.structured_logs import severity_of
 
 
 def log_volume(snapshot: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolume:
     conditions = LogConditions(query)
-    segments = tuple(filter(conditions.may_match, snapshot.segments))
+    deadline_s = monotonic() + query.timeout_s
+    segments = conditions.prune(snapshot.engine, snapshot.segments, deadline_s)
     counts: LogVolume = {}
     if segments:
         statement = (
             select(
                 f"(time_ns - {query.start_ns}) // {step_ns} AS step",
-                f"({SEVERITY.sql('duckdb')} + 3) // 4 AS level",
+                f"({severity_of(segments).sql('duckdb')} + 3) // 4 AS level",
                 "count(*)",
                 dialect="duckdb",
             )
@@ -29,10 +27,7 @@ def log_volume(snapshot: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolum
             .group_by("step", "level")
         )
         rows = snapshot.engine.rows(
-            segments,
-            conditions.over(segments),
-            statement,
-            monotonic() + query.timeout_s,
+            segments, conditions.over(segments), statement, deadline_s
         )
         for step, level, count in rows:
             counts.setdefault(level, {})[step] = count

@@ -37,15 +37,15 @@ export const SEVERITY_OPTIONS = /** @type {const} */ ([
 ]);
 
 /**
- * Return a record's severity from its number, falling back to its text.
+ * Return a record's severity from its number, falling back to its text and to its body's level.
  *
- * @param {Pick<Log, "severityNumber" | "severityText">} log
+ * @param {Pick<Log, "severityNumber" | "severityText" | "level">} log
  * @returns {{label: string, mark: string}} The label is empty if the record has no severity.
  */
-export function severity({ severityNumber, severityText = "" }) {
+export function severity({ severityNumber, severityText, level = "" }) {
   const known = SEVERITIES[Math.floor((severityNumber - 1) / 4)];
   if (known) return { label: known[0], mark: known[1] };
-  const label = severityText.toUpperCase();
+  const label = (severityText || level).toUpperCase();
   const named = SEVERITIES.find(([, , texts]) => texts.test(label));
   return { label, mark: named?.[1] ?? "quiet" };
 }
