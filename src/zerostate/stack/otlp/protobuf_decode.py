@@ -116,10 +116,17 @@ def decode_protobuf(body: bytes) -> DecodedRequest:
         request = ExportTraceServiceRequest.FromString(body)
     except DecodeError:
         body, request = _parse_repaired(body)
-    decoder = _Decoder()
-    resource_spans = tuple(map(decoder.resource_spans, request.resource_spans))
-    payload = encode_protobuf(resource_spans) if decoder.validator.rejected else body
-    return decoder.validator.request(resource_spans, payload, has_content=bool(body))
+    validator = SpanValidator()
+    resource_spans = validated_spans(request.resource_spans, validator)
+    payload = encode_protobuf(resource_spans) if validator.rejected else body
+    return validator.request(resource_spans, payload, has_content=bool(body))
+
+
+def validated_spans(
+    messages: Iterable[trace_pb2.ResourceSpans], validator: SpanValidator
+) -> tuple[ResourceSpans, ...]:
+    """Decode and repair the spans that `validator` accepts."""
+    return tuple(map(_Decoder(validator).resource_spans, messages))
 
 
 def count_spans(body: bytes) -> int:

@@ -32,7 +32,7 @@ def encode_protobuf(resource_spans: Iterable[ResourceSpans]) -> bytes:
 
 def _resource_spans(model: ResourceSpans) -> trace_pb2.ResourceSpans:
     return trace_pb2.ResourceSpans(
-        resource=encode_resource(model.resource),
+        resource=_resource(model.resource),
         scope_spans=[_scope_spans(group) for group in model.scope_spans],
         schema_url=model.schema_url,
     )
@@ -40,20 +40,20 @@ def _resource_spans(model: ResourceSpans) -> trace_pb2.ResourceSpans:
 
 def _scope_spans(model: ScopeSpans) -> trace_pb2.ScopeSpans:
     return trace_pb2.ScopeSpans(
-        scope=encode_scope(model.scope),
+        scope=_scope(model.scope),
         spans=[_span(span) for span in model.spans],
         schema_url=model.schema_url,
     )
 
 
-def encode_resource(model: Resource) -> resource_pb2.Resource:
+def _resource(model: Resource) -> resource_pb2.Resource:
     return resource_pb2.Resource(
         attributes=encode_attributes(model.attributes),
         dropped_attributes_count=model.dropped_attributes_count,
     )
 
 
-def encode_scope(model: Scope) -> common_pb2.InstrumentationScope:
+def _scope(model: Scope) -> common_pb2.InstrumentationScope:
     return common_pb2.InstrumentationScope(
         name=model.name,
         version=model.version,
@@ -72,18 +72,28 @@ def _span(model: Span) -> trace_pb2.Span:
         name=model.name,
         start_time_unix_nano=model.start_ns,
         end_time_unix_nano=model.end_ns,
-        attributes=encode_attributes(model.attributes),
         dropped_attributes_count=model.dropped_attributes_count,
         events=[_event(event) for event in model.events],
         dropped_events_count=model.dropped_events_count,
         links=[_link(link) for link in model.links],
         dropped_links_count=model.dropped_links_count,
     )
+    _add_attributes(message, model.attributes)
     # proto3 enums are open, so preserve values from newer clients.
     message.kind = model.kind  # type: ignore[assignment]  # the stub allows only named values
     message.status.message = model.status.message
     message.status.code = model.status.code  # type: ignore[assignment]  # the stub allows only named values
     return message
+
+
+def _add_attributes(message: trace_pb2.Span, attributes: Attributes) -> None:
+    """Add attributes in place, which avoids the two copies of `encode_attributes`."""
+    add = message.attributes.add
+    for key, value in attributes:
+        if isinstance(value, str):
+            add(key=key).value.string_value = value
+        else:
+            add(key=key, value=encode_value(value))
 
 
 def _event(model: Event) -> trace_pb2.Span.Event:

@@ -1,0 +1,192 @@
+"""The lenient decoder from OTLP/JSON to protobuf messages, for all signals.
+
+It follows the descriptors of the messages, and parses scalars with `json_fields`.
+"""
+
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+from opentelemetry.proto.common.v1.common_pb2 import (
+    AnyValue,
+    ArrayValue,
+    KeyValue,
+    KeyValueList,
+)
+from opentelemetry.proto.trace.v1.trace_pb2 import Span
+
+from zerostate.errors import OtlpDecodeError
+from zerostate.stack.otlp.json_codec.json_fields import (
+    INT32_MAX,
+    INT32_MIN,
+    INT64_MAX,
+    INT64_MIN,
+    UINT32_MAX,
+    UINT64_MAX,
+    JsonObject,
+    as_enum,
+    as_id,
+    as_list,
+    as_object,
+    as_values,
+    snake_case,
+    to_bytes,
+    to_double,
+    to_int,
+    to_text,
+)
+from zerostate.stack.otlp.model import MAX_VALUE_DEPTH, id_problem
+from zerostate.stack.otlp.validation import is_valid_link
+
+_IDS: Final = ("traceId", "spanId", "parentSpanId")
+
+_RANGES: Final = {
+    FieldDescriptor.CPPTYPE_INT32: (INT32_MIN, INT32_MAX),
+    FieldDescriptor.CPPTYPE_INT64: (INT64_MIN, INT64_MAX),
+    FieldDescriptor.CPPTYPE_UINT32: (0, UINT32_MAX),
+    FieldDescriptor.CPPTYPE_UINT64: (0, UINT64_MAX),
+}
+
+_Message = TypeVar("_Message", bound=Message)
+
+_Parser: TypeAlias = Callable[[object, str], object]
+"""Converts a JSON scalar, given the name of its field for error messages."""
+
+
+class _Field(NamedTuple):
+    name: str
+    json_name: str
+    is_repeated: bool
+    message_type: type[Message] | None
+    parse: _Parser
+
+
+def message_from_json(message_type: type[_Message], document: JsonObject) -> _Message:
+    """Convert a parsed request. Invalid ids are left to `validation`.
+
+    Raises:
+        OtlpDecodeError: A field is malformed. The message names it.
+    """
+    return message_type(**_arguments(message_type, document, "request", 0))
+
+
+def _arguments(
+    message_type: type[Message], raw: object, field_name: str, depth: int
+) -> dict[str, Any]:
+    """Return the constructor arguments of a message within `depth` arrays and maps."""
+    owner = raw if isinstance(raw, dict) else as_object(raw, field_name)
+    if message_type is ArrayValue or message_type is KeyValueList:
+        depth = _deeper(depth)
+    fields, arguments = _fields(message_type), {}
+    try:
+        for key, value in owner.items():
+            if value is None or key not in fields:
+                continue
+            name, json_name, is_repeated, nested_type, parse = fields[key]
+            if key != json_name and owner.get(json_name) is not None:
+                continue  # Of both spellings, the standard one counts.
+            if is_repeated:
+                arguments[name] = _items(fields[key], owner, depth)
+            elif nested_type:
+                arguments[name] = _arguments(nested_type, value, json_name, depth)
+            else:
+                arguments[name] = parse(value, json_name)
+    except OtlpDecodeError:
+        # A span or link that will be dropped must not fail the entire request.
+        if ids := _invalid_ids(message_type, owner):
+            return ids
+        raise
+    if message_type is AnyValue and len(arguments) > 1:
+        first, second, *_ = (fields[name].json_name for name in arguments)
+        raise OtlpDecodeError(f"value: both {first} and {second} are set")
+    return arguments
+
+
+def _items(field: _Field, owner: JsonObject, depth: int) -> object:
+    key, item_type = field.json_name, field.message_type
+    if item_type is None:
+        return [field.parse(item, key) for item in as_values(owner, key)]
+    # In an array attribute, null is an element without a value.
+    items = as_values(owner, key) if item_type is AnyValue else as_list(owner, key)
+    if item_type is KeyValue:
+        return [
+            _string_attribute(item) or _arguments(KeyValue, item, key, depth)
+            for item in items
+        ]
+    return [_arguments(item_type, item, key, depth) for item in items]
+
+
+def _string_attribute(raw: Any) -> dict[str, Any] | None:  # noqa: ANN401  # parsed JSON
+    """Convert an ASCII attribute, or return None. These make up most of a request."""
+    try:
+        key, value = raw["key"], raw["value"]
+        text = value["stringValue"]
+        is_plain = len(value) == 1 and key.isascii() and text.isascii()
+    except (AttributeError, KeyError, TypeError):
+        return None
+    return {"key": key, "value": {"string_value": text}} if is_plain else None
+
+
+def _deeper(depth: int) -> int:
+    if depth >= MAX_VALUE_DEPTH:
+        raise OtlpDecodeError(
+            f"attribute value nested deeper than {MAX_VALUE_DEPTH} levels"
+        )
+    return depth + 1
+
+
+def _invalid_ids(message_type: type[Message], owner: JsonObject) -> dict[str, bytes]:
+    """Return the id fields of a span or link if they are invalid, and otherwise nothing."""
+    if message_type is Span:
+        ids = {snake_case(key): as_id(owner, key) for key in _IDS}
+        return ids if id_problem(*ids.values()) else {}
+    if message_type is Span.Link:
+        ids = {snake_case(key): as_id(owner, key) for key in ("traceId", "spanId")}
+        return {} if is_valid_link(*ids.values()) else ids
+    return {}
+
+
+@cache
+def _fields(message_type: type[Message]) -> dict[str, _Field]:
+    """Return the fields of a message by both of their spellings."""
+    fields = {}
+    empty: Any = message_type()
+    for descriptor in empty.DESCRIPTOR.fields:
+        name, nested = descriptor.name, descriptor.message_type
+        if name.endswith("_strindex"):
+            continue  # Reserved for the profiles signal.
+        fields[name] = fields[descriptor.json_name] = _Field(
+            name,
+            descriptor.json_name,
+            # The descriptor's attribute for this depends on the version of protobuf.
+            hasattr(getattr(empty, name), "extend"),
+            GetMessageClass(nested) if nested else None,
+            _parser(descriptor),
+        )
+    return fields
+
+
+def _parser(descriptor: FieldDescriptor) -> _Parser:
+    if limits := _RANGES.get(descriptor.cpp_type):
+        return partial(to_int, minimum=limits[0], maximum=limits[1])
+    if descriptor.enum_type:
+        names = {value.name: value.number for value in descriptor.enum_type.values}
+        names |= {name.rpartition("_")[2]: number for name, number in names.items()}
+        return lambda raw, key: as_enum({key: raw}, key, names)
+    if descriptor.json_name in _IDS:
+        return lambda raw, key: as_id({key: raw}, key)
+    parsers: dict[int, _Parser] = {
+        FieldDescriptor.TYPE_BOOL: _to_bool,
+        FieldDescriptor.TYPE_BYTES: to_bytes,
+        FieldDescriptor.TYPE_DOUBLE: to_double,
+    }
+    return parsers.get(descriptor.type, to_text)
+
+
+def _to_bool(raw: object, field_name: str) -> bool:
+    if not isinstance(raw, bool):
+        raise OtlpDecodeError(f"{field_name}: expected a boolean")
+    return raw
