@@ -205,3 +205,19 @@ def test_traceql_matches_the_maximum_number_of_records(with_store):
         )
 
     with_store(scenario)
+
+
+def test_text_search_finds_logged_exceptions(with_store):
+    async def scenario(store):
+        await write_shop(store)
+        reader = with_logged_exceptions(store.reader, store.logs)
+
+        async def find(text):
+            traces = await reader.find_traces(TraceQuery(traceql=parse(text).root))
+            return {trace.trace_id for trace in traces}
+
+        assert await find('{ contains("keyerr") }') == set(map(trace_id, (7, 13, 20)))
+        assert await find('{ contains(`"13"`) && contains("/pay") }') == {trace_id(13)}
+        assert await find('{ contains("OSError") }') == set()
+
+    with_store(scenario)

@@ -67,6 +67,24 @@ def test_query_builder_and_editor_stay_in_sync(page: Page, ui: str) -> None:
     expect(query(page)).to_have_value("{ }")
 
 
+def test_words_find_traces_from_builder_and_editor(page: Page, ui: str) -> None:
+    page.goto(f"{ui}/search")
+    words = page.get_by_label("Words")
+    words.fill("7199254740993")
+    words.press("Enter")
+    expect(page).to_have_url(re.compile("contains"))
+    expect(page.get_by_test_id("trace-row")).to_have_count(1)
+    expect(page.get_by_test_id("trace-row")).to_have_attribute("data-trace-id", TASK_ID)
+    query(page).fill('FUEL "<b> absent"')
+    query(page).press("Enter")
+    expect(query(page)).to_have_value('{ contains("FUEL") && contains("<b> absent") }')
+    expect(words).to_have_value('FUEL "<b> absent"')
+    page.get_by_role("link", name='Search without contains("<b> absent")').click()
+    expect(words).to_have_value("FUEL")
+    expect(page.locator(f'[data-trace-id="{TASK_ID}"]')).to_be_visible()
+    accessible(page)
+
+
 def test_autocomplete_supports_keyboard_selection(page: Page, ui: str) -> None:
     page.goto(f"{ui}/search?show=spans")
     query(page).fill("{ ")

@@ -146,7 +146,8 @@ class TraceTools:
 
         traceql: a TraceQL span filter, such as { status = error },
         { resource.service.name = "shop" && duration > 100ms } or
-        { span.http.status_code >= 500 }. Empty matches all traces.
+        { span.http.status_code >= 500 }. { contains("ZX4711") } finds text in any
+        name, attribute or exception. Empty matches all traces.
         since: lookback period, such as 15m, 2h or 7d. Empty for no limit.
         min_duration: minimum duration of a matching span, such as 50ms.
         limit: maximum number of traces, up to 100.

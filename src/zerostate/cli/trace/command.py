@@ -136,7 +136,12 @@ def trace_import(
 
 
 TraceQl = Annotated[
-    str, argument("QUERY", "TraceQL query, such as '{ status = error }'. Default: all.")
+    str,
+    argument(
+        "QUERY",
+        "Words to find in any name, attribute or exception, or a TraceQL query such as"
+        " '{ status = error }'. Default: all.",
+    ),
 ]
 Service = Annotated[str, option("NAME", "Filter by service.")]
 Operation = Annotated[str, option("NAME", "Filter by span name.")]
@@ -173,10 +178,10 @@ def trace_find(
 
     A trace matches if one of its spans matches all filters.
     """
-    from zerostate.cli.trace.search import Conditions, find
+    from zerostate.cli.trace.search import Conditions, find, words_to_traceql
 
     conditions = Conditions(
-        traceql=query,
+        traceql=words_to_traceql(query),
         service=service,
         operation=operation,
         tags=tuple(tag or ()),
@@ -237,10 +242,10 @@ def trace_tail(
     Takes the same filters as 'zerostate trace find'. With --json, prints one object per
     line.
     """
-    from zerostate.cli.trace.search import Conditions, follow
+    from zerostate.cli.trace.search import Conditions, follow, words_to_traceql
 
     conditions = Conditions(
-        traceql=query,
+        traceql=words_to_traceql(query),
         service=service,
         operation=operation,
         tags=tuple(tag or ()),

@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import datetime as dt
 import json
+import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -34,6 +35,15 @@ _END_OF_TIME: Final = "2262-01-01T00:00:00Z"
 
 MAX_NAME_CHARS: Final = 50
 """Width limit for service and span names, in terminal cells."""
+
+_WORD: Final = re.compile(r'"([^"]*)"|([^\s"]+)')
+_PHRASE: Final = re.compile(r'"[^"]*"')
+_TRACEQL: Final = re.compile(
+    r"^\s*([{(]|/[/*])"  # a selector, a group or a comment at the start
+    r"|\(\s*\{"  # a selector in arithmetic
+    r"|\b(count|avg|min|max|sum)\s*\((?!\*)"  # an aggregate
+    r"|\s[=!<>][=~]?\s"  # a comparison without braces, for which the parser has an error
+)
 
 _HEADER: Final = (
     "START              ",
@@ -130,6 +140,15 @@ class TraceSummary:
                     failed=title.get("failed") is True,
                 )
         raise QueryError("invalid response from the stack: expected a list of traces")
+
+
+def words_to_traceql(text: str) -> str:
+    """Translate plain words and quoted phrases to TraceQL. A query is returned unchanged."""
+    words = [word for groups in _WORD.findall(text) for word in groups if word]
+    if not words or _TRACEQL.search(_PHRASE.sub('""', text)):
+        return text
+    terms = (f"contains({json.dumps(word, ensure_ascii=False)})" for word in words)
+    return f"{{ {' && '.join(terms)} }}"
 
 
 async def search(

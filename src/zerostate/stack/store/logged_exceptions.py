@@ -39,16 +39,20 @@ from zerostate.stack.traceql.syntax import (
     MetricsFunction,
     Scope,
     Series,
+    TextSearch,
     Type,
     is_span_level,
     operands,
 )
 from zerostate.stack.traceql.tags import TagCondition
-from zerostate.stack.traceql.tree import fields_in, join
+from zerostate.stack.traceql.tree import fields_in, join, text_searches
 from zerostate.units import NS_PER_S
 
 MAX_RECORDS: Final = 10_000
 """Maximum number of records that one condition reads, newest first."""
+
+MAX_TEXT_RECORDS: Final = 1_000
+"""Likewise for all text searches of a query, which read only the matching records."""
 
 TRUNCATED: Final = "logged exceptions"
 """The cause of the omission that is reported beyond `MAX_RECORDS`."""
@@ -107,7 +111,9 @@ class _LogAwareReader(ForwardingReader):
 
     async def series(self, query: SeriesQuery) -> SeriesPage:
         """Counts and rates of one filter also include the records outside any span."""
-        metrics, times_ns = query.metrics, (query.start_ns, query.end_ns)
+        times_ns = query.start_ns, query.end_ns
+        metrics = await self._with_logged_text(query.metrics, times_ns)
+        query = replace(query, metrics=metrics)
         by = _count_grouping(metrics)
         if by and any(map(_is_exception_field, by)):
             # The labels come from the records, so their spans are counted again.
@@ -125,8 +131,21 @@ class _LogAwareReader(ForwardingReader):
 
     async def _extended(self, query: TraceQuery) -> TraceQuery:
         times_ns = query.start_min_ns, query.start_max_ns
-        traceql, rows = await self._rewritten(query.traceql, times_ns)
-        return replace(query, traceql=traceql) if rows else query
+        traceql = await self._with_logged_text(query.traceql, times_ns)
+        traceql, _ = await self._rewritten(traceql, times_ns)
+        return replace(query, traceql=traceql)
+
+    async def _with_logged_text(self, root: _Node, times_ns: tuple[int, int]) -> _Node:
+        """Extend each text search by the ids of the spans that logged a matching exception."""
+        searches = set(text_searches(root))
+        replacements: dict[Expression, Expression] = {}
+        for search in searches:
+            limit = MAX_TEXT_RECORDS // len(searches)
+            query = LogQuery(exception_text=search.text, limit=limit)
+            rows = await self._find(query, times_ns)
+            if spans := [row.span for row in rows if row.span.span_id]:
+                replacements[search] = join("||", [search, _has_ids(spans)])
+        return _substituted(root, replacements) if replacements else root
 
     async def _rewritten(
         self, root: _Node, times_ns: tuple[int, int]
@@ -159,13 +178,21 @@ class _LogAwareReader(ForwardingReader):
         self, exception_type: str | None, times_ns: tuple[int, int]
     ) -> list[StoredSpan]:
         tags = [] if exception_type is None else [exception_type]
+        query = LogQuery(
+            tags=tuple(TagCondition.from_value(_TYPE.name, each) for each in tags),
+            limit=MAX_RECORDS,
+        )
+        return await self._find(query, times_ns)
+
+    async def _find(
+        self, query: LogQuery, times_ns: tuple[int, int]
+    ) -> list[StoredSpan]:
         page = await self._logs.find(
-            LogQuery(
+            replace(
+                query,
                 has_exception=True,
-                tags=tuple(TagCondition.from_value(_TYPE.name, each) for each in tags),
                 start_ns=max(0, times_ns[0] - _SLACK_NS),
                 end_ns=min(END_OF_TIME_NS, times_ns[1] + _SLACK_NS),
-                limit=MAX_RECORDS,
             )
         )
         if page.is_partial or (page.after and page.after[0] >= times_ns[0]):
@@ -259,7 +286,7 @@ def _exception_conditions(node: object) -> Iterator[Expression]:
 
 
 def _substituted(node: Any, replacements: dict[Expression, Expression]) -> Any:  # noqa: ANN401  # any node
-    if isinstance(node, Binary) and node in replacements:
+    if isinstance(node, Binary | TextSearch) and node in replacements:
         return replacements[node]
     if isinstance(node, tuple):
         return tuple(_substituted(child, replacements) for child in node)

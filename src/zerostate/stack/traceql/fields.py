@@ -19,6 +19,7 @@ from zerostate.stack.traceql.syntax import (
     Intrinsic,
     Literal,
     Scope,
+    TextSearch,
     Type,
     Unary,
 )
@@ -28,6 +29,9 @@ from zerostate.units import RULE_UNITS, parse_duration
 
 MAX_QUANTIFIERS: Final = 2_000
 """Maximum number of quantifiers per pattern. RE2 can take quadratic time to compile them."""
+
+MAX_SEARCH_CHARS: Final = 1_000
+"""Maximum length of the text in ``contains(…)``, which is compiled for each column."""
 
 CONSTANTS: Final = {
     "nil": Literal(None, Type.NIL),
@@ -303,6 +307,8 @@ def _attribute(cursor: Cursor, token: Token) -> Attribute:
 
 
 def _word(cursor: Cursor, token: Token) -> Expression:
+    if token.text == "contains" and cursor.accept("("):
+        return _text_search(cursor)
     if constant := CONSTANTS.get(token.text):
         return constant
     if intrinsic := INTRINSICS.get(token.text):
@@ -319,6 +325,21 @@ def _word(cursor: Cursor, token: Token) -> Expression:
         known = (*CONSTANTS, *INTRINSICS)
         suggestion = next(iter(difflib.get_close_matches(name, known, n=1)), suggestion)
     raise cursor.error(token, f"unknown field “{name}”; did you mean “{suggestion}”?")
+
+
+def _text_search(cursor: Cursor) -> TextSearch:
+    """Parse the rest of ``contains("text")``."""
+    if cursor.token.kind != "string":
+        raise cursor.unexpected("a string in double quotes")
+    token = cursor.take()
+    text = _decode_string(cursor, token)
+    if not 0 < len(text) <= MAX_SEARCH_CHARS:
+        problem = (
+            f"the text has {len(text)} characters; expected 1 to {MAX_SEARCH_CHARS}"
+        )
+        raise cursor.error(token, problem)
+    cursor.expect(")")
+    return TextSearch(text, includes_resource=True)
 
 
 def _decode_string(cursor: Cursor, token: Token) -> str:

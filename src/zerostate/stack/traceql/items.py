@@ -22,6 +22,7 @@ from zerostate.stack.traceql.syntax import (
     SpansetExpression,
     Structural,
     StructuralMode,
+    TextSearch,
     Type,
     Unary,
     is_span_level,
@@ -103,9 +104,9 @@ def _scope_of(condition: Expression) -> Scope | None:
     scopes: set[Scope | None] = set()
     for term in operands(condition, "&&", "||"):
         fields = list(fields_in(term))
-        # These depend on other spans. A negation applies to the span as a whole.
+        # These depend on other spans. A negation or a search applies to the span as a whole.
         is_of_span = (
-            isinstance(term, Unary)
+            isinstance(term, Unary | TextSearch)
             or not is_span_level(term)
             or Field(Intrinsic.NESTED_SET_PARENT) in fields
         )

@@ -128,6 +128,8 @@ class TextSearch:
     """A case-insensitive search in a span's name, status message, attributes and events."""
 
     text: str
+    includes_resource: bool = False
+    """Also search the values of resource attributes, as ``contains(…)`` does."""
 
     @property
     def type(self) -> Type:

@@ -12,6 +12,7 @@ from zerostate.stack.traceql.syntax import (
     Field,
     Literal,
     Pipeline,
+    TextSearch,
     Type,
 )
 
@@ -20,6 +21,9 @@ MAX_NODES: Final = 2_000
 
 MAX_HEIGHT: Final = 48
 """Maximum height of a tree. SQL generation uses many stack frames per level."""
+
+MAX_TEXT_SEARCHES: Final = 16
+"""Maximum number of ``contains(…)`` conditions. Each one scans all attributes."""
 
 _ITEM_WEIGHT: Final = 8
 """The size of a node in `Attribute.where`. ClickHouse is slow to analyse large lambdas."""
@@ -39,7 +43,7 @@ def join(operator: str, terms: Sequence[Expression]) -> Expression:
 def check_size(root: _Node) -> _Node:
     """Return `root`, or raise `QuerySyntaxError` if it exceeds a size limit."""
     stack: list[tuple[object, int, int]] = [(root, 1, 1)]
-    size = 0
+    size = searches = 0
     while stack:
         node, height, weight = stack.pop()
         size += weight
@@ -48,6 +52,12 @@ def check_size(root: _Node) -> _Node:
                 f"the query has more than {MAX_NODES} operators and operands, counting "
                 f"those that apply to one event or link {_ITEM_WEIGHT} times; replace "
                 "lists of alternatives with a regular expression such as `a|b`"
+            )
+        searches += isinstance(node, TextSearch)
+        if searches > MAX_TEXT_SEARCHES:
+            raise QuerySyntaxError(
+                f"the query searches for more than {MAX_TEXT_SEARCHES} words; use fewer, "
+                "or put a phrase in double quotes"
             )
         if height > MAX_HEIGHT:
             raise QuerySyntaxError(
@@ -81,6 +91,13 @@ def fields_in(node: object) -> Iterator[Attribute | Field]:
         case _:
             for child in _children(node):
                 yield from fields_in(child)
+
+
+def text_searches(node: object) -> Iterator[TextSearch]:
+    if isinstance(node, TextSearch):
+        yield node
+    for child in _children(node):
+        yield from text_searches(child)
 
 
 def map_fields(

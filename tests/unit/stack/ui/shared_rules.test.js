@@ -17,6 +17,7 @@ import {
   isDuration,
   literalOf,
   readConditions,
+  wordsToTraceql,
 } from "./static/search/conditions.js";
 import { contextAt, suggestions } from "./static/search/suggest.js";
 import { isMetrics, significantTokens } from "./static/search/tokens.js";
@@ -149,4 +150,8 @@ test("durations have the format of the CLI", () => {
 
 test("background work has the operation that the API reports", () => {
   assert.equal(OUTSIDE_REQUESTS, RULES.outsideRequests);
+});
+
+test("plain words become TraceQL", () => {
+  for (const { text, query } of RULES.plainWords) assert.equal(wordsToTraceql(text), query);
 });

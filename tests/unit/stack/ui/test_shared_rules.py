@@ -13,6 +13,7 @@ import duckdb
 import pytest
 from starlette.datastructures import QueryParams
 
+from zerostate.cli.trace.search import words_to_traceql
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.api.native import error_groups
 from zerostate.stack.store.model import log_severity
@@ -135,3 +136,8 @@ def test_format_of_durations(row):
 
 def test_operation_of_background_work():
     assert RULES["outsideRequests"] == OUTSIDE_REQUESTS
+
+
+def test_plain_words_become_traceql():
+    for case in RULES["plainWords"]:
+        assert words_to_traceql(case["text"]) == case["query"]

@@ -12,7 +12,7 @@ from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.patterns import anchored
+from zerostate.stack.patterns import anchored, escape
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.evaluation.matching import SERVICE_NAME
 from zerostate.stack.store.evaluation.values import ARRAY_START
@@ -26,7 +26,14 @@ from zerostate.stack.store.queries.expressions import (
     not_null,
     substitute,
 )
-from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Field,
+    Intrinsic,
+    Scope,
+    TextSearch,
+    Type,
+)
 from zerostate.stack.traceql.tags import TagCondition
 
 MAPS: Final = {
@@ -202,10 +209,13 @@ class ClickHouseFields:
         kept = {name: call("arrayFilter", test, name, *columns) for name in columns}
         return substitute(sql, kept)
 
-    def mentions(self, text: str) -> exp.Expr:
-        position = call("positionCaseInsensitiveUTF8", _ITEM, exp.convert(text))
-        predicate = exp.Lambda(this=position > 0, expressions=[_ITEM.this.copy()])
-        return call("arrayExists", predicate, _sql(_SEARCHABLE_STRINGS))
+    def mentions(self, search: TextSearch) -> exp.Expr:
+        strings = _sql(_SEARCHABLE_STRINGS)
+        if search.includes_resource:
+            strings = call(
+                "arrayConcat", strings, _sql("mapValues(ResourceAttributes)")
+            )
+        return _array_function("arrayExists", contains(_ITEM, search.text), strings)
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
         return self._tags[tag].copy()
@@ -231,6 +241,14 @@ class ClickHouseFields:
         return _array_function(
             "arrayMap", value, _array_function("arrayFilter", has_key, maps)
         )
+
+
+def contains(text: exp.Expr, word: str) -> exp.Expr:
+    """Return a case-insensitive test for a substring."""
+    if word.isascii():
+        # Twice as fast as RE2, but its case folding differs for other letters.
+        return call("positionCaseInsensitiveUTF8", text, exp.convert(word)) > 0
+    return call("match", text, exp.convert(f"(?i){escape(word)}"))
 
 
 def span_values(keys: Iterable[str]) -> exp.Expr:

@@ -18,7 +18,6 @@ from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.patterns import escape
 from zerostate.stack.store.aggregates.exception_shapes import (
     EXCEPTION_KEYS,
     RESOURCE_KEYS,
@@ -26,6 +25,7 @@ from zerostate.stack.store.aggregates.exception_shapes import (
 )
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import map_matches, started_between
+from zerostate.stack.store.clickhouse.fields import contains
 from zerostate.stack.store.clickhouse.insert import log_rows, min_start_ns, outcomes_of
 from zerostate.stack.store.clickhouse.rows import row_bytes
 from zerostate.stack.store.clickhouse.schema import (
@@ -314,11 +314,15 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
     if query.has_exception:
         values = (f"LogAttributes['{key}'] != ''" for key in EXCEPTION_KEYS)
         terms.append(exp.or_(*values, dialect="clickhouse"))
+    if text := query.exception_text:
+        terms.append(
+            exp.or_(*(contains(_attribute(key), text) for key in EXCEPTION_KEYS))
+        )
     message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
     terms += (
         exp.or_(
             _mentions(exp.condition(message, "clickhouse"), word),
-            _contains(exp.Var(this=_FILLED), word),
+            contains(exp.Var(this=_FILLED), word),
         )
         for word in query.words
     )
@@ -367,21 +371,10 @@ def _attribute(key: str) -> exp.Expr:
 
 def _mentions(body: exp.Expr, word: str) -> exp.Expr:
     if (escaped := json_escaped(word)) == word:
-        return _contains(body, word)
+        return contains(body, word)
     is_structured = exp.Anonymous(this="isValidJSON", expressions=[body.copy()])
-    in_json = exp.and_(is_structured, _contains(body.copy(), escaped))
-    return exp.or_(_contains(body, word), in_json)
-
-
-def _contains(body: exp.Expr, word: str) -> exp.Expr:
-    if word.isascii():
-        # Twice as fast as RE2, but its case folding differs for other letters.
-        arguments = [body, exp.convert(word)]
-        return (
-            exp.Anonymous(this="positionCaseInsensitiveUTF8", expressions=arguments) > 0
-        )
-    pattern = exp.convert(f"(?i){escape(word)}")
-    return exp.Anonymous(this="match", expressions=[body, pattern])
+    in_json = exp.and_(is_structured, contains(body.copy(), escaped))
+    return exp.or_(contains(body, word), in_json)
 
 
 def _stored_log(fields: dict[str, Any]) -> StoredLog:

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 
 import numpy as np
 
-from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
+from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode, ValueMap
 from zerostate.stack.patterns import full_match
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.model.attribute_text import attribute_text
@@ -100,10 +100,8 @@ def values(  # noqa: C901, PLR0911, PLR0912  # a table
             return tuple(_intrinsic(intrinsic, one, tree))
         case InSet(field=field, strings=strings):
             return (any(value in strings for value in values(field, one, tree)),)
-        case TextSearch(text=text):
-            return (
-                any(text.lower() in part.lower() for part in _searchable_strings(one)),
-            )
+        case TextSearch() as search:
+            return (_mentions(one, search),)
         case TagCondition() as tag:
             attribute_lists = (
                 attributes
@@ -158,6 +156,21 @@ def _with_items(
     return having(*(i for i in items if span_matches(condition, having(i), tree)))
 
 
+def _mentions(row: StoredSpan, search: TextSearch) -> bool:
+    text = search.text.lower()
+    if search.includes_resource and values_contain(
+        row.origin.resource.attributes, text
+    ):
+        return True
+    return any(text in part.lower() for part in _searchable_strings(row))
+
+
+def values_contain(attributes: Attributes, text: str) -> bool:
+    """Return whether a value contains the lower-case `text`, in any case."""
+    parts = (part for _, value in attributes for part in _strings_in(value))
+    return any(text in part.lower() for part in parts)
+
+
 def _searchable_strings(row: StoredSpan) -> Iterator[str]:
     span = row.span
     yield span.name
@@ -165,8 +178,21 @@ def _searchable_strings(row: StoredSpan) -> Iterator[str]:
     for event in span.events:
         yield event.name
     for attributes in (span.attributes, *(event.attributes for event in span.events)):
-        for key, value in attributes:
-            yield key
+        yield from _strings_in(ValueMap(attributes))
+
+
+def _strings_in(value: AnyValue) -> Iterator[str]:
+    match value:
+        case ValueMap(entries):
+            for key, item in entries:
+                yield key
+                yield from _strings_in(item)
+        case tuple():
+            for item in value:
+                yield from _strings_in(item)
+        case bytes():
+            yield attribute_text(value)
+        case _:
             yield from map(str, scalars(value))
 
 

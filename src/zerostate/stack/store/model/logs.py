@@ -34,6 +34,7 @@ class LogQuery:
         tags: Conditions on record, resource or scope attributes, or on `log_fields`.
         environment: The deployment environment; empty disables the filter.
         has_exception: Require ``exception.type`` or ``exception.message`` in the record.
+        exception_text: A substring that one of these must contain, case-insensitive.
         trace_id: The trace id; empty disables the filter.
         span_id: The span id; empty disables the filter.
         start_ns: The start of the time range, inclusive.
@@ -50,6 +51,7 @@ class LogQuery:
     tags: tuple[TagCondition, ...] = ()
     environment: str = ""
     has_exception: bool = False
+    exception_text: str = ""
     trace_id: bytes = b""
     span_id: bytes = b""
     start_ns: int = 0

@@ -99,7 +99,7 @@ class Fields(Protocol):
     def of_items(self, sql: exp.Expr, scope: Scope, where: exp.Expr) -> exp.Expr:
         """Restrict `sql` to the events or links that satisfy `where` on their own."""
 
-    def mentions(self, text: str) -> exp.Expr:
+    def mentions(self, search: TextSearch) -> exp.Expr:
         """Return a non-null condition that implements `TextSearch`."""
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
@@ -158,8 +158,8 @@ def condition(  # noqa: C901, PLR0911  # a table
             return fields.any(
                 field, Type.STRING, lambda text: text.isin(*sorted(strings))
             )
-        case TextSearch(text=text):
-            return fields.mentions(text)
+        case TextSearch() as search:
+            return fields.mentions(search)
         case TagCondition() as tag:
             return fields.has_tag(tag)
         case Unary(operand=operand):

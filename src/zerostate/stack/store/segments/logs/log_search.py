@@ -27,6 +27,7 @@ from zerostate.stack.store.model.logs import (
     json_escaped,
 )
 from zerostate.stack.store.queries.backend import SPANS
+from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.columns import attribute_key
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
@@ -157,6 +158,8 @@ class LogConditions:
                 )
         if query.has_exception:
             terms.append(_has_exception(segments))
+        if query.exception_text:
+            terms.append(_exception_contains(segments, query.exception_text))
         for word in query.words:
             pattern = exp.convert(f"(?i){escape(word)}")
             filled = exp.RegexpLike(this=_filled(segments), expression=pattern)
@@ -197,6 +200,17 @@ def _has_exception(segments: Sequence[Segment]) -> exp.Expr:
         member = exp.convert(f'[{{,]"{escape(key)}":"[^"]')
         terms.append(exp.RegexpLike(this=exp.column("attributes"), expression=member))
     return exp.or_(*terms)
+
+
+def _exception_contains(segments: Sequence[Segment], text: str) -> exp.Expr:
+    values: list[exp.Expr] = []
+    for key in EXCEPTION_KEYS:
+        if any(f"{key}:s" in each.labels.columns.values for each in segments):
+            values.append(exp.column(f"{key}:s", quoted=True))
+        pointer = exp.convert(f"/{key}")
+        values.append(call("json_extract_string", exp.column("attributes"), pointer))
+    pattern = exp.convert(f"(?i){escape(text)}")
+    return exp.or_(*(call("regexp_matches", value, pattern) for value in values))
 
 
 def _filled(segments: Sequence[Segment]) -> exp.Expr:

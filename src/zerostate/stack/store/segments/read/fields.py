@@ -7,7 +7,6 @@ lists.
 
 from collections.abc import Callable, Sequence
 from functools import cache
-from json.encoder import encode_basestring
 from typing import Final, final
 
 from sqlglot import exp, select
@@ -28,7 +27,6 @@ from zerostate.stack.store.queries.expressions import (
 )
 from zerostate.stack.store.segments.format.columns import (
     OVERFLOW,
-    attribute_key,
     column_name,
 )
 from zerostate.stack.store.segments.format.segment import Segment
@@ -53,7 +51,15 @@ from zerostate.stack.store.segments.read.json_sql import (
 )
 from zerostate.stack.store.segments.read.resource_lookup import OriginLookups
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
-from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
+from zerostate.stack.store.segments.read.text_search import text_condition
+from zerostate.stack.traceql.syntax import (
+    Attribute,
+    Field,
+    Intrinsic,
+    Scope,
+    TextSearch,
+    Type,
+)
 from zerostate.stack.traceql.tags import TagCondition
 
 _SUFFIXES: Final = {
@@ -151,40 +157,8 @@ class SegmentFields:
         test = substitute(where, {column: exp.Array(expressions=[item])})
         return substitute(sql, {column: for_each(item, item, column, test)})
 
-    def mentions(self, text: str) -> exp.Expr:
-        needle = text.lower()
-        columns = sorted(
-            {name for labels in self._labels for name in labels.columns.values}
-        )
-        terms = [
-            # If the key matches, so does every span that has the attribute.
-            not_null(exp.column(name, quoted=True))
-            if needle in attribute_key(name).lower()
-            else _contains(exp.column(name, quoted=True), needle)
-            for name in columns
-        ]
-        terms += [
-            _contains(exp.column(n), needle) for n in ("operation", "status_message")
-        ]
-        # JSON columns contain the escaped form.
-        escaped = encode_basestring(needle)[1:-1]
-        terms.append(_contains(exp.column(OVERFLOW), escaped))
-        item = exp.to_identifier("one")
-        terms.append(
-            any_of(
-                for_each(item, item, exp.column("events")),
-                lambda event: exp.or_(
-                    _contains(
-                        call("struct_extract", event, exp.convert("name")), needle
-                    ),
-                    _contains(
-                        call("struct_extract", event, exp.convert("attributes")),
-                        escaped,
-                    ),
-                ),
-            )
-        )
-        return or_false(exp.or_(*terms))
+    def mentions(self, search: TextSearch) -> exp.Expr:
+        return text_condition(search, self._labels)
 
     def has_tag(self, tag: TagCondition) -> exp.Expr:
         return TagFilter(tag).condition(self._segments)
@@ -277,12 +251,6 @@ class SegmentFields:
 def _enum_test(column: exp.Expr, last: int, test: Test) -> exp.Expr:
     is_unknown = exp.or_(column < 0, column > int(last))
     return indexable_unless(is_unknown, column, exp.convert(0), test)
-
-
-def _contains(value: exp.Expr, text: str) -> exp.Expr:
-    """Return a non-null, case-insensitive test for the lower-case substring `text`."""
-    lowered = exp.func("lower", exp.cast(value, "VARCHAR"))
-    return or_false(call("contains", lowered, exp.convert(text)))
 
 
 def _scoped(field: Attribute) -> tuple[Attribute, Attribute]:

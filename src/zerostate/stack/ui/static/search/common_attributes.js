@@ -11,7 +11,7 @@ import { scanWindow } from "../services/comparisons.js";
 import { differences } from "../services/differences.js";
 import { spansWith } from "../services/span_filters.js";
 import { COMPARISON_COST, maxScanWindow, truncationHint } from "../services/root_cause.js";
-import { SERVICE, readConditions } from "./conditions.js";
+import { SERVICE, readConditions, writeCondition } from "./conditions.js";
 
 /** Fields that define the baseline, so that failed payments are compared with other payments. */
 const SCOPE_FIELDS = [SERVICE, "name", "kind"];
@@ -28,8 +28,7 @@ export function splitComparison(query) {
   const conditions = readConditions(query) ?? [];
   const isScope = (/** @type {Condition} */ { field, operator }) =>
     SCOPE_FIELDS.includes(field) && operator === "=";
-  const texts = (/** @type {Condition[]} */ subset) =>
-    subset.map(({ field, operator, value }) => `${field} ${operator} ${value}`);
+  const texts = (/** @type {Condition[]} */ subset) => subset.map(writeCondition);
   const selection = conditions.filter((condition) => !isScope(condition));
   if (!selection.length || selection.some(({ field }) => TRACE_LEVEL_FIELDS.test(field)))
     return null;

@@ -8,12 +8,16 @@ import { attributeField, significantTokens, tokens, unquoted } from "./tokens.js
 /**
  * @typedef {object} Condition
  * @property {string} field TraceQL field: "span.http.route", "duration".
- * @property {string} operator One of `OPERATORS`.
+ * @property {string} operator One of `OPERATORS`, or `CONTAINS` without a field.
  * @property {string} value TraceQL literal: "\"GET /\"", "5ms".
  */
 
 export const SERVICE = "resource.service.name";
 export const OPERATORS = ["=", "!=", "<", "<=", ">", ">=", "=~", "!~"];
+export const CONTAINS = "contains";
+
+/** Distinguishes a query from plain words; explained in `cli/trace/search.py`. */
+const TRACEQL = /^\s*([{(]|\/[/*])|\(\s*\{|\b(count|avg|min|max|sum)\s*\((?!\*)|\s[=!<>][=~]?\s/;
 
 /** Allowed values of the enum fields. */
 /** @type {Record<string, string[]>} */
@@ -92,6 +96,7 @@ export function readConditions(query) {
  */
 function parseCondition(rest) {
   const field = rest.shift();
+  if (field?.text === CONTAINS) return parseContains(rest);
   const isField =
     field?.kind === "attribute" || (field?.kind === "word" && !CONSTANTS.includes(field.text));
   if (!field || !isField) return null;
@@ -110,9 +115,47 @@ function parseCondition(rest) {
   return isSize || (isOther && !sign) ? { field: name, operator, value: sign + value.text } : null;
 }
 
+/**
+ * @param {Token[]} rest The tokens after the function's name; consumed in place.
+ * @returns {Condition | null}
+ */
+function parseContains(rest) {
+  const [open, value, close] = rest.splice(0, 3).map(({ text }) => text);
+  const word = open === "(" && close === ")" ? unquoted(value) : null;
+  // The field for words cannot show quotes or line breaks.
+  return word && !/["\r\n]/.test(word) ? { field: "", operator: CONTAINS, value } : null;
+}
+
+/**
+ * @param {string} text Words and quoted phrases.
+ * @returns {Condition[]}
+ */
+export function wordConditions(text) {
+  return [...text.matchAll(/"([^"]*)"|([^\s"]+)/g)]
+    .map(([, phrase, word]) => phrase ?? word)
+    .filter(Boolean)
+    .map((word) => ({ field: "", operator: CONTAINS, value: quoted(word) }));
+}
+
+/**
+ * Translate plain words and quoted phrases to TraceQL. A query is returned unchanged.
+ *
+ * @param {string} text
+ */
+export function wordsToTraceql(text) {
+  const words = wordConditions(text);
+  const isQuery = TRACEQL.test(text.replace(/"[^"]*"/g, '""'));
+  return isQuery || !words.length ? text : writeConditions(words);
+}
+
+/** @param {Condition} condition */
+export function writeCondition({ field, operator, value }) {
+  return operator === CONTAINS ? `${CONTAINS}(${value})` : `${field} ${operator} ${value}`;
+}
+
 /** @param {Condition[]} conditions */
 export function writeConditions(conditions) {
-  const parts = conditions.map(({ field, operator, value }) => `${field} ${operator} ${value}`);
+  const parts = conditions.map(writeCondition);
   return parts.length ? `{ ${parts.join(" && ")} }` : "{ }";
 }
 

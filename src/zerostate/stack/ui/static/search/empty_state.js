@@ -10,11 +10,11 @@ import { LOOKBACKS } from "../base/timerange.js";
 import { doctorCommand } from "../home/commands.js";
 import { searchUrl } from "./url_state.js";
 import { findSpans } from "./api.js";
-import { readConditions, writeConditions } from "./conditions.js";
+import { CONTAINS, readConditions, writeCondition, writeConditions } from "./conditions.js";
 import { spanPoint } from "./spans.js";
 import { spanSelectorOf } from "./tokens.js";
 
-/** Lookback limit for queries that must evaluate entire traces, which is slow. */
+/** Lookback limit for queries that must evaluate entire traces or search for words, which is slow. */
 const MAX_SLOW_MS = 86_400_000;
 
 /** Margin around the most recent match in the suggested time range. */
@@ -75,7 +75,8 @@ export function noMatch(page, search) {
 async function alternatives(page, search) {
   const oldestMs = Number((await getOldest(page.signal)) / 1_000_000n);
   const conditions = readConditions(search.query) ?? [];
-  const sinceMs = conditions.length ? oldestMs : Math.max(oldestMs, Date.now() - MAX_SLOW_MS);
+  const isFast = conditions.length && conditions.every(({ operator }) => operator !== CONTAINS);
+  const sinceMs = isFast ? oldestMs : Math.max(oldestMs, Date.now() - MAX_SLOW_MS);
   const newest = async (/** @type {string} */ query, /** @type {Search["range"]} */ range) => {
     const { items } = await findSpans({ query, range }, 1, "", page.signal);
     return items.length ? spanPoint(items[0]) : null;
@@ -84,7 +85,7 @@ async function alternatives(page, search) {
     conditions.map(async (left) => {
       const query = writeConditions(conditions.filter((item) => item !== left));
       const hasMatch = conditions.length > 1 && (await newest(query, search.range));
-      const condition = `${left.field} ${left.operator} ${left.value}`;
+      const condition = writeCondition(left);
       return (
         hasMatch &&
         alternativeLink(

@@ -12,6 +12,7 @@ import { quoted } from "../base/queries.js";
 import { readableName } from "../base/readable_names.js";
 import { completion } from "./completion.js";
 import {
+  CONTAINS,
   ENUM_VALUES,
   INTRINSICS,
   SERVICE,
@@ -19,6 +20,7 @@ import {
   inputOf,
   isDuration,
   literalOf,
+  wordConditions,
   writeConditions,
 } from "./conditions.js";
 import { NO_NAMES } from "./names.js";
@@ -48,6 +50,7 @@ const COMPARISONS = [
  * @param {(conditions: Condition[]) => void} onChange
  */
 export function conditionFields(known, range, onChange) {
+  const words = textField({ placeholder: "In any name, attribute or exception" });
   const service = h("select");
   const operation = h("select");
   const status = h("select");
@@ -57,6 +60,7 @@ export function conditionFields(known, range, onChange) {
     "fieldset",
     { class: "search-fields" },
     h("legend", { class: "visually-hidden" }, "Span filters"),
+    labelled("Words", words, "f-words"),
     labelled("Service", service, "f-service"),
     labelled("Operation", operation, "f-operation"),
     labelled("Status", status, "f-short"),
@@ -75,6 +79,7 @@ export function conditionFields(known, range, onChange) {
 
   /** @returns {Condition[]} */
   const conditions = () => [
+    ...wordConditions(words.value),
     ...equal(SERVICE, service.value),
     ...equal("name", operation.value),
     ...(status.value ? [{ field: "status", operator: "=", value: status.value }] : []),
@@ -128,7 +133,12 @@ export function conditionFields(known, range, onChange) {
     show(all) {
       // Most keystrokes leave the conditions unchanged.
       if (writeConditions(all) === writeConditions(conditions())) return;
-      const rest = [...all];
+      words.value = all
+        .filter(({ operator }) => operator === CONTAINS)
+        .map(typedText)
+        .map((word) => (/\s/.test(word) ? `"${word}"` : word))
+        .join(" ");
+      const rest = all.filter(({ operator }) => operator !== CONTAINS);
       /** @type {(field: string, signs: string[], accepts: (text: string) => boolean) => Condition | null} */
       const take = (field, operators, accepts) => {
         const at = rest.findIndex(

@@ -9,7 +9,7 @@ import { h, untrustedText } from "../base/dom.js";
 import { withPrefix } from "../base/prefix.js";
 import { rangePicker } from "../base/timerange.js";
 import { searchUrl } from "./url_state.js";
-import { readConditions, writeConditions } from "./conditions.js";
+import { readConditions, wordsToTraceql, writeConditions } from "./conditions.js";
 import { queryEditor } from "./editor.js";
 import { conditionFields } from "./fields.js";
 import { NO_NAMES } from "./names.js";
@@ -64,11 +64,11 @@ export function searchForm(page, search, known) {
   );
   const changed = () => {
     for (const { show, link } of tabs) link.href = withPrefix(draftUrl({ show, sort: "" }));
-    tabList.hidden = isMetrics(editor.query);
+    tabList.hidden = isMetrics(wordsToTraceql(editor.query));
   };
   /** @param {string} query */
   const showConditions = (query) => {
-    const conditions = readConditions(query);
+    const conditions = readConditions(wordsToTraceql(query));
     unsupportedHint.hidden = conditions !== null;
     fields.element.disabled = conditions === null;
     // The query may be half-typed, so the builder is disabled but keeps its values.

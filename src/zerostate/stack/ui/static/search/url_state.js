@@ -5,7 +5,14 @@
 /** @import { Condition } from "./conditions.js" */
 import { quoted } from "../base/queries.js";
 import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
-import { SERVICE, readConditions, scopedFields, writeConditions } from "./conditions.js";
+import {
+  SERVICE,
+  readConditions,
+  scopedFields,
+  wordsToTraceql,
+  writeCondition,
+  writeConditions,
+} from "./conditions.js";
 
 /** Default page size. */
 export const PAGE_SIZE = 100;
@@ -103,20 +110,17 @@ function readQuery(params, known) {
   const others = rest ? [rest] : [];
   for (const [key, value] of tags) {
     const fields = tagConditions(key, value, known);
-    if (fields.length > 1) others.push(`(${fields.map(plain).join(" || ")})`);
+    if (fields.length > 1) others.push(`(${fields.map(writeCondition).join(" || ")})`);
     else more.push(...fields);
   }
-  const query = (params.get("traceql") ?? "").trim();
+  const query = wordsToTraceql(params.get("traceql") ?? "").trim();
   const own = readConditions(query);
   if (own && !others.length) return writeConditions([...own, ...more]);
-  const all = [...more.map(plain), ...others];
+  const all = [...more.map(writeCondition), ...others];
   if (!all.length) return query;
   const filter = `{ ${all.join(" && ")} }`;
   return own && !own.length ? filter : `${query} | ${filter}`;
 }
-
-/** @param {Condition} condition */
-const plain = ({ field, operator, value }) => `${field} ${operator} ${value}`;
 
 /**
  * @param {string} text `key=value` pairs.
