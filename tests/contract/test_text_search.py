@@ -1,10 +1,12 @@
 """``contains(…)`` selects the same spans in every store."""
 
+from dataclasses import replace
+
 import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.errors import QuerySyntaxError
-from zerostate.stack.otlp import Event, ValueMap
+from zerostate.stack.otlp import Event, Resource, ValueMap
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.traceql import parse
 
@@ -64,3 +66,19 @@ def test_contains_searches_names_attributes_and_exceptions(query_store):
 def test_contains_rejects_invalid_text(condition, message):
     with pytest.raises(QuerySyntaxError, match=message):
         parse(f"{{ {condition} }}")
+
+
+def test_contains_searches_resources_too_large_for_segment_metadata(query_store):
+    groups = [of_service("shop", span(number, 1)) for number in (1, 2)]
+    resources = [Resource((("command", "x" * 70_000 + end),)) for end in ("Blue", "")]
+    groups = [
+        replace(group, resource=resource)
+        for group, resource in zip(groups, resources, strict=True)
+    ]
+    query = TraceQuery(
+        traceql=parse('{ contains("blue") || contains("command") }').root
+    )
+
+    traces = query_store([batch(*groups)], lambda reader: reader.find_traces(query))
+
+    assert [trace.trace_id for trace in traces] == [trace_id(1)]

@@ -770,6 +770,7 @@ export interface Log extends Attributed {
   observedTimeUnixNano: string;
   severityNumber: number;
   severityText?: string;
+  level?: string;
   body: AnyValue;
   /** the body with its values filled in, if it is a template */
   message?: string;

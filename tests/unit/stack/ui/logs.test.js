@@ -23,6 +23,7 @@ test("severity prefers the number and falls back to the text", () => {
   assert.equal(label(0, "notice"), "NOTICE quiet");
   assert.equal(label(0, "Critical"), "CRITICAL error");
   assert.equal(label(0), " quiet");
+  assert.equal(severity({ severityNumber: 0, level: "ERROR" }).mark, "error");
   assert.equal(label(77), " quiet");
 });
 

@@ -74,7 +74,7 @@ def message_from_json(message_type: type[_Message], document: JsonObject) -> _Me
 
 
 def _arguments(
-    message_type: type[Message], raw: object, field_name: str, depth: int
+    message_type: type, raw: object, field_name: str, depth: int
 ) -> dict[str, Any]:
     """Return the constructor arguments of a message within `depth` arrays and maps."""
     owner = raw if isinstance(raw, dict) else as_object(raw, field_name)
@@ -150,10 +150,10 @@ def _invalid_ids(message_type: type[Message], owner: JsonObject) -> dict[str, by
 
 
 @cache
-def _fields(message_type: type[Message]) -> dict[str, _Field]:
+def _fields(message_type: type) -> dict[str, _Field]:
     """Return the fields of a message by both of their spellings."""
     fields = {}
-    empty: Any = message_type()
+    empty = message_type()
     for descriptor in empty.DESCRIPTOR.fields:
         name, nested = descriptor.name, descriptor.message_type
         if name.endswith("_strindex"):

@@ -92,3 +92,15 @@ def test_invalid_parameter_is_rejected(client, query, message):
 
     assert response.status_code == 400
     assert message in response.json()["error"]["message"]
+
+
+def test_level_of_json_body_is_returned_beside_the_unchanged_record():
+    store = open_store(batch(of_service("shop", span(1, 1))))
+    request = log_request(text_record('{"level": 50}', NOW_NS - 1))
+    asyncio.run(store.logs.write_protobuf(request))
+    routes = LogsApi(store.logs, store.reader, FakeClock(wall_ns=NOW_NS)).routes()
+
+    response = AppClient(Starlette(routes=routes)).get("/api/zs/logs?severity=error")
+
+    [record] = response.json()["logs"]
+    assert (record["level"], record["severityNumber"]) == ("ERROR", 0)
