@@ -104,7 +104,7 @@ def _scope_of(condition: Expression) -> Scope | None:
     scopes: set[Scope | None] = set()
     for term in operands(condition, "&&", "||"):
         fields = list(fields_in(term))
-        # These depend on other spans. A negation or a search applies to the span as a whole.
+        # These depend on other spans. A negation or a search applies to the entire span.
         is_of_span = (
             isinstance(term, Unary | TextSearch)
             or not is_span_level(term)

@@ -59,7 +59,7 @@ class FieldFilter:
     def __init__(self, tag: TagCondition) -> None:
         self._body_paths = field_paths(tag.key)
         self._attribute_paths = attribute_paths(tag.key)
-        self._texts = sorted({*tag.strings, *json_literals(tag)})
+        self._strings = sorted({*tag.strings, *json_literals(tag)})
 
     def may_occur(self, segment: Segment) -> bool:
         return any(self._documents([segment]))
@@ -85,11 +85,11 @@ class FieldFilter:
 
     def _matches(self, document: exp.Expr, paths: list[FieldPath]) -> exp.Expr:
         values = _values(document, dict.fromkeys([*paths, *map(_as_stored, paths)]))
-        matches = call("list_has_any", values, exp.convert(self._texts))
-        if not all(map(_NEVER_ESCAPED.fullmatch, self._texts)):
+        matches = call("list_has_any", values, exp.convert(self._strings))
+        if not all(map(_NEVER_ESCAPED.fullmatch, self._strings)):
             return matches
         # A substring test is much cheaper than parsing.
-        occurs = (call("contains", document, exp.convert(t)) for t in self._texts)
+        occurs = (call("contains", document, exp.convert(t)) for t in self._strings)
         return exp.case().when(joined("||", occurs), matches)
 
 

@@ -28,11 +28,13 @@ export function splitComparison(query) {
   const conditions = readConditions(query) ?? [];
   const isScope = (/** @type {Condition} */ { field, operator }) =>
     SCOPE_FIELDS.includes(field) && operator === "=";
-  const texts = (/** @type {Condition[]} */ subset) => subset.map(writeCondition);
   const selection = conditions.filter((condition) => !isScope(condition));
   if (!selection.length || selection.some(({ field }) => TRACE_LEVEL_FIELDS.test(field)))
     return null;
-  return { among: texts(conditions.filter(isScope)), selection: texts(selection) };
+  return {
+    among: conditions.filter(isScope).map(writeCondition),
+    selection: selection.map(writeCondition),
+  };
 }
 
 /**
