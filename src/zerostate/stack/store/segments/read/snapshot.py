@@ -64,7 +64,6 @@ from zerostate.stack.store.segments.read.span_lookup import (
 )
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.read.trace_rows import MAX_PREFETCHED_BYTES
-from zerostate.stack.store.segments.read.trace_sizes import trace_sizes
 from zerostate.stack.store.segments.rollups.rollup import metrics_of
 from zerostate.stack.store.segments.rollups.service_graph import edge_parts_of
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
@@ -241,8 +240,6 @@ class Snapshot:
     def sizes(
         self, trace_ids: Sequence[bytes], measure: Measure
     ) -> dict[bytes, TraceSize]:
-        decoded = partial(self.decoded_traces, trace_ids)
-        measure = partial(trace_sizes, self._segments_containing, decoded, measure)
         return self.rollups.partials.of_traces(trace_ids, self.segments, measure)
 
     def partial_results(
