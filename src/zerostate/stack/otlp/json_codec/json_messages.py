@@ -16,6 +16,7 @@ from opentelemetry.proto.common.v1.common_pb2 import (
     KeyValue,
     KeyValueList,
 )
+from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from zerostate.errors import OtlpDecodeError
@@ -43,6 +44,9 @@ from zerostate.stack.otlp.validation import is_valid_link
 
 _IDS: Final = ("traceId", "spanId", "parentSpanId")
 
+_MAX_MESSAGE_DEPTH: Final = 100
+"""Nesting of messages that protobuf's parsers accept."""
+
 _RANGES: Final = {
     FieldDescriptor.CPPTYPE_INT32: (INT32_MIN, INT32_MAX),
     FieldDescriptor.CPPTYPE_INT64: (INT64_MIN, INT64_MAX),
@@ -67,19 +71,27 @@ class _Field(NamedTuple):
 def message_from_json(message_type: type[_Message], document: JsonObject) -> _Message:
     """Convert a parsed request. Invalid ids are left to `validation`.
 
+    Metrics follow protobuf's rules: of several alternatives, the last one in the schema
+    counts, and a deeply nested value is left to the store, which rejects only its point.
+
     Raises:
         OtlpDecodeError: A field is malformed. The message names it.
     """
-    return message_type(**_arguments(message_type, document, "request", 0))
+    is_metrics = issubclass(message_type, MetricsData)
+    arguments = _arguments(message_type, document, "request", 0, is_metrics=is_metrics)
+    return message_type(**arguments)
 
 
 def _arguments(
-    message_type: type, raw: object, field_name: str, depth: int
+    message_type: type, raw: object, field_name: str, depth: int, *, is_metrics: bool
 ) -> dict[str, Any]:
-    """Return the constructor arguments of a message within `depth` arrays and maps."""
+    """Return the constructor arguments of a message.
+
+    `depth` counts the enclosing arrays and maps or, in metrics, all enclosing messages.
+    """
     owner = raw if isinstance(raw, dict) else as_object(raw, field_name)
-    if message_type is ArrayValue or message_type is KeyValueList:
-        depth = _deeper(depth)
+    if is_metrics or message_type is ArrayValue or message_type is KeyValueList:
+        depth = _deeper(depth, _MAX_MESSAGE_DEPTH if is_metrics else MAX_VALUE_DEPTH)
     fields, arguments = _fields(message_type), {}
     try:
         for key, value in owner.items():
@@ -89,9 +101,13 @@ def _arguments(
             if key != json_name and owner.get(json_name) is not None:
                 continue  # Of both spellings, the standard one counts.
             if is_repeated:
-                arguments[name] = _items(fields[key], owner, depth)
+                arguments[name] = _items(
+                    fields[key], owner, depth, is_metrics=is_metrics
+                )
             elif nested_type:
-                arguments[name] = _arguments(nested_type, value, json_name, depth)
+                arguments[name] = _arguments(
+                    nested_type, value, json_name, depth, is_metrics=is_metrics
+                )
             else:
                 arguments[name] = parse(value, json_name)
     except OtlpDecodeError:
@@ -99,24 +115,38 @@ def _arguments(
         if ids := _invalid_ids(message_type, owner):
             return ids
         raise
-    if message_type is AnyValue and len(arguments) > 1:
-        first, second, *_ = (fields[name].json_name for name in arguments)
-        raise OtlpDecodeError(f"value: both {first} and {second} are set")
+    if (is_metrics or message_type is AnyValue) and len(arguments) > 1:
+        return _resolve_alternatives(fields, arguments, is_metrics=is_metrics)
     return arguments
 
 
-def _items(field: _Field, owner: JsonObject, depth: int) -> object:
+def _resolve_alternatives(
+    fields: dict[str, _Field], arguments: dict[str, Any], *, is_metrics: bool
+) -> dict[str, Any]:
+    if is_metrics:
+        # A constructor keeps the last alternative that it is passed.
+        return {name: arguments[name] for name in fields if name in arguments}
+    first, second, *_ = (fields[name].json_name for name in arguments)
+    raise OtlpDecodeError(f"value: both {first} and {second} are set")
+
+
+def _items(field: _Field, owner: JsonObject, depth: int, *, is_metrics: bool) -> object:
     key, item_type = field.json_name, field.message_type
+    if key == "entityRefs" and not is_metrics:
+        return []  # Spans and log records are stored without them.
     if item_type is None:
         return [field.parse(item, key) for item in as_values(owner, key)]
     # In an array attribute, null is an element without a value.
     items = as_values(owner, key) if item_type is AnyValue else as_list(owner, key)
     if item_type is KeyValue:
         return [
-            _string_attribute(item) or _arguments(KeyValue, item, key, depth)
+            _string_attribute(item)
+            or _arguments(KeyValue, item, key, depth, is_metrics=is_metrics)
             for item in items
         ]
-    return [_arguments(item_type, item, key, depth) for item in items]
+    return [
+        _arguments(item_type, item, key, depth, is_metrics=is_metrics) for item in items
+    ]
 
 
 def _string_attribute(raw: Any) -> dict[str, Any] | None:  # noqa: ANN401  # parsed JSON
@@ -130,11 +160,9 @@ def _string_attribute(raw: Any) -> dict[str, Any] | None:  # noqa: ANN401  # par
     return {"key": key, "value": {"string_value": text}} if is_plain else None
 
 
-def _deeper(depth: int) -> int:
-    if depth >= MAX_VALUE_DEPTH:
-        raise OtlpDecodeError(
-            f"attribute value nested deeper than {MAX_VALUE_DEPTH} levels"
-        )
+def _deeper(depth: int, max_depth: int) -> int:
+    if depth >= max_depth:
+        raise OtlpDecodeError(f"attribute value nested deeper than {max_depth} levels")
     return depth + 1
 
 
