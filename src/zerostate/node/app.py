@@ -28,7 +28,7 @@ from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.control.server import ControlServer
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.duplicates import DuplicateIdentities
-from zerostate.node.group.roster import ROSTER_NAME, Roster
+from zerostate.node.group.roster import ROSTER_NAME
 from zerostate.node.group.service import Group
 from zerostate.node.layers import Layers
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
@@ -455,17 +455,9 @@ def _executor_terms(config: NodeConfig, execution: ExecutionConfig) -> ExecutorT
     )
 
 
-def _own_name(config: NodeConfig, identity: Identity) -> str:
-    """Return the name by which other peers know this one. An owner sets its own entry."""
-    if config.group is None or config.group == identity.peer_id:
-        return config.service_name
-    roster = Roster.load(config.data_dir / ROSTER_NAME, config.group)
-    return roster.members.get(identity.peer_id, config.service_name)
-
-
 def _telemetry_config(config: NodeConfig, identity: Identity) -> TelemetryConfig:
     return TelemetryConfig(
-        service_name=_own_name(config, identity),
+        service_name=config.service_name,
         service_version=zerostate.__version__,
         otlp_endpoint=config.otlp_endpoint,
         jaeger_ui=config.jaeger_ui,

@@ -13,7 +13,6 @@ from google.protobuf.message import DecodeError
 from zerostate.clock import Clock
 from zerostate.errors import MessageTooLargeError, P2PError, WireError
 from zerostate.ids import PeerId
-from zerostate.node.peer_names import PeerNames
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.clocks import clock_offset_ns
@@ -69,7 +68,6 @@ class Collector:
         self._clock = clock
         self._counts = counts
         self.names: MutableMapping[PeerId, str] = {}
-        self.peer_names = PeerNames(self.names)
         self.comparisons: BackendComparisons | None = None
 
     async def on_message(self, message: Message) -> bytes:
@@ -168,8 +166,8 @@ class Collector:
         reporter: Reporter,
         omitted: int,
     ) -> bytes:
-        """Build the resource of returned spans. The peer chooses at most a name and a version."""
-        name = self.peer_names.members().get(author) or claimed.get("service.name", "")
+        """Build the resource of returned spans. The peer chooses only a name and a version."""
+        name = claimed.get("service.name", "")
         if not name.isprintable() or not name.strip():
             name = "unknown_service"
         if name == self._provider.resource_attributes.get("service.name"):

@@ -202,7 +202,7 @@ class SpanReturns(SpanExchange):
             collector = self._collector = Collector(
                 peers, self._recorder, self._tasks, clock, self._counts
             )
-            collector.names, collector.peer_names = self.names, self.peer_names
+            collector.names = self.names
             peers.handle(TASK_SPANS, partial(self._on_message, collector))
         self._peers = peers
         try:

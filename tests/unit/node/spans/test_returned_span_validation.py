@@ -189,7 +189,7 @@ async def test_peer_cannot_pose_as_another_peer_or_service(scene):
     }
 
 
-async def test_roster_name_overrides_the_claimed_name(scene):
+async def test_roster_names_the_peer_but_not_the_service_of_its_spans(scene):
     names, bob = scene.alice.returns.peer_names, scene.bob.node.peer_id
     await scene.send(scene.span(1))
     assert names.name_of(bob) == "bob"
@@ -197,7 +197,7 @@ async def test_roster_name_overrides_the_claimed_name(scene):
     names.members = lambda: {bob: "laptop"}
     assert names.name_of(bob) == "laptop"
     await scene.send(scene.span(2))
-    assert scene.returned()[-1].resource["service.name"] == "laptop"
+    assert scene.returned()[-1].resource["service.name"] == "bob"
 
 
 async def test_peer_cannot_report_spans_of_another_role(scene):
