@@ -81,11 +81,12 @@ def _kind(statement: Statement) -> str:
 def _without_echoes(reasons: Sequence[Reason]) -> list[Reason]:
     """Drop a log record that only repeats the message of the root exception."""
     error = next((e.value("error") for e in reasons if e.kind == "exception"), "")
-    return [
-        each
-        for each in reasons
-        if not (error and each.kind == "log" and each.value("message") in error)
-    ]
+    return [each for each in reasons if not _is_echo(each, error)]
+
+
+def _is_echo(reason: Reason, error: str) -> bool:
+    quotes = [text for text in map(reason.value, ("message", "error")) if text]
+    return reason.kind == "log" and bool(quotes) and all(e in error for e in quotes)
 
 
 def _observations(

@@ -1,7 +1,12 @@
 """Tests of the brief of an incident, and of the example of a peer's incident."""
 
+import pytest
+
 from kit.stack.reasons import FAULT, examine, failing, requests, slowdown, thrown
 from kit.stack.task_network import Network
+from zerostate.trace_analysis.incidents.brief import _without_echoes
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.wording.facts import fact
 
 _TRACEBACK = """\
 Traceback (most recent call last):
@@ -67,3 +72,20 @@ def test_peer_incident_quotes_its_error_once_and_shows_the_lost_task():
     assert _statements(incident, "why") == []
     assert incident["example"]["traceId"] == lost.trace_id.hex()
     assert incident["healthyExample"]["traceId"] in {e.trace_id.hex() for e in healthy}
+
+
+@pytest.mark.parametrize(
+    ("claim", "is_kept"),
+    [
+        (fact("log", message="no price"), False),
+        (fact("log", message="disk full"), True),
+        (fact("log", message="", error="OSError: disk full"), True),
+        (fact("log", message="no price", error="OSError: disk full"), True),
+        ("A sentence that an earlier release stored", True),
+    ],
+)
+def test_log_reason_is_dropped_only_if_it_repeats_the_exception(claim, is_kept):
+    root = Reason("exception", fact("exception", error="KeyError: no price"), "", None)
+    logged = Reason("log", claim, "", None)
+
+    assert (logged in _without_echoes([root, logged])) == is_kept
