@@ -105,3 +105,10 @@ def test_peer_is_displayed_by_name_and_distinguished_from_a_namesake():
     assert services.display_name(first, "", 0) == "laptop"
     assert services.display_name(second, "", 0) == second
     assert services.display_name(f"{second}/laptop", "", 0) == "laptop@bbbbbbbb"
+
+
+def test_directory_is_rebuilt_only_if_a_peer_has_a_new_name():
+    services = ServiceDirectory().with_peers({"id": "laptop"})
+
+    assert services.with_peers({"id": "laptop"}) is services
+    assert services.with_peers({"id": "server"}).peers == {"id": "server"}

@@ -78,11 +78,16 @@ def duplicated_peers(stored_spans: Iterable[StoredSpan]) -> list[str]:
 def _by_subject(
     stored_spans: Iterable[StoredSpan],
 ) -> Iterator[tuple[str, Mapping[str, AnyValue]]]:
-    """Yield the remote peer and the attributes of each span, oldest first."""
+    """Yield the remote peer and the attributes of each exported span, oldest first."""
     for stored in sorted(stored_spans, key=attrgetter("span.start_ns")):
         attributes = dict(stored.span.attributes)
-        if peer := as_str(attributes.get(attr.PEER_ID)):
+        if (peer := as_str(attributes.get(attr.PEER_ID))) and not _is_returned(stored):
             yield peer, attributes
+
+
+def _is_returned(stored: StoredSpan) -> bool:
+    """Return whether an executor returned the span, which is no evidence on other peers."""
+    return attr.REPORTED_BY in dict(stored.origin.resource.attributes)
 
 
 def emitter_id(stored: StoredSpan) -> str | None:
@@ -149,8 +154,11 @@ def _connection(pair: tuple[str, str], stored_spans: list[StoredSpan]) -> Connec
             # Both ends report the close, but one of them only knows "remote".
             if connection.close_reason in {None, "remote"}:
                 connection.close_reason = reason
-            if reason in {"remote", "watchdog"}:
-                connection.lost.add(str(attributes[attr.PEER_ID]))
+            remote = str(attributes[attr.PEER_ID])
+            if reason in {"remote", "watchdog"} and not _is_returned(stored):
+                connection.lost.add(remote)
+            else:
+                connection.lost.discard(remote)
             connection.closed_ns = span.start_ns
         elif span.status.code == StatusCode.ERROR:
             connection.failures += 1

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from kit.stack.peers import close
 from kit.stack.spans import MS_NS, span, span_id, trace_id
 from unit.stack.api.native.test_running_tasks import Stack, of_peer
 from zerostate.errors import SpotCheckError
@@ -321,3 +322,18 @@ def test_unchecked_outputs_of_an_exposed_executor_are_suspect(stack, is_exposed_
 
     assert [t["label"] for t in job["tasks"] if t["isSuspect"]] == ["unchecked"]
     assert job["suspectOutputs"] == 1
+
+
+def test_executor_is_disconnected_if_lost_by_the_requester_after_its_last_task(stack):
+    tasks = (
+        *task(10, "a", "id-bob"),
+        *task(11, "b", "id-carl"),
+        *task(12, "c", "id-dave"),
+    )
+    closes = close(2, "bob", start_ms=2050), close(3, "carl", start_ms=1000)
+    stack.export(of_peer("alice", job_run(), *tasks, *closes))
+    stack.export(of_peer("erin", close(4, "dave", start_ms=2050)))
+
+    executors = stack.client.get(JOB).json()["executors"]
+
+    assert [e["peerId"] for e in executors if e.get("isDisconnected")] == ["id-bob"]

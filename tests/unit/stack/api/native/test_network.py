@@ -161,3 +161,19 @@ def test_peer_that_is_reachable_or_was_closed_locally_is_not_disconnected():
     ).json()
 
     assert body["disconnectedUnixNano"] == {}
+
+
+def test_local_close_supersedes_an_earlier_loss():
+    closes = close(1, "bob", start_ms=1), close(2, "bob", start_ms=9, reason="local")
+
+    assert get("", peer("alice", *closes)).json()["disconnectedUnixNano"] == {}
+
+
+def test_returned_spans_cannot_name_or_disconnect_another_peer():
+    resource = (attr.PEER_ID, "id-bob"), (attr.REPORTED_BY, "id-bob")
+    claims = check(1, "carol", peer__name="other"), close(2, "carol", start_ms=9)
+
+    body = get("", of_service("bob", *claims, resource=resource)).json()
+
+    assert [item["service"] for item in body["peers"]] == ["bob", None]
+    assert body["disconnectedUnixNano"] == {}
