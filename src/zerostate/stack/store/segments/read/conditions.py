@@ -11,7 +11,11 @@ from zerostate.stack.store.model.records import TraceQuery
 from zerostate.stack.store.queries.expressions import condition
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.stack.store.segments.read.fields import SCOPE_FIELDS, SegmentFields
+from zerostate.stack.store.segments.read.fields import (
+    EXACT_DURATION,
+    SCOPE_FIELDS,
+    SegmentFields,
+)
 from zerostate.stack.store.segments.read.tag_filter import TagFilter, parse_scope
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -48,7 +52,7 @@ class Conditions:
         start = exp.column("start_ns")
         in_range: exp.Expr = start.between(self._first_ns, self._last_ns)
         if any(segment.first_start_ns < self._end_min_ns for segment in segments):
-            end = exp.cast(start, "HUGEINT") + exp.column("duration_ns")
+            end = exp.cast(start, "HUGEINT") + EXACT_DURATION
             is_running = exp.or_(start >= self._end_min_ns, end >= self._end_min_ns)
             in_range = exp.and_(in_range, is_running)
         if self._expression is None:

@@ -79,7 +79,7 @@ _LISTS: Final = (
 )
 """Intrinsics that can have several values per span."""
 
-_EXACT_DURATION: Final = exp.condition(
+EXACT_DURATION: Final = exp.condition(
     f"greatest((start_ns::HUGEINT + duration_ns + {2**64}) % {2**64} - start_ns, 0)",
     dialect="duckdb",
 )
@@ -187,9 +187,7 @@ class SegmentFields:
                 may_wrap: exp.Expr = duration < 0
                 if any(segment.last_start_ns >= 2**63 for segment in self._segments):
                     may_wrap = exp.true()
-                return indexable_unless(
-                    may_wrap, duration, _EXACT_DURATION.copy(), test
-                )
+                return indexable_unless(may_wrap, duration, EXACT_DURATION.copy(), test)
         return None
 
     def _intrinsic(self, intrinsic: Intrinsic) -> exp.Expr:

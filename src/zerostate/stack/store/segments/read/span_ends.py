@@ -28,16 +28,24 @@ def last_end_ns(files: SegmentFiles, segment: Segment) -> int:
 
 
 def _longest_ns(files: SegmentFiles, segment: Segment) -> int:
+    extremes_ns = _extremes_ns(files, segment)
+    # An end before the epoch means that the signed duration has overflowed.
+    if not extremes_ns or segment.first_start_ns + min(extremes_ns) < 0:
+        return END_OF_TIME_NS
+    return max(extremes_ns)
+
+
+def _extremes_ns(files: SegmentFiles, segment: Segment) -> list[int]:
+    """Return stored durations that include the lowest and the highest, if these are known."""
     if segment.table is not None:
-        return int(pc.max(segment.table[_DURATION]).as_py())
+        return list(pc.min_max(segment.table[_DURATION]).as_py().values())
     footer = pq.read_metadata(files.path(segment.number))
-    groups = map(footer.row_group, range(footer.num_row_groups))
-    return max(
-        (
-            int(column.statistics.max) if column.is_stats_set else END_OF_TIME_NS
-            for group in groups
-            for column in map(group.column, range(group.num_columns))
-            if column.path_in_schema == _DURATION
-        ),
-        default=END_OF_TIME_NS,
-    )
+    columns = [
+        column
+        for group in map(footer.row_group, range(footer.num_row_groups))
+        for column in map(group.column, range(group.num_columns))
+        if column.path_in_schema == _DURATION
+    ]
+    if not all(column.is_stats_set for column in columns):
+        return []
+    return [ns for each in columns for ns in (each.statistics.min, each.statistics.max)]

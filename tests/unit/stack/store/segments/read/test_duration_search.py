@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span
+from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.store import MemoryStore, TraceQuery
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.segments.format.parquet import to_parquet
@@ -25,6 +26,7 @@ TIMES_BY_SEGMENT = [
     [(T0_NS + 3, T0_NS + 3 + 2**53), (T0_NS + 4, T0_NS + 5 + 2**53), (T0_NS + 5, 0)],
     # These differences overflow the stored column.
     [(T0_NS + 6, LAST_NS), (LAST_NS - 5, 94), (2**63 - 50, 2**63 + 50)],
+    [(T0_NS - 500, LAST_NS)],
 ]
 BOUNDS_NS = [0, 1, 99, 100, 101, 29_999, 2**53, 2**53 + 1, 2**63 - 1]
 
@@ -84,3 +86,13 @@ def test_search_for_running_spans_matches_reference(assert_agrees):
     ends_ns = [10, 11, 113, 114, 115, T0_NS + 2, T0_NS + 3, T0_NS + 100, T0_NS + 101]
     for end_min_ns, shortest_ns in product(ends_ns, [None, 100]):
         assert_agrees(service="a", end_min_ns=end_min_ns, duration_min_ns=shortest_ns)
+
+
+def test_span_search_finds_running_span_whose_duration_overflows():
+    spans = replace(span(1, 1), end_ns=LAST_NS), replace(span(2, 1), end_ns=5)
+
+    async def search():
+        async with async_temporary_store(batch(of_service("a", *spans))) as store:
+            return await store.reader.find_spans(TraceQuery(end_min_ns=T0_NS + 10**12))
+
+    assert [row.span.end_ns for row in asyncio.run(search()).spans] == [LAST_NS]
