@@ -19,7 +19,7 @@ def log_volume(snapshot: LogSnapshot, query: LogQuery, step_ns: int) -> LogVolum
         statement = (
             select(
                 f"(time_ns - {query.start_ns}) // {step_ns} AS step",
-                f"({severity_of(segments).sql('duckdb')} + 3) // 4 AS level",
+                ((severity_of(segments) + 3) // 4).as_("level"),
                 "count(*)",
                 dialect="duckdb",
             )

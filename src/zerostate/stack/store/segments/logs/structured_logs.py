@@ -118,7 +118,11 @@ def _severity(*, reads_bodies: bool) -> exp.Expr:
         # The lambda binds the level, so that the body is not parsed for each comparison.
         of_body = f"list_transform([{first}], one -> {level_sql('one')})[1]"
     sql = severity_sql("severity", "severity_text", of_body)
-    return parse_one(sql, dialect="duckdb")
+    tree = parse_one(sql, dialect="duckdb")
+    # Copying and rendering a syntax tree of this size would take longer than most queries.
+    # The columns are not rendered: the engine reads those that the tree names.
+    names = sorted({column.name for column in tree.find_all(exp.Column)})
+    return exp.Var(this=tree.sql("duckdb"), expressions=list(map(exp.column, names)))
 
 
 def _values(document: exp.Expr, paths: Iterable[FieldPath]) -> exp.Expr:
