@@ -1,5 +1,6 @@
 """Exceptions in log records reach error groups and TraceQL on every backend."""
 
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import httpx
@@ -14,8 +15,12 @@ from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.error_groups.logged_errors import LoggedErrors
 from zerostate.stack.otlp import Event
 from zerostate.stack.selection.trace_sample import Window
-from zerostate.stack.store import SeriesQuery, TraceQuery
-from zerostate.stack.store.logged_exceptions import MAX_RECORDS, with_logged_exceptions
+from zerostate.stack.store import LogQuery, SeriesQuery, TraceQuery
+from zerostate.stack.store.logged_exceptions import (
+    MAX_RECORDS,
+    MAX_TEXT_RECORDS,
+    with_logged_exceptions,
+)
 from zerostate.stack.traceql import parse
 
 END_NS = T0_NS + 60_000 * MS_NS
@@ -221,3 +226,21 @@ def test_text_search_finds_logged_exceptions(with_store):
         assert await find('{ contains("OSError") }') == set()
 
     with_store(scenario)
+
+
+def test_text_searches_share_the_limits_of_one_log_query(with_store):
+    queries = []
+
+    async def scenario(store):
+        async def find(query):
+            queries.append(query)
+            return await store.logs.find(query)
+
+        reader = with_logged_exceptions(store.reader, SimpleNamespace(find=find))
+        root = parse('{ contains("a") && contains("b") }').root
+        await reader.find_traces(TraceQuery(traceql=root))
+
+    with_store(scenario)
+
+    assert sum(query.limit for query in queries) == MAX_TEXT_RECORDS
+    assert sum(query.timeout_s for query in queries) == LogQuery().timeout_s

@@ -11,6 +11,7 @@ from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.evaluation import measured_series, selected, sorted_series
 from zerostate.stack.store.model.logs import LogQuery, LogReader, StoredLog
 from zerostate.stack.store.model.records import (
+    DEFAULT_TIMEOUT_S,
     END_OF_TIME_NS,
     Labels,
     SeriesPage,
@@ -140,8 +141,11 @@ class _LogAwareReader(ForwardingReader):
         searches = set(text_searches(root))
         replacements: dict[Expression, Expression] = {}
         for search in searches:
-            limit = MAX_TEXT_RECORDS // len(searches)
-            query = LogQuery(exception_text=search.text, limit=limit)
+            query = LogQuery(
+                exception_text=search.text,
+                limit=MAX_TEXT_RECORDS // len(searches),
+                timeout_s=DEFAULT_TIMEOUT_S / len(searches),
+            )
             rows = await self._find(query, times_ns)
             if spans := [row.span for row in rows if row.span.span_id]:
                 replacements[search] = join("||", [search, _has_ids(spans)])
