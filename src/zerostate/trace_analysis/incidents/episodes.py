@@ -22,6 +22,9 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
 )
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
+from zerostate.trace_analysis.incidents.grouping.task_examples import (
+    illustrating_symptom,
+)
 from zerostate.trace_analysis.incidents.impact import (
     Loss,
     per_request,
@@ -41,7 +44,6 @@ from zerostate.trace_analysis.incidents.mechanisms import (
     describe_silence,
     explain,
 )
-from zerostate.trace_analysis.incidents.network.examples import illustrating_symptom
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.sentences import describe
