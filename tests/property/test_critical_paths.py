@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
 from zerostate.trace_analysis.critical_path import critical_path, time_on_path
+from zerostate.trace_analysis.unfinished import unfinished_spans
 from zerostate.units import NS_PER_MS
 
 _times = st.integers(0, 40).map(lambda ms: ms * NS_PER_MS)
@@ -58,10 +59,12 @@ def test_segments_are_ordered_disjoint_and_within_trace(spans):
 
 @given(_traces())
 def test_segment_lies_within_its_span(spans):
+    elapsed_ns = unfinished_spans(spans)
     for segment in critical_path(spans):
         span = spans[segment.span]
         assert span.start_ns <= segment.start_ns - segment.clock_offset_ns
-        assert segment.end_ns - segment.clock_offset_ns <= span.end_ns
+        end_ns = max(span.end_ns, span.start_ns + elapsed_ns.get(segment.span, 0))
+        assert segment.end_ns - segment.clock_offset_ns <= end_ns
 
 
 @given(_traces(clocks="x"))
