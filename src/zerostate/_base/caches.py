@@ -52,6 +52,9 @@ def deep_size_bytes(value: object) -> int:
 class Cache(ABC):
     """The base class of the caches that `shrink_caches` reduces together."""
 
+    is_pinned = False
+    """Whether it is exempt, because computing its entries again would take more memory."""
+
     def __init__(self) -> None:
         _caches.add(ref(self, _caches.discard))
 
@@ -70,6 +73,7 @@ _caches: Final[set[ref[Cache]]] = set()
 def shrink_caches(excess_bytes: int, min_bytes: int) -> None:
     """Evict `excess_bytes` from the largest caches of the process, which keep `min_bytes` in all."""
     sizes = {c: c.used_bytes for each in _caches.copy() if (c := each()) is not None}
+    sizes = {each: size for each, size in sizes.items() if not each.is_pinned}
     left_bytes = max(min_bytes, sum(sizes.values()) - excess_bytes)
     # Each may keep an equal share of what the smaller ones leave.
     for index, each in enumerate(sorted(sizes, key=sizes.__getitem__)):

@@ -5,7 +5,8 @@
 import ctypes
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import cache
 from mmap import PAGESIZE
 from pathlib import Path
@@ -16,7 +17,8 @@ if sys.platform == "win32":
 else:
     import resource
 
-_CGROUP_LIMIT: Final = Path("/sys/fs/cgroup/memory.max")
+_CGROUPS: Final = Path("/sys/fs/cgroup")
+_OWN_CGROUPS: Final = Path("/proc/self/cgroup")
 
 
 @cache
@@ -54,8 +56,22 @@ def total_bytes() -> int:
         return windows.physical_memory_bytes()
     else:
         machine = os.sysconf("SC_PHYS_PAGES") * PAGESIZE
-        try:
-            return min(machine, int(_CGROUP_LIMIT.read_bytes()))
-        except (OSError, ValueError):
-            # There is no cgroup, or its limit is "max".
-            return machine
+        return min([machine, *_cgroup_limits_bytes()])
+
+
+def _cgroup_limits_bytes() -> Iterator[int]:
+    """Yield the limits of the process's cgroup and of its ancestors, in version 2 or 1.
+
+    A container usually sees its cgroup as the root, whereas a systemd service does not.
+    """
+    paths: dict[str, str] = {}
+    with suppress(OSError, ValueError):
+        for line in _OWN_CGROUPS.read_text(encoding="utf-8").splitlines():
+            _, controllers, path = line.split(":", 2)
+            paths |= dict.fromkeys(controllers.split(","), path)
+    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):
+        own = Path(paths.get(controller, "").lstrip("/"))
+        for directory in (own, *own.parents):
+            # The file may be missing, or contain "max".
+            with suppress(OSError, ValueError):
+                yield int((_CGROUPS / controller / directory / name).read_bytes())

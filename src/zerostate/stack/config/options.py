@@ -9,6 +9,7 @@ from typing import Final
 from zerostate._base.loopback import is_loopback
 from zerostate.stack.access.tls_files import tls_files
 from zerostate.stack.config.container import all_interfaces, has_own_network
+from zerostate.stack.config.memory_limit import parse_memory_limit
 from zerostate.stack.config.retention import store_bounds
 from zerostate.stack.config.settings import (
     AUTO_HOST,
@@ -56,6 +57,7 @@ class StackOptions:
     user_header: str
     triage_user: Sequence[str] | None
     audit_log: Path | None
+    memory_limit: str = ""
 
     def to_config(
         self,
@@ -92,6 +94,7 @@ class StackOptions:
             cors_origins=split_origins(self.cors_origin or ()),
             bounds=store_bounds(data_dir, **retention),
             retention=retention,
+            memory_limit_bytes=parse_memory_limit(self.memory_limit),
             read_only=self.read_only,
             store=StoreAddress.parse(self.store) if self.store else None,
             alerts=self.alerts,

@@ -33,6 +33,10 @@ _BYTES: Final = {
     "mb": 10**6,
     "gb": 10**9,
     "tb": 10**12,
+    "ki": 2**10,
+    "mi": 2**20,
+    "gi": 2**30,
+    "ti": 2**40,
     "kib": 2**10,
     "mib": 2**20,
     "gib": 2**30,
@@ -92,7 +96,7 @@ def store_bounds(
         size = text and read(
             option,
             text,
-            partial(parse_quantity, units=_BYTES),
+            parse_size_bytes,
             example,
             "bytes",
             minimum=_MIN_DISK_BYTES,
@@ -142,6 +146,11 @@ def store_bounds(
         generation_spans=max(1, min(defaults.generation_spans, spans // 2)),
         generation_bytes=max(1, min(defaults.generation_bytes, max_bytes // 2)),
     )
+
+
+def parse_size_bytes(text: str) -> float:
+    """Parse a size such as ``500MB`` or ``512Mi``, or raise `ValueError`."""
+    return parse_quantity(text, units=_BYTES)
 
 
 def _parse_keep_s(text: str) -> float:

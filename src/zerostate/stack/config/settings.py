@@ -76,6 +76,9 @@ class StackConfig:
     they are merged over the options saved in `data_dir`; the result is saved and
     replaces `bounds`."""
 
+    memory_limit_bytes: int | None = None
+    """The memory that the process may use. None means 600 MB, or the container's lower limit."""
+
     read_only: bool = False
     """Serve queries only, and change no file in `data_dir`."""
 

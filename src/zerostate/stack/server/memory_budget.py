@@ -2,7 +2,8 @@
 
 Request bodies and query results reserve their memory, and are rejected if it is not free.
 Ingestion has priority over queries. Caches use what is left, and shrink when the process
-grows. The other consumers, such as memtables, have fixed limits.
+grows. The other consumers, such as memtables, have limits of their own. All sizes are
+given for the default budget, and `MemoryBudget.scaled` reduces them for a smaller one.
 """
 
 import asyncio
@@ -14,10 +15,22 @@ from typing import Final, final
 
 from zerostate._base.caches import shrink_caches
 from zerostate._base.platform.memory import used_bytes
-from zerostate.stack.server.allocator import trim_allocators
+from zerostate.stack.server.allocator import (
+    disable_thread_caches,
+    release_library_pages,
+    trim_allocators,
+)
 from zerostate.stack.server.periodic import PERIODIC
 
 TOTAL_BYTES: Final = 600 * 10**6
+
+_FIXED_BYTES: Final = 260 * 10**6
+"""What the interpreter, the libraries and a small evaluation take, whatever the budget."""
+
+_MIN_POOL_BYTES: Final = 50 * 10**6
+"""Each pool admits a request of the maximum size with its decompressed body, or a large trace."""
+
+_MIN_PEAK_BYTES: Final = 50 * 10**6
 
 MAX_BODY_BYTES: Final = 80 * 1024 * 1024
 """The share of request bodies, for all receivers: five of the maximum size."""
@@ -48,6 +61,7 @@ WATCH_INTERVAL_S: Final = 0.1
 """Time between checks of the process's growth, during queries or without spare memory."""
 
 _IDLE_INTERVAL_S: Final = 1
+_RELEASE_INTERVAL_S: Final = 5
 
 _COLLECTION_INTERVAL_S: Final = 120
 """Time between full garbage collections without spare memory. The stack's thresholds make
@@ -59,7 +73,8 @@ class Pool:
     """Memory that requests reserve. Thread-safe."""
 
     def __init__(self, max_bytes: int, *, after: "Pool | None" = None) -> None:
-        """The reservations of `after` have priority within `_MAX_RESERVED_BYTES`."""
+        """The reservations of `after` have priority within a limit that both pools share."""
+        self._shared_bytes = _MAX_RESERVED_BYTES
         self.reserved_bytes = 0
         self._max_bytes = max_bytes
         self._after = after
@@ -69,8 +84,12 @@ class Pool:
     def free_bytes(self) -> int:
         max_bytes = self._max_bytes
         if self._after:
-            max_bytes = min(max_bytes, _MAX_RESERVED_BYTES - self._after.reserved_bytes)
+            max_bytes = min(max_bytes, self._shared_bytes - self._after.reserved_bytes)
         return max(0, max_bytes - self.reserved_bytes)
+
+    def resize(self, max_bytes: int) -> None:
+        self._shared_bytes = self._shared_bytes * max_bytes // self._max_bytes
+        self._max_bytes = max_bytes
 
     def enlarge(self, max_bytes: int) -> None:
         self._max_bytes = max(self._max_bytes, max_bytes)
@@ -88,10 +107,40 @@ class Pool:
 class MemoryBudget:
     def __init__(self) -> None:
         self.total_bytes = TOTAL_BYTES
+        self._hard_bytes = math.inf
+        self.ratio = 1.0
+        """The memory for data, relative to that of the default budget."""
+        self.is_exhausted = False
+        """Whether the last check found the process within half a peak of its hard limit."""
         self.bodies: Final = Pool(MAX_BODY_BYTES)
         self.results: Final = Pool(MAX_RESULT_BYTES, after=self.bodies)
         self._lowest_bytes = used_bytes()
-        self._collected_s = -math.inf
+        self._collected_s = self._released_s = -math.inf
+
+    def set_limit(self, total_bytes: int, hard_bytes: float = math.inf) -> None:
+        """Set the budget, before the store and the servers are created.
+
+        Exports are rejected only near `hard_bytes`, which is at least the budget.
+        """
+        self._hard_bytes = hard_bytes
+        self.total_bytes = total_bytes
+        self.ratio = (total_bytes - _FIXED_BYTES) / (TOTAL_BYTES - _FIXED_BYTES)
+        if self.ratio < 1:
+            disable_thread_caches()
+        self.bodies.resize(self.scaled(MAX_BODY_BYTES, _MIN_POOL_BYTES))
+        self.results.resize(self.for_results(MAX_RESULT_BYTES))
+
+    def scaled(self, size: int, minimum: int = 1) -> int:
+        """Reduce a size that suits the default budget to this one."""
+        return max(minimum, int(size * min(self.ratio, 1)))
+
+    def for_results(self, size_bytes: int) -> int:
+        """Like `scaled`, for a share of `results`."""
+        return self.scaled(size_bytes, size_bytes * _MIN_POOL_BYTES // MAX_RESULT_BYTES)
+
+    @property
+    def _peak_bytes(self) -> int:
+        return self.scaled(_PEAK_BYTES, _MIN_PEAK_BYTES)
 
     async def run(self) -> None:
         """Keep ingestion and background work within the budget, until cancelled."""
@@ -99,31 +148,45 @@ class MemoryBudget:
 
     async def check(self) -> float | None:
         """Release memory if none is spare, and then return the time until the next check."""
-        if self.spare_bytes() >= 0:
+        spare_bytes = self.spare_bytes()
+        surplus_bytes = self._hard_bytes - self.total_bytes
+        self.is_exhausted = -spare_bytes > surplus_bytes + self._peak_bytes // 2
+        if spare_bytes >= 0:
             return None
         if monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:
             self._collected_s = monotonic()
             gc.collect()
-        if self.has_grown():
+            if self.ratio < 1:
+                await asyncio.to_thread(release_library_pages)
+        if self.has_grown() or self._is_release_due():
             await asyncio.to_thread(self.make_room)
         return WATCH_INTERVAL_S
+
+    def _is_release_due(self) -> bool:
+        """Return True at intervals while exports are limited, because that stops the growth."""
+        if self.is_exhausted and monotonic() > self._released_s + _RELEASE_INTERVAL_S:
+            self._released_s = monotonic()
+            return True
+        return False
 
     def has_grown(self) -> bool:
         """Return whether the process has grown enough for `make_room`, once for each time."""
         now_bytes = used_bytes()
         step_bytes = _GROWTH_BYTES // 2 if self.spare_bytes() < 0 else _GROWTH_BYTES
-        has_grown = now_bytes > self._lowest_bytes + step_bytes
+        has_grown = now_bytes > self._lowest_bytes + self.scaled(
+            step_bytes, step_bytes // 3
+        )
         if has_grown or now_bytes < self._lowest_bytes:
             self._lowest_bytes = now_bytes
         return has_grown
 
     def spare_bytes(self) -> int:
         """Return how much the caches may grow. If that is negative, they should shrink."""
-        return self.total_bytes - _PEAK_BYTES - used_bytes()
+        return self.total_bytes - self._peak_bytes - used_bytes()
 
     def is_tight(self) -> bool:
         """Return whether the process has used up a third of the room for a peak."""
-        return -self.spare_bytes() > _PEAK_BYTES // 3
+        return -self.spare_bytes() > self._peak_bytes // 3
 
     def make_room(self, needed_bytes: int = 0) -> None:
         """Release free memory and then cached data, until `needed_bytes` are spare. Blocks."""
@@ -131,7 +194,10 @@ class MemoryBudget:
         if (excess_bytes := needed_bytes - self.spare_bytes()) > 0:
             is_tight = self.is_tight()
             min_bytes = _MIN_TIGHT_CACHED_BYTES if is_tight else _MIN_CACHED_BYTES
-            shrink_caches(excess_bytes, 0 if needed_bytes else min_bytes)
+            shrink_caches(
+                excess_bytes,
+                0 if needed_bytes else self.scaled(min_bytes, min_bytes // 3),
+            )
             trim_allocators()
         self._lowest_bytes = used_bytes()
 

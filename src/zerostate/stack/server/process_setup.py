@@ -14,9 +14,14 @@ _MAX_HEAPS: Final = 2
 """By default, glibc gives each thread a heap, whose free memory no other thread can use."""
 
 _UNUSED: Final = frozenset(
-    {"pandas", *(f"pyarrow._{name}" for name in ("azurefs", "gcsfs", "hdfs", "s3fs"))}
+    {
+        "pandas",
+        "trio",
+        "httpx._main",
+        *(f"pyarrow._{name}" for name in ("azurefs", "gcsfs", "hdfs", "s3fs")),
+    }
 )
-"""Optional modules that Arrow and DuckDB load if they exist. Pandas alone takes 40 MB."""
+"""Optional modules that Arrow, DuckDB and HTTPX load if they exist. Pandas alone takes 40 MB."""
 
 
 def prepare_process() -> None:
