@@ -198,8 +198,9 @@ def test_hours_and_days_equal_a_full_scan(address, connect, run, is_sharded):
         refresh(store)
         check(*queries)
 
-    [requests] = run(store.reader.operation_metrics(MetricsQuery(only_requests=True)))
-    assert (requests.service, requests.durations.span_count) == ("api", 7)
+    merged = run(store.reader.operation_metrics(MetricsQuery(merges_operations=True)))
+    [requests] = [each for each in merged if each.service == "api"]
+    assert (requests.operation, requests.durations.span_count) == ("", 7)
 
     run(write(store, [batch(of_service("secret", span(9, 1)))]))
     # Refresh the minute, but not yet its hour and day.

@@ -105,6 +105,8 @@ def test_self_time_represents_the_whole_range(stored):
 def test_slices_with_many_selected_spans_do_not_dominate_the_baseline():
     baseline, selected = [100] * 100, [50] * 5 + [0] * 95
 
-    estimates = range_sample._choose_slices(np.array([baseline, selected]))
+    estimates = range_sample._choose_slices(
+        np.array([baseline, selected]), range_sample.SAMPLED_SLICES
+    )
 
     assert estimates[0, :5].sum() == pytest.approx(500, rel=0.25)

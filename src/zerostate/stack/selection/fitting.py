@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis
 from zerostate.stack.store.context.omissions import report_omission
@@ -33,7 +34,7 @@ async def fitting_traces(
     """Load those of the stored traces that fit, preferring the first ones."""
     traces: dict[bytes, Trace] = {}
     pending, failures = [trace_ids], 0
-    with limited(reserved_bytes() + _TRACES_BYTES):
+    with limited(reserved_bytes() + MEMORY.for_results(_TRACES_BYTES)):
         while pending and failures < _MAX_FAILED_READS:
             batch = pending.pop()
             try:
@@ -86,7 +87,10 @@ async def fitting_pages(logs: LogReader, query: LogQuery) -> AsyncIterator[LogPa
 
 async def _page_and_limit(logs: LogReader, query: LogQuery) -> tuple[LogPage, int]:
     while query.limit > 1:
-        with suppress(ResultTooLargeError), limited(reserved_bytes() + _PAGE_BYTES):
+        with (
+            suppress(ResultTooLargeError),
+            limited(reserved_bytes() + MEMORY.for_results(_PAGE_BYTES)),
+        ):
             return await logs.find(query), query.limit
         query = replace(query, limit=query.limit // 2)
     return await logs.find(query), query.limit

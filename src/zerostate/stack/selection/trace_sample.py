@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final, Self, cast
 
 from zerostate.stack.selection.fitting import fitting_sample
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader, Trace
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange, TraceSize
@@ -135,7 +136,7 @@ def in_batches(sizes: Mapping[bytes, TraceSize]) -> Iterator[list[bytes]]:
     batch: list[bytes] = []
     span_count = 0
     for key, size in sizes.items():
-        if batch and span_count + size.span_count > _BATCH_SPANS:
+        if batch and span_count + size.span_count > MEMORY.scaled(_BATCH_SPANS):
             yield batch
             batch, span_count = [], 0
         batch.append(key)

@@ -152,8 +152,8 @@ class MetricsQuery:
         step_minutes: The step width, or None for a single step over the entire range.
         apart_minutes: For call metrics, the minimum margin around the range in which to
             search for the other span of a call.
-        only_requests: The store MAY return only server and consumer spans, with all
-            operations merged under an empty name, and without the slowest span.
+        only_requests: Has no effect. Earlier releases could then omit all other spans.
+        merges_operations: The store MAY merge all operations under an empty name.
         starts_ns: The start times to count, if they cover only a part of the first or the
             last minute. The store reads the spans of such a minute.
     """
@@ -165,6 +165,7 @@ class MetricsQuery:
     step_minutes: int | None = None
     apart_minutes: int = 60
     only_requests: bool = False
+    merges_operations: bool = False
     starts_ns: range | None = None
 
     def selects(self, service: Service) -> bool:

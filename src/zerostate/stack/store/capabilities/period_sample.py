@@ -15,7 +15,8 @@
    if it has no others.
 """
 
-from typing import Final
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -53,6 +54,9 @@ KEY_COLUMNS: Final = (
     *("trace_id", "span_id", "parent_id", "start_ns", "duration_ns"),
     *("service", "operation", "kind", "status"),
 )
+
+_CUT: Final = -1
+"""The factor of a span that is omitted although its huge trace is kept."""
 
 _SMALL_DICTIONARY_BYTES: Final = 8_000
 """Up to this size, unused values cost less than their removal."""
@@ -92,8 +96,84 @@ def sample_keys(spans: pa.Table) -> pa.Table:
     return pa.table(columns)
 
 
+class Choice(NamedTuple):
+    """The spans that a sample keeps of one table, and their inverse probabilities."""
+
+    indices: Array
+    factors: Array
+
+
+class _Candidates(NamedTuple):
+    indices: Array
+    steps: Array
+    keys: pa.Table
+
+
+class _Draw(NamedTuple):
+    """The candidates of a table, with the result of `sample_factors` for their group."""
+
+    indices: Array
+    traces: Array
+    factors: Array
+
+
+def choose_sample(
+    tables: Iterable[pa.Table], first_ns: int, last_ns: int, group_spans: int
+) -> tuple[list[Choice], list[int]]:
+    """Return the sample of each table of `sample_keys`, and the result of `cut_steps_s`.
+
+    To limit memory, the rules apply to about `group_spans` at a time. As in rule 5, a trace
+    then has the largest of its probabilities, so it is complete and its weight is unbiased.
+    A step that two groups share may keep twice `STEP_SPANS`.
+    """
+    draws, cut_s, groups = list[_Draw](), set[int](), 0
+    for group in _groups(tables, first_ns, last_ns, group_spans):
+        keys = pa.concat_tables(each.keys for each in group)
+        steps = np.concatenate([each.steps for each in group])
+        factors = sample_factors(keys, steps) if len(keys) else np.ones(0, np.float32)
+        cut_s.update(cut_steps_s(keys, steps, first_ns))
+        for each in group:
+            own, factors = np.split(factors, [len(each.indices)])
+            draws.append(_Draw(each.indices, each.keys["trace"].to_numpy(), own))
+        groups += 1
+    if groups > 1:
+        _complete_traces(draws)
+    choices = [
+        Choice(e.indices[e.factors > 0], e.factors[e.factors > 0]) for e in draws
+    ]
+    return choices, sorted(cut_s)
+
+
+def _groups(
+    tables: Iterable[pa.Table], first_ns: int, last_ns: int, group_spans: int
+) -> Iterator[list[_Candidates]]:
+    group: list[_Candidates] = []
+    for table in tables:
+        if sum(len(each.indices) for each in group) >= group_spans:
+            yield group
+            group = []
+        at, steps = candidates(table, first_ns, last_ns)
+        keys = table.drop_columns(["start_ns", "duration_ns"])
+        keys = keys if len(at) == len(keys) else keys.take(at)
+        group.append(_Candidates(at.astype(np.int32), steps, keys))
+    if group:
+        yield group
+
+
+def _complete_traces(draws: Sequence[_Draw]) -> None:
+    """Give the spans of each chosen trace its smallest factor, except for cut ones."""
+    traces = np.concatenate([each.traces[each.factors > 0] for each in draws])
+    factors = np.concatenate([each.factors[each.factors > 0] for each in draws])
+    order = np.argsort(factors, kind="stable")
+    chosen, firsts = np.unique(traces[order], return_index=True)
+    smallest = np.append(factors[order][firsts], 0)
+    for each in draws:
+        at = pc.index_in(each.traces, pa.array(chosen)).fill_null(-1).to_numpy()
+        np.copyto(each.factors, smallest[at], where=each.factors != _CUT)
+
+
 def sample_factors(keys: pa.Table, steps: Array) -> Array:
-    """Return the inverse probability of each span that is kept, and 0 for the others.
+    """Return the inverse probability of each span that is kept, and 0 or `_CUT` for the others.
 
     Args:
         keys: The `sample_keys` of all `candidates` of a period.
@@ -106,7 +186,7 @@ def sample_factors(keys: pa.Table, steps: Array) -> Array:
     is_cut = (np.bincount(parts) > STEP_SPANS)[parts]
     if not is_cut.any():
         return _stratified(keys, traces, steps, parts)
-    factors = (~is_cut).astype(np.float32)
+    factors = np.where(is_cut, _CUT, 1).astype(np.float32)
     is_ordinary = ~np.isin(traces, traces[is_cut], kind="table")
     factors[is_ordinary] = sample_factors(keys.filter(is_ordinary), steps[is_ordinary])
     at = np.flatnonzero(is_cut & _is_notable(keys))

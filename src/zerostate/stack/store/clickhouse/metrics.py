@@ -7,7 +7,6 @@ from sqlglot import exp
 
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (
     BUCKETS_PER_OCTAVE,
     MAX_DURATION_NS,
@@ -61,10 +60,8 @@ SERIES_TYPE: Final = (
 
 MERGES: Final = f"{MERGED_SUMS}, max(series.2.5)"
 
-_RECEIVERS: Final = tuple(name for name, code in KINDS.items() if code in RECEIVERS)
-IS_REQUEST: Final = f"series.1.5 IN {_RECEIVERS}"
-REQUEST_KEY: Final = "(series.1.1, series.1.2, series.1.3, '', series.1.5, series.1.6)"
-"""The condition and the key of a rollup's ``series`` for `MetricsQuery.only_requests`."""
+SERVICE_KEY: Final = "(series.1.1, series.1.2, series.1.3, '', series.1.5, series.1.6)"
+"""The key of a rollup's ``series`` for `MetricsQuery.merges_operations`."""
 
 PROJECTION: Final = f"""
 SELECT {MINUTE} AS minute, {DURATION} AS length, {WEIGHT} AS weight, ServiceName,
@@ -124,10 +121,8 @@ def parse_metrics(
     """Convert rows of `metrics_sql`, and merge those of the same series and point."""
     groups: defaultdict[tuple[Any, ...], list[tuple[Any, ...]]] = defaultdict(list)
     for minute, (service, *names, kind, status), sums in rows:
-        if query.only_requests:
+        if query.merges_operations:
             # Rows from spans must have the same key as those from rollups.
-            if kind not in _RECEIVERS:
-                continue
             names[-1] = ""
         codes = KINDS.get(kind, 0), STATUSES.get(status, 0)
         groups[minute, service or UNKNOWN_SERVICE, *names, *codes].append(sums)

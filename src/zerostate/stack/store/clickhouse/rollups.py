@@ -81,9 +81,7 @@ class Rollups:
         rows = []
         if stored:
             where = metrics.of_service(query, "series.1.1")
-            key = "series.1"
-            if query.only_requests:
-                where, key = f"{where} AND {metrics.IS_REQUEST}", metrics.REQUEST_KEY
+            key = metrics.SERVICE_KEY if query.merges_operations else "series.1"
             rows += self._stored(SPAN_METRICS, query, stored, where, key)
         if raw:
             where = f"{started_in(raw)} AND {metrics.of_service(query, 'ServiceName')}"

@@ -8,7 +8,7 @@ from threading import Lock
 from typing import Final, final
 
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.server.memory_budget import Pool
+from zerostate.stack.server.memory_budget import MEMORY, Pool
 
 MAX_RESULT_BYTES: Final = 128 * 10**6
 """Limit per request: about 64,000 spans with 25 attributes, or 145,000 with none."""
@@ -39,8 +39,10 @@ class ResultMemory:
     """The reservations of the requests that share a pool. Thread-safe."""
 
     def __init__(
-        self, request_bytes: int = MAX_RESULT_BYTES, pool: Pool | None = None
+        self, request_bytes: int | None = None, pool: Pool | None = None
     ) -> None:
+        if request_bytes is None:
+            request_bytes = MEMORY.for_results(MAX_RESULT_BYTES)
         self.request_bytes: Final = request_bytes
         self.pool: Final = pool or Pool(request_bytes + _HEADROOM_BYTES)
         self.lock: Final = Lock()

@@ -19,9 +19,14 @@ from zerostate.stack.store.queries.backend import SPANS, Columns, Selection
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.points import WEIGHT, group_by_ordinals
 from zerostate.stack.traceql.syntax import Field, Intrinsic, Type
+from zerostate.units import NS_PER_S
 
 SAMPLED_SLICES: Final = 11
 """A prime, so that the slices of a week fall on different times of day."""
+
+_SHORT_RANGE_NS: Final = 900 * NS_PER_S
+_SHORT_RANGE_SLICES: Final = 5
+"""Traffic changes little within a short range, so fewer slices represent it."""
 
 MIN_SAMPLED_SPANS: Final = 30
 """More slices are read until each group has this many spans, or all of its spans."""
@@ -60,7 +65,9 @@ def draw(
     edges_ns = [*edges_ns[: -1 : math.ceil(len(edges_ns) / _MAX_SLICES)], edges_ns[-1]]
     spans = between(edges_ns[0], edges_ns[-1] - 1)
     counts, is_weighted = _count(spans, edges_ns, chosen)
-    estimates = _choose_slices(counts)
+    is_short = edges_ns[-1] - edges_ns[0] <= _SHORT_RANGE_NS
+    draws = _SHORT_RANGE_SLICES if is_short else SAMPLED_SLICES
+    estimates = _choose_slices(counts, draws)
     limits = np.zeros_like(counts)
     for group, own in enumerate(estimates):
         limits[group] = counts[group] * (own > 0)
@@ -86,7 +93,7 @@ def draw(
             ),
             stored_spans=int(counts[group].sum()),
             is_complete=bool((limits[group] == counts[group]).all()),
-            is_of_large_range=len(edges_ns) - 1 > SAMPLED_SLICES,
+            is_of_large_range=len(edges_ns) - 1 > draws,
             is_weighted=is_weighted,
         )
         for group, name in enumerate((BASELINE, SELECTION))
@@ -120,12 +127,11 @@ def _slice_sql(edges_ns: Sequence[int], slices: range) -> str:
     return f"if(start_ns < {edges_ns[slices[half]]}, {early}, {late})"
 
 
-def _choose_slices(counts: np.ndarray) -> np.ndarray:
+def _choose_slices(counts: np.ndarray, draws: int) -> np.ndarray:
     """Return the spans of each group that each slice represents; 0 unless it is chosen."""
     totals = counts.sum(axis=1, keepdims=True)
     # Each group has the same influence, however rare it is.
     shares = (counts / np.maximum(totals, 1)).sum(axis=0)
-    draws = SAMPLED_SLICES
     while draws < np.count_nonzero(shares):
         expected = shares * draws / shares.sum()
         hits = np.searchsorted(expected.cumsum(), np.arange(draws) + 0.5)

@@ -18,6 +18,7 @@ from zerostate.errors import (
     StoreUnavailableError,
 )
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.queries.backend import (
     CLIENTS,
     MATCHED,
@@ -54,8 +55,9 @@ _NO_COLUMNS: Final[Mapping[str, exp.Expr]] = MappingProxyType({})
 
 _TABLE_NUMBERS: Final = count()
 
-_MEMORY_LIMIT: Final = "200MB"
-"""DuckDB's memory limit, above which queries spill to disk."""
+_MEMORY_MB: Final = 200
+_MIN_MEMORY_MB: Final = 64
+"""DuckDB's memory limit, above which queries spill to disk. It also grows with the budget."""
 
 _FULL_SCAN_SELECTIVITY: Final = 0.2
 """Fraction of matching spans above which nearly every trace is assumed to match."""
@@ -90,10 +92,13 @@ class Engine:
         self._fixed = frozenset(
             METRIC_SCHEMA.names if has_metrics else SPAN_SCHEMA.names + LOG_SCHEMA.names
         )
+        # The engines of spans, logs and metrics share any memory beyond the default.
+        ratio = min(MEMORY.ratio, 1 + (MEMORY.ratio - 1) / 3)
+        self._memory_limit = f"{max(_MIN_MEMORY_MB, round(_MEMORY_MB * ratio))}MB"
         self._database = Database(
             {
-                "threads": threads,
-                "memory_limit": _MEMORY_LIMIT,
+                "threads": max(1, round(threads * min(MEMORY.ratio, 1))),
+                "memory_limit": self._memory_limit,
                 "temp_directory": str(files.temporary) if spill else "",
                 "autoinstall_known_extensions": False,
             },
@@ -339,7 +344,7 @@ class Engine:
                 raise QueryDeadlineError("query timed out") from error
             except duckdb.OutOfMemoryException as error:
                 raise TooManySpansError(
-                    f"query exceeded the memory limit of {_MEMORY_LIMIT}; narrow the time range"
+                    f"query exceeded the memory limit of {self._memory_limit}; narrow the time range"
                 ) from error
             except duckdb.Error as error:
                 raise UnreadableError(
@@ -394,19 +399,14 @@ class Engine:
                 f"SELECT {names} FROM read_parquet([{paths}],"
                 f"hive_partitioning=false,schema=map{{{schema}}})"
             )
-        for segment in segments:
-            if segment.table is not None:
-                present = set(segment.table.column_names)
-                names = ",".join(
-                    _quoted(name)
-                    if name in present
-                    else f"NULL::{kind} AS {_quoted(name)}"
-                    for name, kind in types.items()
-                )
-                # DuckDB binds every column of a table, whether or not it is read.
-                read = [name for name in columns if name in present] or [min(present)]
-                source = _register(cursor, segment.table.select(read))
-                parts.append(f"SELECT {names} FROM {source}")
+        if tables := [each.table for each in segments if each.table is not None]:
+            table = _joined(tables, columns)
+            present = set(table.column_names)
+            names = ",".join(
+                _quoted(name) if name in present else f"NULL::{kind} AS {_quoted(name)}"
+                for name, kind in types.items()
+            )
+            parts.append(f"SELECT {names} FROM {_register(cursor, table)}")
         return " UNION ALL ".join(parts)
 
     def _source(self, cursor: Cursor, segment: Segment) -> str:
@@ -415,6 +415,19 @@ class Engine:
             # Otherwise a directory named "a=b" is a column.
             return f"read_parquet({path},hive_partitioning=false)"
         return _register(cursor, segment.table)
+
+
+def _joined(tables: Iterable[pa.Table], columns: Sequence[str]) -> pa.Table:
+    """Concatenate the wanted columns without copying them.
+
+    DuckDB would plan a query once for each table, and bind every column, read or not.
+    """
+    parts = []
+    for table in tables:
+        present = set(table.column_names)
+        read = [name for name in columns if name in present] or [min(present)]
+        parts.append(table.select(read))
+    return pa.concat_tables(parts, promote_options="permissive")
 
 
 def _register(cursor: Cursor, table: pa.Table) -> str:

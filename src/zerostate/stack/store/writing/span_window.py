@@ -14,11 +14,12 @@ from zerostate.stack.otlp.column_decoder import ValidRequests, decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.span_selection import request_of
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.writing.merge_copies import identities
 from zerostate.units import NS_PER_S
 
 WINDOW_SPANS: Final = 500_000
-"""The number of later spans within which a copy is reliably detected."""
+"""The number of later spans within which a copy is reliably detected, with the default memory."""
 
 _BUCKETS: Final = 2**17
 _SLOTS: Final = 16
@@ -63,6 +64,7 @@ class SpanWindow:
 
     def __init__(self, earlier: StoredSpans | None = None) -> None:
         self._earlier = earlier
+        self._buckets = 1 << (MEMORY.scaled(_BUCKETS) - 1).bit_length()
         self._changed = Condition()
         self._in_flight: dict[int, Numbers] = {}
         self.reset(())
@@ -70,8 +72,8 @@ class SpanWindow:
     def reset(self, stored: Sequence[Columns]) -> None:
         """Forget all spans except `stored`."""
         with self._changed:
-            self._table = np.zeros((_BUCKETS, _SLOTS), np.int64)
-            self._next_slot = np.zeros(_BUCKETS, np.uint8)
+            self._table = np.zeros((self._buckets, _SLOTS), np.int64)
+            self._next_slot = np.zeros(self._buckets, np.uint8)
             self._recent: set[int] = set()
             self.added_spans = 0
             """Spans added since the last reset, including those evicted."""
@@ -92,7 +94,7 @@ class SpanWindow:
         if len(hashes) < len(extents.starts) or not hashes.isdisjoint(self._recent):
             return None
         keys = np.fromiter(hashes, np.int64, len(hashes))
-        slots = self._table.take(keys & (_BUCKETS - 1), axis=0)
+        slots = self._table.take(keys & (self._buckets - 1), axis=0)
         return None if np.count_nonzero(slots == keys[:, None]) else hashes
 
     def add(self, hashes: set[int]) -> None:
@@ -158,7 +160,7 @@ class SpanWindow:
 
     def _contains(self, hashes: Numbers) -> Numbers:
         is_known = np.zeros(len(hashes), np.bool_)
-        slots = self._table.take(hashes & (_BUCKETS - 1), axis=0)
+        slots = self._table.take(hashes & (self._buckets - 1), axis=0)
         is_known[np.flatnonzero(slots == hashes[:, None]) // _SLOTS] = True
         return is_known
 
@@ -170,7 +172,7 @@ class SpanWindow:
         if self.added_spans > WINDOW_SPANS:
             self._earlier = None
         while len(hashes):
-            buckets = hashes & (_BUCKETS - 1)
+            buckets = hashes & (self._buckets - 1)
             slots = self._next_slot[buckets]
             self._table[buckets, slots] = hashes
             self._next_slot[buckets] = (slots + 1) % _SLOTS

@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from time import monotonic
 from typing import Final
+from weakref import ref
 
 import pyarrow as pa
 from sqlglot import exp, select
 
-from zerostate._base.caches import LruCache
 from zerostate.stack.store.aggregates.exception_shapes import RESOURCE_KEYS, SCHEMA
 from zerostate.stack.store.model.logs import LogQuery
 from zerostate.stack.store.queries.backend import SPANS
@@ -19,6 +19,7 @@ from zerostate.stack.store.queries.failed_spans import (
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
 from zerostate.stack.store.segments.logs.structured_logs import severity_of
+from zerostate.stack.store.segments.read.partial_cache import PartialCache
 from zerostate.stack.store.segments.read.span_lookup import trace_id_in
 
 CACHE_BYTES: Final = 16 * 10**6
@@ -32,20 +33,20 @@ _STORED: Final = (
 
 
 def list_exceptions(
-    snapshot: LogSnapshot, query: LogQuery, cache: LruCache[tuple[int, int], pa.Table]
+    snapshot: LogSnapshot, query: LogQuery, cache: PartialCache
 ) -> pa.Table:
-    """Implement `ExceptionShapes`. Each file is scanned once while it is in `cache`."""
+    """Implement `ExceptionShapes`. Each segment is scanned once while it is in `cache`."""
     deadline_s = monotonic() + query.timeout_s
     segments = filter(LogConditions(query).may_match, snapshot.segments)
     parts, count = [SCHEMA.empty_table()], 0
     for segment in sorted(segments, key=lambda each: -each.last_start_ns):
         if count >= query.limit:
             break
-        key = segment.number, segment.checksum
-        if (table := cache.get(key)) is None:
+        if entry := cache.get(ref(segment)):
+            table = entry[1]
+        else:
             table = _scan(snapshot, segment, deadline_s)
-            if segment.number:
-                cache.put(key, table, table.nbytes)
+            cache.put(ref(segment), [segment], table, table.nbytes)
         times_ns = table["time_ns"].to_numpy()
         parts.append(
             table.filter((times_ns >= query.start_ns) & (times_ns <= query.end_ns))

@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from itertools import takewhile
 from time import monotonic
 from typing import Any, Final, TypeAlias, final
 
@@ -366,7 +367,8 @@ class LogSearch:
 def _groups(
     segments: Sequence[Segment],
 ) -> Iterator[tuple[Sequence[Segment], Sequence[Segment]]]:
-    size = 1
+    # The parts of a memtable add up to one segment, and each group costs a query.
+    size = sum(1 for _ in takewhile(lambda s: s.table is not None, segments)) or 1
     while segments:
         group, segments = segments[:size], segments[size:]
         yield group, segments

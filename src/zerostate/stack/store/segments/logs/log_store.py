@@ -6,7 +6,6 @@ from typing import final
 
 import pyarrow as pa
 
-from zerostate._base.caches import LruCache
 from zerostate.stack.store.aggregates.exception_shapes import SCHEMA
 from zerostate.stack.store.model.logs import LogPage, LogQuery, LogVolume
 from zerostate.stack.store.segments.logs.exception_listing import (
@@ -16,6 +15,7 @@ from zerostate.stack.store.segments.logs.exception_listing import (
 )
 from zerostate.stack.store.segments.logs.log_search import LogSearch, LogSnapshot
 from zerostate.stack.store.segments.logs.log_volume import log_volume
+from zerostate.stack.store.segments.read.partial_cache import PartialCache
 from zerostate.stack.store.segments.substore import Substore
 from zerostate.stack.store.segments.write.signal import LOG_RECORDS
 
@@ -52,8 +52,8 @@ class LogStore(Substore):
         )
 
     @cached_property
-    def _shapes(self) -> LruCache[tuple[int, int], pa.Table]:
-        return LruCache(CACHE_BYTES)
+    def _shapes(self) -> PartialCache:
+        return PartialCache(CACHE_BYTES)
 
     async def services(self) -> tuple[str, ...]:
         return await self.run_query(LogSnapshot, _services, ())

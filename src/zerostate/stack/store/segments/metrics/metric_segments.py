@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from time import monotonic
 from typing import Any, Final, final
 
@@ -97,15 +97,19 @@ class _Snapshot:
             terms.append(exp.column("service").isin(*selection.services))
         if selection.name:
             terms.append(exp.column("name").eq(selection.name))
-        statement = parse_one(query, into=exp.Select, dialect="duckdb")
         return self._engine.table(
-            segments, exp.and_(*terms), statement, self._deadline_s, {}
+            segments, exp.and_(*terms), _parsed(query), self._deadline_s, {}
         )
 
     def rows(self, selection: Selection, query: str) -> list[tuple[Any, ...]]:
         table = self.table(selection, query)
         columns = () if table is None else table.columns
         return list(zip(*(column.to_pylist() for column in columns), strict=True))
+
+
+@lru_cache(maxsize=16)
+def _parsed(query: str) -> exp.Select:
+    return parse_one(query, into=exp.Select, dialect="duckdb")
 
 
 def _neighbours(pivot_ns: int) -> str:

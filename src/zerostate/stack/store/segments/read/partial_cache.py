@@ -7,7 +7,7 @@ new segments and late spans arrive in new ones, so nothing has to be invalidated
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import takewhile
+from itertools import accumulate, islice, takewhile
 from threading import Lock
 from typing import Any, Final, NamedTuple, TypeVar, final
 from weakref import ref
@@ -27,6 +27,8 @@ _ENTRY_BYTES: Final = 1_000
 _BATCH_SEGMENTS: Final = 16
 """Segments per query. Planning a query costs as much as scanning several, but an entire
 batch is queried again when one of its segments is removed."""
+
+_FIRST_BATCH_SPANS: Final = 100_000
 
 _Value = TypeVar("_Value")
 
@@ -114,8 +116,11 @@ class PartialCache(Cache):
             is_alike = (first.table is None) == (segment.table is None)
             return is_alike and segment in uncovered and not cached(segment)
 
-        # A caller that needs only the newest results stops after one file.
-        size = 1
+        # A caller that needs only the newest results stops after the first batch of files.
+        totals = accumulate(each.span_count for each in wanted if each.table is None)
+        size = sum(
+            each <= _FIRST_BATCH_SPANS for each in islice(totals, _BATCH_SEGMENTS)
+        )
         for index, first in enumerate(wanted):
             if first not in uncovered:
                 continue

@@ -81,7 +81,8 @@ class RollupCache:
             return rollup, _size_bytes(rollup)
 
         in_memory = [segment for segment in segments if segment.table is not None]
-        merged = self._merged(_kind(query), query, dict.fromkeys(on_disk), merge)
+        name = "services" if query.merges_operations else "operations"
+        merged = self._merged(name, query, dict.fromkeys(on_disk), merge)
         return [merged, *self._spans(in_memory, query)]
 
     def _merged(
@@ -121,7 +122,7 @@ class RollupCache:
             members = [on_disk[number] for number in numbers if number in on_disk]
             if (
                 len(members) == len(numbers)
-                and (kind == "requests" or _in_one_step(members, query))
+                and _in_one_step(members, query)
                 and (
                     data := self._catalog.read(partial(block_table.load, kind, numbers))
                 )
@@ -130,10 +131,8 @@ class RollupCache:
 
     def _spans(self, segments: Sequence[Segment], query: MetricsQuery) -> list[Rollup]:
         rollups, covered = [], set()
-        for members, (data, _) in self._blocks(_kind(query), segments, query):
-            block = decode_rollup(data).selected(query)
-            # Minutes are aggregated block by block, which limits the temporary memory.
-            rollups.append(Rollup.union([block]) if query.only_requests else block)
+        for members, (data, _) in self._blocks("spans", segments, query):
+            rollups.append(decode_rollup(data).selected(query))
             covered.update(members)
         names = None if query.service is None else set(plain_names(query.service))
         relevant = [
@@ -308,10 +307,6 @@ def _in_one_step(segments: Sequence[Segment], query: MetricsQuery) -> bool:
     first = query.point_of(min(each.first_start_ns for each in segments))
     last = query.point_of(max(each.last_start_ns for each in segments))
     return first is not None and first == last
-
-
-def _kind(query: MetricsQuery) -> block_table.Kind:
-    return "requests" if query.only_requests else "spans"
 
 
 def _joined(parts: Sequence[Rollup]) -> Rollup:

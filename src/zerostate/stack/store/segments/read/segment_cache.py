@@ -128,7 +128,7 @@ class SegmentCache(Cache):
 
 
 def _min_bytes() -> int:
-    return 0 if MEMORY.is_tight() else _MIN_BYTES
+    return 0 if MEMORY.is_tight() else MEMORY.scaled(_MIN_BYTES)
 
 
 def segment_columns(

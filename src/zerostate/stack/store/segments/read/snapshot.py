@@ -19,6 +19,7 @@ import numpy as np
 import pyarrow as pa
 from sqlglot import exp, select
 
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.aggregates.call_metrics import (
     CallMetrics,
     EdgePart,
@@ -63,7 +64,10 @@ from zerostate.stack.store.segments.read.span_lookup import (
     trace_id_in,
 )
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
-from zerostate.stack.store.segments.read.trace_rows import MAX_PREFETCHED_BYTES
+from zerostate.stack.store.segments.read.trace_rows import (
+    MAX_PREFETCHED_BYTES,
+    MIN_LARGE_SAMPLE_TRACES,
+)
 from zerostate.stack.store.segments.rollups.rollup import metrics_of
 from zerostate.stack.store.segments.rollups.service_graph import edge_parts_of
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
@@ -217,17 +221,18 @@ class Snapshot:
         self, trace_ids: Sequence[bytes], segment: Segment
     ) -> pa.Table | None:
         """Like `decoded`, but the table may lack the spans of other traces."""
-        if (table := self.decoded(segment)) is not None:
-            return table
-        return self.segment_cache.trace_rows.get(segment, trace_fingerprints(trace_ids))
+        rows = self.segment_cache.trace_rows.get(segment, trace_fingerprints(trace_ids))
+        return self.decoded(segment) if rows is None else rows
 
     def prefetch(self, trace_ids: Sequence[bytes]) -> None:
         traces = trace_fingerprints(trace_ids)
         cache = self.segment_cache.trace_rows
-        loaded_bytes = 0
+        loaded_bytes, is_large = 0, len(traces) >= MIN_LARGE_SAMPLE_TRACES
         for segment in self._segments_containing(trace_ids):
             check_deadline(self.deadline_s)
-            if loaded_bytes < MAX_PREFETCHED_BYTES and self.decoded(segment) is None:
+            if loaded_bytes >= MAX_PREFETCHED_BYTES:
+                return
+            if segment.table is None and (is_large or self.decoded(segment) is None):
                 loaded_bytes += cache.load(segment, traces, self.engine.files)
 
     def summaries(
@@ -294,7 +299,7 @@ class Snapshot:
             )
             if count:
                 count = 0
-            elif not in_memory or size * _GROWTH <= _MAX_IN_MEMORY_SEGMENTS:
+            elif not in_memory or size * _GROWTH <= _max_loaded_segments():
                 size *= _GROWTH
 
     def select_range(
@@ -382,3 +387,9 @@ class Snapshot:
             if segment.traces.searchsorted(numbers).tolist()
             != segment.traces.searchsorted(numbers, "right").tolist()
         )
+
+
+def _max_loaded_segments() -> int:
+    if MEMORY.spare_bytes() >= 0:
+        return _MAX_IN_MEMORY_SEGMENTS
+    return 1 if MEMORY.is_tight() else _GROWTH

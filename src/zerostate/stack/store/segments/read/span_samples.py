@@ -22,13 +22,11 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.period_sample import (
     KEY_COLUMNS,
     LOOKBACK_NS,
-    candidates,
-    cut_steps_s,
+    choose_sample,
     dictionary_of,
     ends_ns,
     id_columns,
     recoded,
-    sample_factors,
     sample_keys,
 )
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
@@ -101,10 +99,15 @@ _MAX_CACHED_BUCKETS: Final = BUCKETS // 8
 _MAX_CACHED_SPANS: Final = 360_000
 """The newest spans, whose keys and rows fit into the `PartialCache` at 110 bytes each."""
 
-_MIN_FILE_RATIO: Final = 1 / 16
-_MIN_MEMTABLE_RATIO: Final = 1 / 2
+_MAX_GROUP_SPANS: Final = 250_000
+"""The spans from which a sample is chosen at a time, at about 120 bytes each."""
+
+_MIN_CACHED_RATIO: Final = 1 / 2
 """A new segment of which a period keeps this share is converted entirely, and cached, because
-the next periods overlap. A busy memtable is sealed too soon for that, and needs no decoding."""
+the next two periods overlap it."""
+
+_SMALL_SPANS: Final = 10_000
+"""The rows of such a segment take a megabyte, which even shrunken caches hold."""
 
 _BATCH_BYTES: Final = 8 * 10**6
 """Smaller samples of segments are converted together, because much of that cost is fixed."""
@@ -129,31 +132,23 @@ class SegmentSamples(SqlSamples):
     ) -> Spans:
         stored = cast("Snapshot", snapshot)
         segments = dict(_of_period(stored, first_ns, last_ns))
-        wanted, keys, steps = {}, [], []
-        for segment, is_cached in segments.items():
-            own = _keys(stored, segment, is_cached=is_cached)
-            at, own_steps = candidates(own, first_ns, last_ns)
-            own = own.drop_columns(["start_ns", "duration_ns"])
-            wanted[segment] = at
-            keys.append(own if len(at) == len(own) else own.take(at))
-            steps.append(own_steps)
-        if not any(map(len, steps)):
-            return Spans.of(())
-        all_keys = pa.concat_tables(keys)
-        all_steps = np.concatenate(steps)
-        factors = sample_factors(all_keys, all_steps)
-        split = np.split(factors, np.cumsum([len(each) for each in steps])[:-1])
-        selections = (
-            (segment, at[own > 0])
-            for (segment, at), own in zip(wanted.items(), split, strict=True)
+        keys = (
+            _keys(stored, e, is_cached=is_cached) for e, is_cached in segments.items()
         )
-        parts = list(_rows(stored, selections, segments))
-        factors = factors[factors > 0]
+        choices, cut_steps_s = choose_sample(
+            keys,
+            first_ns,
+            last_ns,
+            MEMORY.scaled(_MAX_GROUP_SPANS, _MAX_GROUP_SPANS // 2),
+        )
+        selections = zip(segments, (each.indices for each in choices), strict=True)
+        if not (parts := list(_rows(stored, selections, segments))):
+            return Spans.of(())._replace(cut_steps_s=cut_steps_s)
+        factors = np.concatenate([each.factors for each in choices])
         for part in parts:
             own_factors, factors = np.split(factors, [len(part.rows)])
             part.rows["weight"] *= own_factors
-        sample = joined(parts) if parts else Spans.of(())
-        return sample._replace(cut_steps_s=cut_steps_s(all_keys, all_steps, first_ns))
+        return joined(parts)._replace(cut_steps_s=cut_steps_s)
 
     @override
     def read(
@@ -274,10 +269,11 @@ def _selected(
         whole: Converted = entry[1]
     else:
         table = segment_columns(segment, stored.engine.files, _names(segment))
-        ratio = _MIN_FILE_RATIO if segment.table is None else _MIN_MEMTABLE_RATIO
         # Without spare memory, the result would be evicted before its next use.
-        has_room = is_cached and MEMORY.spare_bytes() > 0
-        if len(indices) < len(table) * ratio or not has_room:
+        has_room = is_cached and (
+            len(table) <= _SMALL_SPANS or MEMORY.spare_bytes() > 0
+        )
+        if len(indices) < len(table) * _MIN_CACHED_RATIO or not has_room:
             return _with_event_facts(table.take(indices))
         whole = _convert(_with_event_facts(table), [segment])
         size_bytes = whole.rows.nbytes + whole.links.nbytes

@@ -30,6 +30,9 @@ MAX_PREFETCHED_BYTES: Final = MAX_CACHED_BYTES * 2 // 3
 _MIN_ROWS: Final = 200
 """DuckDB reads fewer rows faster, because it skips the values of the others."""
 
+MIN_LARGE_SAMPLE_TRACES: Final = 500
+"""Only a comparison has so many. It reads them four times, so it caches even a few rows."""
+
 _MAX_ROWS: Final = 30_000
 """More rows of one segment would not fit into the cache."""
 
@@ -67,7 +70,7 @@ class TraceRows:
             return int(table.nbytes)
         wanted = traces[segment.may_contain_traces(traces)]
         expected_rows = segment.span_count * len(wanted) / len(segment.traces)
-        if expected_rows < _MIN_ROWS:
+        if expected_rows < _MIN_ROWS and len(traces) < MIN_LARGE_SAMPLE_TRACES:
             return 0
         try:
             table = _decode(files.read(segment), wanted)

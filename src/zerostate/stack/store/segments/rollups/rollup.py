@@ -9,7 +9,6 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (
     BUCKETS_PER_OCTAVE,
     MAX_DURATION_NS,
@@ -150,18 +149,11 @@ class Rollup:
         if query.service is not None or query.environment is not None:
             series_mask[:] = [query.selects(_service(key)) for key in self.series]
         rollup = self.where(series_mask, query)
-        return rollup.requests() if query.only_requests else rollup
-
-    def requests(self) -> "Rollup":
-        """Return the rows for `MetricsQuery.only_requests`, which `union` then combines."""
-        is_request = np.array([key[2] in RECEIVERS for key in self.series], bool)
-        rollup = self.where(is_request, MetricsQuery(step_minutes=1))
-        return replace(
-            rollup,
-            series=tuple((key[0], "", *key[2:]) for key in self.series),
-            slowest_ns=np.zeros_like(rollup.slowest_ns),
-            slowest=np.zeros_like(rollup.slowest),
-        )
+        if query.merges_operations:
+            # `union` combines the rows of equal series.
+            series = tuple((key[0], "", *key[2:]) for key in self.series)
+            return replace(rollup, series=series)
+        return rollup
 
     def where(self, series_mask: Numbers, query: MetricsQuery) -> "Rollup":
         """Like `selected`, but choose the series by a mask instead of by service."""

@@ -49,10 +49,6 @@ def _merge(catalog: Catalog, kind: Kind, numbers: list[int]) -> tuple[bytes, byt
         graph = merged([decode_service_graph(data, ends) for _, data, ends in calls])
         whole, _, ends = encode_service_graph(graph)
         return whole, ends
-    if kind == "requests":
-        rows = catalog.rollups("minutes", numbers, None)
-        rollup = Rollup.union([decode_rollup(data).requests() for _, data in rows])
-    else:
-        rows = catalog.rollups("whole", numbers, None)
-        rollup = collapsed(Rollup.union([decode_rollup(data) for _, data in rows]))
+    rows = catalog.rollups("whole", numbers, None)
+    rollup = collapsed(Rollup.union([decode_rollup(data) for _, data in rows]))
     return encode_rollup(rollup), b""

@@ -11,8 +11,8 @@ from typing import Final, Literal, TypeAlias
 BLOCK_SEGMENTS: Final = 16
 """Segment numbers per block. Stored triggers depend on it."""
 
-Kind: TypeAlias = Literal["spans", "requests", "calls"]
-"""The totals of each operation, `Rollup.requests` per minute, or the totals of each edge."""
+Kind: TypeAlias = Literal["spans", "calls"]
+"""The totals of each operation or edge. Rows of other kinds are ignored until they expire."""
 
 _DELETE: Final = f"delete from block where number = old.segment / {BLOCK_SEGMENTS}"  # noqa: S608  # a constant
 _SCHEMA: Final = (

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.write.memtable import max_request_bytes
+from zerostate.stack.store.segments.write.memtable import max_request_bytes, max_spans
 from zerostate.units import NS_PER_S
 
 _WINDOWS: Final = 10
@@ -87,7 +87,7 @@ def _can_merge(group: Sequence[Segment], bounds: StoreBounds) -> bool:
     window_ns = bounds.keep_s * NS_PER_S / _WINDOWS
     spans = sum(segment.span_count for segment in group)
     return (
-        spans <= bounds.generation_spans
+        spans <= max_spans(bounds)
         and sum(each.request_bytes for each in group)
         <= max_request_bytes(bounds, spans)
         and len({segment.stored_ns // window_ns for segment in group}) == 1

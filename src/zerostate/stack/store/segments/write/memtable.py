@@ -12,6 +12,7 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.model.records import END_OF_TIME_NS, Accepted
 from zerostate.stack.store.segments.format.columns import MAX_ATTRIBUTE_COLUMNS
 from zerostate.stack.store.segments.format.segment import Segment
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
 _MIN_MEMORY_LIMIT_BYTES: Final = 48 * 1024 * 1024
 """`StoreBounds.generation_bytes` also limits a memtable's memory, but not below this. The
 memory includes offsets, which for tiny attributes take many times the size of the requests."""
+
+_EARLY_SEAL_BYTES: Final = 28 * 1024 * 1024
+"""The memory from which a memtable is sealed while the process has none to spare."""
 
 _MAX_MERGED_SPANS: Final = 4_096
 """Larger tables are not merged for readers. A merge needs three times the memory of its
@@ -175,12 +179,18 @@ class Memtable:
 
     def is_full(self, bounds: StoreBounds) -> bool:
         return (
-            self.span_count >= bounds.generation_spans
+            self.span_count >= max_spans(bounds)
+            or self._needs_early_seal()
             or self.body_bytes >= bounds.log_file_bytes
             or self.body_bytes >= max_request_bytes(bounds, self.span_count)
             or self._memory_bytes
-            >= max(bounds.generation_bytes, _MIN_MEMORY_LIMIT_BYTES)
+            >= MEMORY.scaled(max(bounds.generation_bytes, _MIN_MEMORY_LIMIT_BYTES))
         )
+
+    def _needs_early_seal(self) -> bool:
+        # Sealing takes three times the memory of a memtable.
+        is_large = self._memory_bytes >= MEMORY.scaled(_EARLY_SEAL_BYTES)
+        return is_large and MEMORY.spare_bytes() < 0
 
     def to_segment(self) -> Segment:
         """Return all published spans as a single in-memory segment."""
@@ -236,10 +246,17 @@ class Memtable:
         self._converted = [*kept, _Converted(parts, keys, segment)]
 
 
+def max_spans(bounds: StoreBounds) -> int:
+    """Return the limit of the records in one memtable or compacted segment."""
+    return MEMORY.scaled(bounds.generation_spans)
+
+
 def max_request_bytes(bounds: StoreBounds, span_count: int) -> int:
     """Return the size limit of the requests in one memtable or compacted segment."""
-    long_bytes = max(_LONG_RECORDS_BYTES, span_count * _LONG_RECORD_BYTES)
-    return min(bounds.generation_bytes, long_bytes)
+    long_bytes = max(
+        MEMORY.scaled(_LONG_RECORDS_BYTES), span_count * _LONG_RECORD_BYTES
+    )
+    return min(MEMORY.scaled(bounds.generation_bytes), long_bytes)
 
 
 def _can_join(parts: Sequence[Segment]) -> bool:

@@ -364,7 +364,8 @@ class SegmentStore:
         if memtable.is_full(self._bounds):
             disk_error = self.compactor.failures.error
             wait_s = 0 if disk_error or self.closing.is_set() else _STALL_TIMEOUT_S
-            limit = 2 if memtable.body_bytes > _LARGE_MEMTABLE_BYTES else _MAX_MEMTABLES
+            is_large = memtable.body_bytes > MEMORY.scaled(_LARGE_MEMTABLE_BYTES)
+            limit = 2 if is_large or MEMORY.spare_bytes() < 0 else _MAX_MEMTABLES
             if not self.segment_set.wait_for_capacity(limit, wait_s):
                 raise disk_error or StoreUnavailableError(
                     "write stalled: the disk cannot keep up"

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from itertools import accumulate
 from typing import Final, final
 
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.rollups.rollup_codec import (
     EncodedServiceGraph,
@@ -20,10 +21,10 @@ _PAIRING_WINDOW_NS: Final = 2 * 3600 * NS_PER_S
 """Maximum delay between storing the two ends of a call: an hour for late arrival, and
 another until the memtable is sealed."""
 
-_MAX_WINDOW_BYTES: Final = 10 * 2**20
+_MAX_WINDOW_BYTES: Final = 4 * 2**20
 """Maximum size of the stored ends in the pairing window, which shrinks to fit. Every
 service graph query pairs the ends again, at about a second and 200 MB per million. This
-is half a million ends, or about 4 million typical spans."""
+is 200,000 ends, or about 1.5 million typical spans. Finalisation reads three windows."""
 
 _BATCH_NS: Final = 1800 * NS_PER_S
 _MAX_BATCH_SEGMENTS: Final = 100
@@ -137,4 +138,7 @@ def _window(
 def _fitting(segments: list[Segment], sizes: Mapping[int, int]) -> list[Segment]:
     """Return the shortest prefix of `segments` that fills a pairing window, or all."""
     totals = list(accumulate(sizes[segment.number] for segment in segments))
-    return segments[: bisect_left(totals, _MAX_WINDOW_BYTES) + 1]
+    return segments[
+        : bisect_left(totals, MEMORY.scaled(_MAX_WINDOW_BYTES, _MAX_WINDOW_BYTES // 4))
+        + 1
+    ]

@@ -14,6 +14,7 @@ from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.span_selection import request_of
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.writing.merge_copies import identities
 from zerostate.stack.store.writing.span_window import message_hashes
@@ -66,12 +67,13 @@ def split_unfinished(
     ]
     rows = rows[np.array(is_waiting, bool)]
     rows = rows[np.argsort(has_end[rows], kind="stable")][
-        : max(1, bounds.generation_spans // 4)
+        : max(1, MEMORY.scaled(bounds.generation_spans) // 4)
     ]
     # Each span may need its own copy of its resource and scope.
     size_bytes = np.concatenate([_request_bytes(part) for part in parts])
     rows = rows[
-        size_bytes[rows].cumsum() <= min(_MAX_BYTES, bounds.log_file_bytes // 4)
+        size_bytes[rows].cumsum()
+        <= min(MEMORY.scaled(_MAX_BYTES), bounds.log_file_bytes // 4)
     ]
     if not len(rows):
         return None

@@ -5,6 +5,7 @@ import numpy as np
 from kit.stack.spans import T0_NS
 from kit.stack.stores import one, with_store
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.store.segments.read import span_samples
 
 
@@ -52,7 +53,7 @@ def test_weights_stay_with_their_spans_if_some_segments_are_cached(
     monkeypatch.setattr(span_samples, "_selected", convert_oldest)
     # The newest segment is read first.
     monkeypatch.setattr(
-        span_samples, "sample_factors", lambda *_: np.float32([3, 2, 1])
+        period_sample, "sample_factors", lambda *_: np.float32([3, 2, 1])
     )
     rows = with_store(tmp_path, work).rows
 
