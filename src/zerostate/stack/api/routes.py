@@ -76,6 +76,7 @@ def query_routes(
     shared = SharedViews(
         clock,
         lambda: (reader.analysis.generation, errors.decisions(), incidents.decisions),
+        analyses.data.is_busy,
     )
     routes = [
         # First, because routes are tried in order and these have the cheapest requests.

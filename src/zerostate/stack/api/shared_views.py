@@ -18,6 +18,7 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import get_param, parse_bool, parse_duration_ns
 from zerostate.stack.api.responses import Endpoint, v3_errors
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
+from zerostate.stack.derived.scheduler import INTERVAL_S
 from zerostate.stack.store.capabilities.analysis import TIMEOUT
 from zerostate.stack.store.context.omissions import collect_omissions, repeat_omissions
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
@@ -30,7 +31,12 @@ PATHS: Final = frozenset(
 
 MAX_AGE_S: Final = 60
 
-_ANALYSES: Final = "/api/zs/errors", "/api/zs/findings"
+_MAX_REUSE_S: Final = {
+    "/api/zs/errors": MAX_AGE_S,
+    "/api/zs/findings": MAX_AGE_S,
+    "/api/zs/service-graph": INTERVAL_S,
+    "/api/zs/services": INTERVAL_S,
+}
 _REUSE_RATIO: Final = 100
 """A client that accepts stored results also accepts an analysis for this many times as long as
 it took. A live view of a large range thus costs about 1 % of a core."""
@@ -66,8 +72,17 @@ class SharedViews:
     a request is cancelled, the next one computes the response itself.
     """
 
-    def __init__(self, clock: Clock, version: Callable[[], object]) -> None:
-        """A change of `version` invalidates all responses, whatever their age."""
+    def __init__(
+        self,
+        clock: Clock,
+        version: Callable[[], object],
+        is_busy: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """A change of `version` invalidates all responses, whatever their age.
+
+        While the stack `is_busy`, requests that do not wait share responses without ``maxAge``.
+        """
+        self._is_busy = is_busy
         self._clock = clock
         self._version = version
         self._turns = count()
@@ -91,6 +106,10 @@ class SharedViews:
         max_age_ns, now_ns = _max_age_ns(request), self._clock.wall_ns()
         times = bounds_ns(params, now_ns)
         key: object = request.url.path, request.url.query
+        max_reuse_s = 0 if waits(request) else _MAX_REUSE_S.get(request.url.path, 0)
+        is_live = times[1] >= now_ns - INTERVAL_S * NS_PER_S
+        if max_reuse_s and is_live and "maxAge" not in params and self._is_busy():
+            max_age_ns, max_reuse_s = NS_PER_S, INTERVAL_S
         # An empty range is an error, which requests for a similar range must not share.
         if max_age_ns and times[0] < times[1]:
             # Each viewer's range ends at its own moment. The minutes determine the steps.
@@ -103,10 +122,8 @@ class SharedViews:
                 # A relative range may end at any time after the request arrived.
                 times = bounds_ns(params, max(now_ns, entry.started_ns))
                 shifts_ns = map(abs, map(sub, times, entry.times))
-                limit_ns = max_age_ns
-                if request.url.path in _ANALYSES and not waits(request):
-                    reuse_ns = min(entry.took_ns * _REUSE_RATIO, MAX_AGE_S * NS_PER_S)
-                    limit_ns = max(limit_ns, reuse_ns)
+                reuse_ns = min(entry.took_ns * _REUSE_RATIO, max_reuse_s * NS_PER_S)
+                limit_ns = max(max_age_ns, reuse_ns)
                 is_recent = max(now_ns - entry.started_ns, *shifts_ns) <= limit_ns
                 may_lag = max_age_ns and not _has_failed(entry)
                 if is_recent if may_lag else entry.turn > turn:

@@ -18,8 +18,10 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.comparison import schemas
 from zerostate.stack.comparison.log_changes import (
     MAX_RECORDS,
+    Baselines,
     Periods,
     Scope,
+    count_records,
     log_changes,
     places_of,
 )
@@ -72,6 +74,9 @@ _MAX_RECOUNTS: Final = 3
 _MAX_METERED_S: Final = 6 * 3_600
 """Comparisons that span more time do not read metrics."""
 
+_BASELINE_BYTES: Final = 4 * 10**6
+"""An ongoing incident is compared with the same baseline several times."""
+
 _ROUTES: Final = {
     "traces": ("/api/zs/spans", "query.traceql"),
     "logs": ("/api/zs/logs", "words"),
@@ -96,15 +101,18 @@ class EvidenceReader:
         self._analysis = analysis
         self.logs: Final = logs
         self.metrics: Final = metrics
+        self._baselines = Baselines(_BASELINE_BYTES)
+
+    def forget(self) -> None:
+        """Drop the cached text of log records, which a deletion may have removed."""
+        self._baselines.shrink(0)
 
     async def volume(self, first_s: float, last_s: float) -> tuple[int, int]:
         """Return the numbers of log records and of data points in a range."""
         start_ns, end_ns = _nanos(first_s, last_s)
         records = points = 0
         if self.logs:
-            query = LogQuery(start_ns=start_ns, end_ns=end_ns)
-            counts = await self.logs.volume(query, end_ns - start_ns + 1)
-            records = sum(sum(each.values()) for each in counts.values())
+            records = await count_records(self.logs, start_ns, end_ns)
         if self.metrics:
             listing = await self.metrics.listing("", start_ns, end_ns)
             points = sum(e.point_count for own in listing.metrics.values() for e in own)
@@ -206,19 +214,23 @@ class EvidenceReader:
         if places := places_of(case.origins):
             scopes.append(Scope.of_places(places))
         return [
-            e for scope in scopes for e in await _recounted(self.logs, scope, periods)
+            e
+            for scope in scopes
+            for e in await _recounted(self.logs, scope, periods, self._baselines)
         ]
 
 
 async def _recounted(
-    logs: LogReader, scope: Scope, periods: Periods
+    logs: LogReader, scope: Scope, periods: Periods, cache: Baselines
 ) -> list[LogChange]:
     """Compare the records, and search for the actions that other records may have hidden."""
-    changes, _ = await log_changes(logs, scope, periods)
+    changes, _ = await log_changes(logs, scope, periods, cache)
     found = {each.key: each for each in changes}
     doubtful = [each for each in changes if each.is_partial[1] and is_new_action(each)]
     for action in doubtful[:_MAX_RECOUNTS]:
-        exact, _ = await log_changes(logs, scope.with_words(action.words), periods)
+        exact, _ = await log_changes(
+            logs, scope.with_words(action.words), periods, cache
+        )
         found |= {each.key: each for each in exact if each.template == action.template}
     return list(found.values())
 

@@ -2,10 +2,11 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, TypeAlias
 
+from zerostate._base.caches import LruCache
 from zerostate.stack.error_groups.messages import exception_fields
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection.fitting import fitting_page
@@ -56,11 +57,16 @@ class Periods(NamedTuple):
 
 
 class Scope(NamedTuple):
-    """The records to compare: a query, a further test, and the name to report them under."""
+    """The records to compare: a query, a further test, and the name to report them under.
+
+    Attributes:
+        variant: Distinguishes the tests of scopes with the same name.
+    """
 
     name: str
     query: LogQuery
     accepts: Callable[[StoredLog], bool]
+    variant: Hashable
 
     def with_words(self, words: Sequence[str]) -> "Scope":
         return self._replace(query=replace(self.query, words=tuple(words)))
@@ -72,7 +78,9 @@ class Scope(NamedTuple):
             return is_selected(service, name, service.environment and environment)
 
         # Logs are stored by plain name.
-        return cls(name, LogQuery(service=None if "/" in name else name), accepts)
+        return cls(
+            name, LogQuery(service=None if "/" in name else name), accepts, environment
+        )
 
     @classmethod
     def of_places(cls, places: Collection[str]) -> "Scope":
@@ -85,55 +93,103 @@ class Scope(NamedTuple):
             return conventions.first_text(resource, *keys) in places
 
         name = conventions.UNKNOWN_SERVICE
-        return cls(name, LogQuery(service=name), accepts)
+        return cls(name, LogQuery(service=name), accepts, frozenset(places))
 
 
 def places_of(origins: Sequence[Origin]) -> set[str]:
     return {name for e in origins for name in (e.instance, e.process, e.host) if name}
 
 
+class Baseline(NamedTuple):
+    """The records before a fault, by template and exception type.
+
+    Attributes:
+        cut_ns: The time of the oldest one, if earlier records were not read.
+    """
+
+    counts: dict[tuple[str, str], int]
+    examples: dict[tuple[str, str], tuple[StoredLog, Message]]
+    cut_ns: int | None
+
+
+Baselines: TypeAlias = LruCache[Hashable, Baseline]
+
+
 async def log_changes(
-    logs: LogReader, scope: Scope, periods: Periods
+    logs: LogReader, scope: Scope, periods: Periods, cache: Baselines | None = None
 ) -> tuple[list[LogChange], bool]:
-    """Compare the records by template, and return whether the comparison is complete."""
+    """Compare the records by template, and return whether the comparison is complete.
+
+    With a `cache`, the baseline is read again only if its number of records has changed.
+    """
     found: dict[object, LogChange] = {}
     is_complete = True
+    (first_ns, last_ns), (start_ns, end_ns) = periods.before, periods.during
+    last_ns = max(first_ns, last_ns - 1)
+    count = await count_records(logs, first_ns, last_ns) if cache else None
     # Warnings are read separately, so that a flood of other records cannot hide them.
     for severity in (SEVERITY_NUMBERS["WARN"], 0):
         query = replace(scope.query, severity_min=severity, limit=MAX_RECORDS)
-        (first_ns, last_ns), (start_ns, end_ns) = periods.before, periods.during
-        before = replace(query, start_ns=first_ns, end_ns=max(first_ns, last_ns - 1))
+        before = replace(query, start_ns=first_ns, end_ns=last_ns)
         during = replace(query, start_ns=start_ns, end_ns=end_ns, oldest_first=True)
+        key = scope.name, scope.variant, before, count, *periods.excluded
+        baseline = cache.get(key) if cache else None
+        if baseline is None:
+            baseline = await _baseline(logs, scope, periods, before)
+            if cache and baseline:
+                cache.put(key, baseline)
         with attempt(keep=False):
-            pages = await fitting_page(logs, before), await fitting_page(logs, during)
-        if any(page.is_partial for page in pages):
+            later = await fitting_page(logs, during)
+        if baseline is None or later.is_partial:
             is_complete = False
             continue
-        for each in await asyncio.to_thread(_compare, scope, periods, pages, severity):
+        for each in await asyncio.to_thread(
+            _compare, scope, periods, baseline, later, severity
+        ):
             found.setdefault(
                 each.key, each._replace(is_warning=each.is_warning or severity > 0)
             )
     return list(found.values()), is_complete
 
 
+async def count_records(logs: LogReader, first_ns: int, last_ns: int) -> int:
+    query = LogQuery(start_ns=first_ns, end_ns=last_ns)
+    counts = await logs.volume(query, last_ns - first_ns + 1)
+    return sum(sum(each.values()) for each in counts.values())
+
+
+async def _baseline(
+    logs: LogReader, scope: Scope, periods: Periods, query: LogQuery
+) -> Baseline | None:
+    """Return None if the search timed out."""
+    with attempt(keep=False):
+        page = await fitting_page(logs, query)
+    if page.is_partial:
+        return None
+    baseline = Baseline({}, {}, page.after[0] if page.after else None)
+    for key, records in (await asyncio.to_thread(_by_template, page, scope)).items():
+        times_ns = (log.record.time_ns for log, _ in records)
+        baseline.counts[key] = sum(periods.is_baseline(at, at) for at in times_ns)
+        baseline.examples[key] = records[0]
+    return baseline
+
+
 def _compare(
-    scope: Scope, periods: Periods, pages: tuple[LogPage, LogPage], severity: int
+    scope: Scope, periods: Periods, before: Baseline, later: LogPage, severity: int
 ) -> list[LogChange]:
-    earlier, later = pages
-    first_ns = earlier.after[0] if earlier.after else periods.before[0]
+    first_ns = periods.before[0] if before.cut_ns is None else before.cut_ns
     end_ns = later.after[0] if later.after else periods.during[1]
     lengths_s = (
         (end_ns - periods.during[0]) / NS_PER_S,
         periods.baseline_ns(first_ns) / NS_PER_S,
     )
-    before, during = _by_template(earlier, scope), _by_template(later, scope)
+    during = _by_template(later, scope)
     changes = []
-    for key in sorted(before.keys() | during.keys()):
+    for key in sorted(before.counts.keys() | during.keys()):
         template, _ = key
-        times_ns = (log.record.time_ns for log, _ in before[key])
-        usual = sum(periods.is_baseline(at, at) for at in times_ns)
+        usual = before.counts.get(key, 0)
         records = [log.record for log, _ in during[key]]
-        log, message = (during[key] or before[key])[0]
+        log, message = during[key][0] if records else before.examples[key]
         attributes = dict(log.record.attributes)
         resources = {id(e.origin): e.origin.resource for e, _ in during[key]}
         shared = selectors.shared_attributes(
@@ -159,7 +215,7 @@ def _compare(
                     conventions.first_text(attributes, *conventions.EVENT_REASON)
                 ),
                 scope=log.origin.scope.name,
-                is_partial=(later.after is not None, earlier.after is not None),
+                is_partial=(later.after is not None, before.cut_ns is not None),
                 parameters=(
                     ("severity", "warn" if severity else ""),
                     ("attributes", selectors.attribute_filter(shared)),

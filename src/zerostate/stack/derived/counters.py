@@ -11,7 +11,7 @@ from typing_extensions import override
 from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.follower import MinuteDigests
-from zerostate.stack.derived.readings import MAX_UNSAMPLED_SPANS
+from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS
 from zerostate.stack.store.aggregates.partial_minutes import partial_minutes
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
@@ -93,6 +93,12 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         if counts.get(minutes[0], 0) > _MAX_PARTIAL_SPANS:
             start_ns = whole_ns.start
         is_live = end_ns >= self._clock.wall_ns() - _PRESENT_NS
+        # On a busy stack, the request of a live view may have waited for seconds.
+        is_live |= (
+            not waits
+            and self.data.is_busy()
+            and minutes[-1] >= self._first_open_minute()
+        )
         if is_live or counts.get(minutes[-1], 0) > _MAX_PARTIAL_SPANS:
             end_ns = whole_ns.stop
         starts_ns = range(start_ns, end_ns)
@@ -100,8 +106,10 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
 
     def _polls(self, *, waits: bool) -> bool:
         # A shared database has no version, and is too costly to poll for each refresh.
+        # So is a busy store.
         is_followed = self.data.is_scheduled and self._feed.state.entries
-        return waits or self._feed.version is not None or not is_followed
+        is_cheap = self._feed.version is not None and not self.data.is_busy()
+        return waits or is_cheap or not is_followed
 
     async def _poll(self) -> bool:
         """Return False if the feed cannot advance, as on a full disk, but has a stored state."""
@@ -113,9 +121,13 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
             return False
         return True
 
-    def _may_lag(self, _state: FeedState, /, *, waits: bool) -> bool:
+    def _may_lag(self, *, waits: bool) -> bool:
         """Return whether a view accepts the last round's counters of the open minutes."""
         return not waits
+
+    def _predictable(self, _minutes: range, _state: FeedState, /) -> set[int]:
+        """Return the open minutes that a view can estimate before a round has read them."""
+        return set()
 
     async def _recent(
         self, minutes: range, starts_ns: range | None, *, waits: bool
@@ -129,10 +141,10 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
             n for n in await self._outdated(state) if n in minutes
         } - parts.keys()
         wanted = changed & state.counts.keys()
-        if self.data.is_scheduled and self._may_lag(state, waits=waits):
-            wanted -= self._offered(
-                range(self._first_open_minute(), minutes.stop), state
-            ).keys()
+        if self.data.is_scheduled and self._may_lag(waits=waits):
+            open_minutes = range(self._first_open_minute(), minutes.stop)
+            wanted -= self._offered(open_minutes, state).keys()
+            wanted -= self._predictable(open_minutes, state)
         affordable = self._affordable(self.unread(wanted, state), state, waits=waits)
         await self._readings.supply(self, affordable, state)
         unread = set(self.unread(changed, state))
@@ -167,6 +179,8 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         """Return the newest minutes that can be counted while a view waits."""
         has_rounds = self.data.is_scheduled and not self.health.problem
         limit = _MAX_AWAITED_SPANS if waits else _MAX_BRIEF_SPANS
+        if has_rounds and not waits and self.data.is_busy():
+            return []
         newest = sorted(minutes, reverse=True)
         # Choosing a sample costs about as much as counting it.
         totals = accumulate(

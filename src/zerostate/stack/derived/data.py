@@ -8,7 +8,7 @@ from typing import Final, final
 from zerostate.clock import Clock
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.feed import ChangeFeed
-from zerostate.stack.derived.limits import Retention
+from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS, Retention
 from zerostate.stack.derived.presence import Presence
 from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.derived.sources import Sources
@@ -50,6 +50,12 @@ class DerivedData:
 
     def now_s(self) -> float:
         return self.clock.wall_ns() / NS_PER_S
+
+    def is_busy(self) -> bool:
+        """Return whether spans arrive so fast that they are evaluated as a sample."""
+        counts, current = self.feed.state.counts, int(self.now_s() // 60)
+        minutes = range(current - 2, current + 1)
+        return any(counts.get(each, 0) > MAX_UNSAMPLED_SPANS for each in minutes)
 
     def subscribe(self) -> asyncio.Event:
         """Return an event that the scheduler sets when there may be something to notify."""

@@ -9,11 +9,13 @@ import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
+from types import MappingProxyType
 from typing import Final, NamedTuple, final
 
 from zerostate.clock import Clock
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery
@@ -33,6 +35,10 @@ _RECOUNT_S: Final = 60
 _MAX_RECOUNT_S: Final = 3_600
 _MAX_RECOUNT_SHARE: Final = 0.01
 """A large database is counted less often, so that this takes at most this share of the time."""
+
+_MAX_EXPIRING_S: Final = 180
+"""A busy minute expires in several segments. Its results would be computed again after each,
+so its loss is reported only once it is complete, or after this time."""
 
 _MAX_POLLS: Final = 32
 """A consumer that is further behind reads its minutes from their start."""
@@ -81,6 +87,7 @@ class FeedState(NamedTuple):
         counts: The spans of each minute that has any.
         epoch: Changes when the database is rebuilt, which invalidates all cursors.
         arrivals: For the last polls, the earliest start of the new spans of each minute.
+        expiring: The minutes whose loss of spans is not reported yet, and when it began.
     """
 
     entries: Mapping[int, Entry]
@@ -88,6 +95,7 @@ class FeedState(NamedTuple):
     sequence: int
     epoch: int
     arrivals: tuple[Mapping[int, float], ...] = ()
+    expiring: Mapping[int, float] = MappingProxyType({})
 
     def earliest_arrival_s(self, minute: int, cursor: int) -> float:
         """Return a time before which a minute has gained no spans since a sequence number."""
@@ -181,6 +189,12 @@ class ChangeFeed:
         now_s, old = self._clock.wall_ns() / NS_PER_S, self.state
         counts = await self._sources.samples.minute_counts()
         is_deleting = follows_deletion or self.is_deleting()
+        expiring = {}
+        if events:
+            events[0].expired.extend(range(n, n + 1) for n in old.expiring)
+            expiring = {} if is_deleting else _expiring(old, counts, events[0], now_s)
+        if expiring:
+            counts = {**counts, **{n: old.counts[n] for n in expiring}}
         draft = _Draft(old, now_s)
         draft.count_spans(counts)
         if events:
@@ -198,7 +212,7 @@ class ChangeFeed:
             entries = {**old.entries, **draft.changed}
             arrivals = (*old.arrivals, draft.arrivals_s)[-_MAX_POLLS:]
             new = FeedState(entries, counts, draft.sequence, old.epoch, arrivals)
-        self.state = new
+        self.state = new._replace(expiring=expiring)
         self._quiet_s = self._quiet_s if is_deleting else now_s
 
     async def _apply_journals(
@@ -348,6 +362,21 @@ class _Draft:
                 self.mark([minute], "logged")
             if new.errors < old.errors or new.exceptions < old.exceptions:
                 self.shrunken.add(minute)
+
+
+def _expiring(
+    old: FeedState, counts: Mapping[int, int], spans: Events, now_s: float
+) -> dict[int, float]:
+    """Return `FeedState.expiring`. Only estimated results lag, and only behind retention."""
+    if not spans.expired:
+        return {}
+    found = {}
+    for minute in _within(counts, spans.expired) - spans.arrived.keys() - spans.deleted:
+        since_s = old.expiring.get(minute, now_s)
+        is_busy = old.counts.get(minute, 0) > max(counts[minute], MAX_UNSAMPLED_SPANS)
+        if is_busy and now_s - since_s < _MAX_EXPIRING_S:
+            found[minute] = since_s
+    return found
 
 
 def _within(minutes: Iterable[int], ranges: Collection[range]) -> set[int]:

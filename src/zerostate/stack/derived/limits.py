@@ -3,6 +3,11 @@
 import math
 from typing import Final, NamedTuple
 
+from zerostate.stack.store.capabilities.period_sample import STEP_S, STEP_SPANS
+
+MAX_UNSAMPLED_SPANS: Final = STEP_SPANS * 60 // STEP_S
+"""A minute with more spans is read as a sample."""
+
 SLICE_S: Final = 5
 """A backlog is summarised for this long, and then evaluated, so that new data does not wait."""
 

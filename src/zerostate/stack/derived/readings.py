@@ -7,11 +7,7 @@ from typing import ClassVar, Final, Protocol, final
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.span_reader import Reading, SpanReader, batches
-from zerostate.stack.store.capabilities.period_sample import STEP_S, STEP_SPANS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-
-MAX_UNSAMPLED_SPANS: Final = STEP_SPANS * 60 // STEP_S
-"""A minute with more spans is read as a sample."""
 
 
 class Recipient(Protocol):

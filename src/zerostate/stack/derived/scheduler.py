@@ -1,6 +1,7 @@
 """The background task that keeps all derived data up to date."""
 
 import asyncio
+import math
 from collections.abc import Sequence
 from time import monotonic
 from typing import Final, final
@@ -12,6 +13,9 @@ from zerostate.stack.server.periodic import PERIODIC
 
 INTERVAL_S: Final = 20
 """The longest time between rounds. Holds lapse and incidents close even without new data."""
+
+_MAX_ROUND_S: Final = INTERVAL_S + 5
+"""Even a round with the slices of a backlog ends within this time."""
 
 POLL_INTERVAL_S: Final = 0.5
 
@@ -45,6 +49,8 @@ class Scheduler:
         self._deferred = deferred
         self._consumers = [*urgent, *deferred]
         self._started_s = monotonic() - INTERVAL_S
+        self._first_due_s = monotonic()
+        self._overdue_s = math.inf
         self._credit_s = _MAX_CREDIT_S
         self._version: object = None
         self._has_backlog = False
@@ -59,6 +65,13 @@ class Scheduler:
             self._data.is_stopping = True
             for consumer in self._consumers:
                 consumer.stop()
+
+    def is_lagging(self) -> bool:
+        """Return whether the current round is overdue, so that spans should arrive more slowly.
+
+        With a shared database, rejecting exports would not make its queries faster.
+        """
+        return monotonic() > self._overdue_s and self._data.feed.version is not None
 
     async def _run_due(self) -> float:
         elapsed_s, version = monotonic() - self._started_s, self._data.feed.version
@@ -98,10 +111,17 @@ class Scheduler:
         Raises:
             StoreUnavailableError: The round of a consumer failed.
         """
-        for consumer in self._urgent:
-            await consumer.advance()
-        for listener in self._data.listeners:
-            listener.set()
+        self._overdue_s = monotonic() + _MAX_ROUND_S
+        try:
+            await self._advance_all()
+        finally:
+            self._overdue_s = math.inf
+
+    async def _advance_all(self) -> None:
+        await self._advance_first()
+        for consumer in self._urgent[1:]:
+            await self._advance_beside_first(consumer)
+        self._wake_listeners()
         if _can_progress(self._urgent):
             advanced = self._urgent
             with self._data.reporting_damage():
@@ -110,7 +130,7 @@ class Scheduler:
         else:
             advanced = self._consumers
             for consumer in self._deferred:
-                await consumer.advance()
+                await self._advance_beside_first(consumer)
         self._has_backlog = any(each.backlog or each.owes_upkeep for each in advanced)
         for consumer in advanced:
             if problem := consumer.health.problem:
@@ -119,6 +139,29 @@ class Scheduler:
             await self._data.feed.drop_empty(
                 min(each.cursor for each in self._consumers)
             )
+
+    async def _advance_first(self) -> None:
+        await self._urgent[0].advance()
+        self._first_due_s = monotonic() + INTERVAL_S
+        if self._data.is_busy():
+            # Otherwise notifications wait for the other urgent results, which follow shortly.
+            self._wake_listeners()
+
+    async def _advance_beside_first(self, consumer: Consumer) -> None:
+        """Advance a consumer. However long that takes, the first one keeps its pace."""
+        task = asyncio.create_task(consumer.advance())
+        try:
+            while True:
+                await asyncio.wait([task], timeout=self._first_due_s - monotonic())
+                if task.done():
+                    return task.result()
+                await self._advance_first()
+        finally:
+            task.cancel()
+
+    def _wake_listeners(self) -> None:
+        for listener in self._data.listeners:
+            listener.set()
 
     async def erase_deleted(self) -> None:
         """Remove everything that was derived from deleted telemetry, also from the file.

@@ -1,6 +1,6 @@
 """The telemetry and the decisions from which incidents are evaluated."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple, Self
 
 from zerostate.stack.running import RunningSpans
@@ -28,6 +28,7 @@ class Sources:
 
     Attributes:
         journals: Those of the store, or None if other processes write to it too.
+        rejections_s: The periods in which this process has rejected exports due to overload.
     """
 
     samples: SpanSamples
@@ -37,6 +38,7 @@ class Sources:
     metrics: MetricStore | None = None
     running: RunningSpans | None = None
     journals: Journals | None = None
+    rejections_s: list[tuple[float, float]] = field(default_factory=list)
 
     def arrivals(self) -> object:
         """Return a value that changes with the logs and the metrics, or None if it is unknown."""

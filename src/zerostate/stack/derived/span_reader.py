@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections import deque
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, Self, final
 
@@ -13,6 +13,7 @@ from zerostate._base.caches import LruCache
 from zerostate.stack.derived.counting import Counts, count_period
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
@@ -57,7 +58,7 @@ def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[
     for minute in sorted(minutes, reverse=True):
         count = counts.get(minute, 0)
         if batch and (
-            spans + count > _MAX_BATCH_SPANS
+            spans + count > MEMORY.scaled(_MAX_BATCH_SPANS)
             or batch[0] - minute >= _MAX_BATCH_MINUTES
             or any(each in counts for each in range(minute + 1, batch[-1]))
         ):
@@ -90,17 +91,26 @@ class Reading(NamedTuple):
 
 @final
 class SpanReader:
-    """The charges of a minute do not depend on the other minutes of its batch."""
+    """Unless they are sampled, the charges of a minute do not depend on the other minutes of its batch."""
 
     def __init__(
         self, samples: SpanSamples, problems: Problems, *, extends: bool = False
     ) -> None:
         """With `extends`, the caller must report all changes to `outdate`."""
         self._samples, self._problems, self._extends = samples, problems, extends
-        self._cache = LruCache[int, Charges](_CACHE_BYTES)
+        self._cache = LruCache[int, Charges](
+            MEMORY.scaled(_CACHE_BYTES, _CACHE_BYTES // 4)
+        )
         self._minute_samples = LruCache[Hashable, Spans](_SAMPLE_BYTES)
-        self._open = LruCache[int, tuple[Reading, float]](_OPEN_BYTES)
+        self._open = LruCache[int, tuple[Reading, float]](
+            MEMORY.scaled(_OPEN_BYTES, _OPEN_BYTES // 3)
+        )
         """The reading of each minute, and the earliest start of the spans that it lacks."""
+        self._open.is_pinned = True
+
+    def release_windows(self) -> None:
+        """Allow the results of `window` to be evicted, because no round needs them again."""
+        self._cache.is_pinned = False
 
     def outdate(self, minute: int, since_s: float) -> None:
         """Note that the spans of a minute's requests have changed from a time on."""
@@ -109,6 +119,20 @@ class SpanReader:
         elif known := self._open.get(minute):
             entry = known[0], min(known[1], since_s)
             self._open.put(minute, entry, known[0].size_bytes)
+
+    def next_batch(
+        self, minutes: Collection[int], counts: Mapping[int, int]
+    ) -> list[int]:
+        """Return the first of the `batches`, with the minute before it if only its end changed.
+
+        The margins of two reads would cover the same spans.
+        """
+        batch = next(batches(minutes, counts))
+        previous = batch[0] - 1
+        known = self._open.get(previous) if previous in minutes else None
+        if known and previous * 60 + 30 <= known[1] < math.inf:
+            return [previous, *batch]
+        return batch
 
     async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
         """Read one of the `batches` from the store."""
@@ -194,6 +218,7 @@ class SpanReader:
         self, first_s: int, end_s: int, counts: Mapping[int, int], now_s: float
     ) -> list[Charges]:
         """Return the charges of a range of entire minutes, which must be summarised."""
+        self._cache.is_pinned = True
         minutes = [each for each in range(first_s // 60, end_s // 60) if each in counts]
         cached = {minute: self._cache.get(minute) for minute in minutes}
         for minute in minutes:

@@ -30,8 +30,14 @@ _LOOKBACK_NS: Final = 3600 * NS_PER_S
 _REUSE_NS: Final = 30 * NS_PER_S
 """A call that starts this long after a resolved one is resolved again: services start and move."""
 
+_OVERLAP_NS: Final = 30 * NS_PER_S
+"""A search starts this long before the end of the previous one, whose spans were incomplete."""
+
 _TIMEOUT_S: Final = 2.0
 """Timeout for resolving an address to a service. On timeout, the address is reported."""
+
+_RETRY_NS: Final = 300 * NS_PER_S
+"""Replaces `_REUSE_NS` after a timeout, so that timeouts do not fill every round."""
 
 _CACHE_BYTES: Final = 10**6
 """Enough for a thousand addresses."""
@@ -51,6 +57,8 @@ class AddressResolver:
         self._reader = reader
         self._resolved: dict[str, tuple[str, int]] = {}
         """The service at each address, and the latest call start to which that applies."""
+        self._searched_ns: dict[str, int] = {}
+        """The end of the last complete search for each address."""
         self._observed = LruCache[tuple[str, int], str](_CACHE_BYTES)
         """The service that answered at an address, by period of half of `_REUSE_NS`."""
 
@@ -80,20 +88,31 @@ class AddressResolver:
             return name
         if observed := self._observed.get((text, 2 * start_ns // _REUSE_NS - 1)):
             return observed
+        # An external host never resolves, and would be sought in the same hour again and again.
+        first_ns = max(
+            0, start_ns - _LOOKBACK_NS, self._searched_ns.get(text, 0) - _OVERLAP_NS
+        )
+        if start_ns - until_ns > _LOOKBACK_NS:
+            name = ""
         calls = Filter(all_of(_IS_CLIENT, *same_address))
         page = await self._reader.find_spans(
             TraceQuery(
                 traceql=Structural(
                     Relation.CHILD, StructuralMode.RIGHT, calls, _SERVERS
                 ),
-                start_min_ns=max(0, start_ns - _LOOKBACK_NS),
+                start_min_ns=first_ns,
                 start_max_ns=start_ns,
                 limit=1,
                 timeout_s=_TIMEOUT_S,
             )
         )
-        name = page.spans[0].origin.service_name if page.spans else text
-        self._resolved[text] = name, start_ns + _REUSE_NS
+        if not page.is_partial:
+            self._searched_ns[text] = start_ns
+        name = page.spans[0].origin.service_name if page.spans else name or text
+        self._resolved[text] = (
+            name,
+            start_ns + (_RETRY_NS if page.is_partial else _REUSE_NS),
+        )
         return name
 
 

@@ -30,6 +30,7 @@ from zerostate.stack.error_groups.table import (
 )
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
@@ -216,7 +217,7 @@ class ErrorHistory(Consumer):
         batch, spans, newest = list[int](), 0, max(self._due)
         for number in range(newest, newest - _MAX_SEARCH_PERIODS, -1):
             spans += _totals(number, self._feed).spans
-            if batch and spans > _MAX_SEARCH_SPANS:
+            if batch and spans > MEMORY.scaled(_MAX_SEARCH_SPANS):
                 break
             if number in self._due:
                 batch.append(number)
@@ -248,7 +249,8 @@ class ErrorHistory(Consumer):
         elif _last(number, self._feed).expired > self._sequences.get(number, 0):
             # The record that represents a shape may be gone.
             earlier = earlier.where(~has_mark(earlier.rows, Mark.LOGGED))
-        effort = 1 if earlier.data and _is_live(number, now_s) else _PAST_EFFORT
+        is_growing = earlier.data or self.data.is_busy()
+        effort = 1 if is_growing and _is_live(number, now_s) else _PAST_EFFORT
         start_ns, since_ns = number * PERIOD_NS, max(0, due.minute) * MINUTE_NS
         marked_ns = self.marked.first_other(_minutes(number), self._feed) * MINUTE_NS
         logged = max(_last(each, self._feed).logged for each in (number, number + 1))

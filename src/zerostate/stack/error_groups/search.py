@@ -217,7 +217,10 @@ class FailureSearch:
         """Repeated searches share the service at each address, whose lookup is slow."""
         key = self._analysis.generation, window.end_ns
         if key not in self._diagnosers:
-            self._diagnosers = {key: ErrorDiagnoser(self._logs, self._reader)}
+            # The searches of an older period must not displace that of the current one.
+            newest = sorted(e for e in self._diagnosers if e[0] == key[0])[-1:]
+            self._diagnosers = {each: self._diagnosers[each] for each in newest}
+            self._diagnosers[key] = ErrorDiagnoser(self._logs, self._reader)
         return self._diagnosers[key]
 
     async def stack_trace(self, failure: Failure) -> str:

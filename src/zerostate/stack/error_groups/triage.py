@@ -80,7 +80,9 @@ class ErrorTriage:
         is_stale = (
             is_complete and not waits and await has_late_data(self.history, minutes)
         )
-        failures = await self.history.failures(window, is_ready=is_complete)
+        # On a busy stack, a search of the range would only delay the rounds further.
+        is_stale |= not (is_complete or waits) and self.history.data.is_busy()
+        failures = await self.history.failures(window, is_ready=is_complete or is_stale)
         grouping = await asyncio.to_thread(error_groups, failures, window)
         if is_stale:
             grouping.body["complete"] = False

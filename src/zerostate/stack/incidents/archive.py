@@ -12,6 +12,7 @@ import numpy as np
 from zerostate._base.caches import LruCache
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.records import decode_summary, encode_summary
+from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.measure.messages import (
@@ -148,7 +149,7 @@ class SummaryArchive:
 
     def batch_end_s(self, step_s: int, first_s: float) -> float:
         # A coarse step has more cells than a fine one, but far fewer than its fine ones together.
-        budget = _BATCH_CELLS * math.sqrt(step_s / STEP_S)
+        budget = MEMORY.scaled(_BATCH_CELLS) * math.sqrt(step_s / STEP_S)
         for number in self.numbers(first_s):
             budget -= max(self.minutes[number].cells, _MIN_MINUTE_CELLS)
             if budget < 0:

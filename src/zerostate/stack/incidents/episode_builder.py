@@ -62,10 +62,13 @@ class EpisodeBuilder:
     def __init__(self, reader: EvidenceReader, problems: Problems) -> None:
         self._reader, self._problems = reader, problems
         self._remembered: dict[Hashable, tuple[tuple[int, ...], object]] = {}
+        self._meters: tuple[Hashable, Meters] | None = None
         self._is_complete = True
 
     def forget(self) -> None:
         self._remembered = {}
+        self._meters = None
+        self._reader.forget()
 
     async def episodes(
         self, parts: Sequence[Charges], query: EpisodeQuery, now_s: float
@@ -86,7 +89,7 @@ class EpisodeBuilder:
             for code, e in enumerate(timeline.origins)
             if code in codes or e.service in servers
         )
-        read = partial(self._reader.meters, services, query.window_s)
+        read = partial(self._read_meters, services, query)
         meters = Meters()
         if not query.healthy_s:
             key: Hashable = first.key, services
@@ -121,6 +124,17 @@ class EpisodeBuilder:
                 with_reasons(replace(episode, origins=tuple(origins)), reasons or ())
             )
         return merge_releases(episodes), self._is_complete
+
+    async def _read_meters(
+        self, services: frozenset[str], query: EpisodeQuery
+    ) -> Meters:
+        """Reuse the last result until data points arrive, which is usually once a minute."""
+        _, points = query.volume
+        key = services, query.window_s[0], points
+        # The count is also 0 if its query has failed.
+        if self._meters is None or self._meters[0] != key or not points:
+            self._meters = key, await self._reader.meters(services, query.window_s)
+        return self._meters[1]
 
     def _has_grown(self, key: Hashable, found: Sequence[Symptom]) -> bool:
         """Return whether more requests are affected than when their evidence was read."""

@@ -41,7 +41,11 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.outlines import chart_of, chart_step_s, outline
-from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, EXPORT_DELAY_S
+from zerostate.trace_analysis.incidents.thresholds import (
+    AFTERMATH_S,
+    BASELINE_S,
+    EXPORT_DELAY_S,
+)
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.windows import clusters, window_s
 
@@ -118,6 +122,8 @@ class StoredExplanations:
         self.backlog = 0
         self._explained = database.records("episodes", _Explained)
         self._charts = database.records("charts", _Charted)
+        self._explained_at: dict[str, tuple[float, int]] = {}
+        """When each cluster was last explained, and the version of its minutes until its end."""
 
     @property
     def is_settled(self) -> bool:
@@ -208,6 +214,8 @@ class StoredExplanations:
             # Until the past is explained, it is unknown which of its explanations are obsolete.
             explained, holds = self._explained | explained, []
         charts = await asyncio.to_thread(self._store, explained, incidents)
+        if all(each.is_settled for each in explained.values()):
+            self._summariser.reader.release_windows()
         # A secondary change that was not explained belongs to the incident that covers it.
         accounted = {each.key for each in changes if each.is_secondary} - found.keys()
         accounted.update(e.key for each in incidents for e in each.changes)
@@ -295,7 +303,10 @@ class StoredExplanations:
         new = _Explained((first_s, end_s), version, inputs, is_settled, [])
         old = self._explained.get(key)
         # Once spans have expired, they cannot improve an explanation.
-        if old is not None and self._archive.version(*old.window_s) < old.version:
+        if old is not None and (
+            self._archive.version(*old.window_s) < old.version
+            or self._awaits_settling(key, old, new, cluster)
+        ):
             return old
         if old is not None and self._is_inherited(old, cluster):
             return old._replace(is_settled=True)
@@ -325,10 +336,27 @@ class StoredExplanations:
         with self._problems.isolate("the explanation of an incident"):
             query = query._replace(volume=new.volume, is_settled=is_settled)
             episodes, is_complete = await self._episodes(query, now_s)
+        self._explained_at[key] = now_s, self._archive.version(first_s, _end_s(cluster))
         if not (is_complete or is_settled):
             # Otherwise the next round would find the same inputs, and not retry.
             new = new._replace(inputs=[])
         return new._replace(episodes=episodes, is_settled=is_settled and is_complete)
+
+    def _awaits_settling(
+        self, key: str, old: _Explained, new: _Explained, cluster: Sequence[Change]
+    ) -> bool:
+        """Return whether a fault was explained after its end, and has not recurred since.
+
+        Its window still gains healthy requests, which its final explanation includes.
+        """
+        last_s = _end_s(cluster)
+        explained_s, version = self._explained_at.get(key, (0, 0))
+        return (
+            not new.is_settled
+            and (old.window_s, old.inputs) == (new.window_s, new.inputs)
+            and explained_s > last_s + AFTERMATH_S
+            and self._archive.version(new.window_s[0], last_s) == version
+        )
 
     def _is_inherited(self, old: _Explained, cluster: Sequence[Change]) -> bool:
         """Return whether an earlier release has explained these changes from the same spans."""
@@ -388,6 +416,8 @@ class StoredExplanations:
         self._database.update_records("episodes", self._explained, explained)
         self._database.update_records("charts", self._charts, charts)
         self._explained, self._charts = explained, charts
+        for key in self._explained_at.keys() - explained.keys():
+            del self._explained_at[key]
         return [
             charts[e.derived_id].chart if e.derived_id in charts else e.main.chart
             for e in incidents
@@ -415,6 +445,10 @@ class StoredExplanations:
         with self._problems.isolate("the chart of an incident"):
             chart = chart_of(incident.main.track, start_s, end_s, self._archive)
         return _Charted(version, chart, later_version)
+
+
+def _end_s(cluster: Sequence[Change]) -> float:
+    return max(each.progress.end_s for each in cluster)
 
 
 def _stage(change: Change) -> int:

@@ -18,6 +18,7 @@ from zerostate.stack.incidents.witnesses import Witnesses
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic
+from zerostate.trace_analysis.incidents.holds import overload
 from zerostate.trace_analysis.incidents.holds.rules import applicable, holds_of
 from zerostate.trace_analysis.incidents.holds.situation import (
     PAST_S,
@@ -70,6 +71,7 @@ class StoredHolds:
         """Load the stored state. Blocks."""
         self._database, self._summariser = database, summariser
         self._problems = problems
+        self._rejections_s = sources.rejections_s
         self._witnesses = Witnesses(sources, summariser)
         self._records = database.records("holds", HoldRecord)
         self._is_stale = True
@@ -143,6 +145,7 @@ class StoredHolds:
         # A backlog changes the past in every round, so the past waits until it is complete.
         is_stale = self._is_stale and not self._summariser.backlog
         self._is_stale &= not is_stale
+        rejections_s = list(self._rejections_s)
         past, found = _Past(self._summariser), dict[str, HoldRecord]()
         earlier = defaultdict[Track, list[Change]](list)
         outages = defaultdict[Track, list[Change]](list)
@@ -170,6 +173,9 @@ class StoredHolds:
                     with CPU_LIMITER:
                         holds = holds_of(situation, stored, self._problems)
                     new = new._replace(holds=holds)
+            if hold := overload.judge(change, rejections_s):
+                others = (each for each in new.holds if each.rule != hold.rule)
+                new = new._replace(holds=[hold, *others])
             found[change.key] = new
             if change.progress.status is Status.RECOVERED:
                 earlier[track].append(change)

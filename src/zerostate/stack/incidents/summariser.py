@@ -165,7 +165,7 @@ class Summariser:
         """Summarise what has changed, newest first. Return whether anything has."""
         has_changed, deadline_s = False, math.inf
         while (due := self._due(now_s)) and monotonic() < deadline_s:
-            batch, has_changed = next(batches(due, self.counts)), True
+            batch, has_changed = self.reader.next_batch(due, self.counts), True
             if batch[0] * 60 < now_s - LIVE_S:
                 deadline_s = min(deadline_s, monotonic() + SLICE_S)
             reading = await self.reader.read(batch, self.counts)

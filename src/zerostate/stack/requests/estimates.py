@@ -39,23 +39,26 @@ def estimate(spans: Iterable[OperationMetrics], known: RequestCounts) -> Request
     """
     fold = cache(operation_name)
     totals = defaultdict[tuple[int, _SpanClass], list[OperationMetrics]](list)
+    calls = known.with_keys(lambda key: key if key.views == View.CALL else None)
+    requests = known.with_keys(lambda key: None if key.views == View.CALL else key)
+    kinds = {*RECEIVERS, *(key.kind for key in requests.keys)}
+    steps_s = set()
     for row in spans:
+        steps_s.add(row.minute * 60)
+        if row.kind not in kinds:
+            continue
         is_error = row.status == StatusCode.ERROR
         own = _SpanClass(row.identity, fold(row.operation), row.kind, is_error)
         totals[row.minute * 60, own].append(row)
-    steps_s = {at_s for at_s, _ in totals}
     histograms = []
     samples = defaultdict[_SpanClass, dict[int, list[Histogram]]](dict)
-    for each in known.histograms():
+    for each in requests.histograms():
         key = each.key
         name = key.recorded_name or key.name
         own = _SpanClass(key.identity, name, key.kind, key.has_error_status)
         if each.at_s in steps_s and (each.at_s, own) not in totals:
             own = own._replace(name=OTHER_OPERATIONS)
-        if key.views != View.CALL:
-            samples[own].setdefault(each.at_s, []).append(each)
-        elif each.at_s in steps_s:
-            histograms.append(each)
+        samples[own].setdefault(each.at_s, []).append(each)
     for (at_s, own), rows in totals.items():
         steps = samples[own]
         if not steps and own.kind not in RECEIVERS:
@@ -70,7 +73,9 @@ def estimate(spans: Iterable[OperationMetrics], known: RequestCounts) -> Request
             histograms += steps[at_s]
         else:
             histograms += _divided(total, steps.get(at_s) or steps[max(steps)])
-    return replace(RequestCounts.of_histograms(histograms), missing_s=known.missing_s)
+    empty = {at_s // 60 for at_s in set(calls.cells["at_s"].tolist()) - steps_s}
+    parts = RequestCounts.of_histograms(histograms), calls.without_minutes(empty)
+    return replace(RequestCounts.join(parts), missing_s=known.missing_s)
 
 
 def _literal_key(spans: _SpanClass) -> Key:

@@ -16,7 +16,7 @@ from zerostate.stack.derived.counters import MinuteCounters, Recent
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
-from zerostate.stack.derived.readings import MAX_UNSAMPLED_SPANS, Readings
+from zerostate.stack.derived.readings import Readings
 from zerostate.stack.derived.request_counts import Key, Packed, RequestCounts, View
 from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.requests.estimates import estimate
@@ -90,6 +90,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         inexact = recent.outdated | {
             n for n, e in recent.counters.items() if not e.is_exact
         }
+        inexact.update(n for n in self._feed.state.expiring if n in minutes)
         if not recent.is_polled:
             stored = await samples.minute_counts()
             inexact |= {n for n, _ in stored.items() ^ counted.items() if n in minutes}
@@ -155,13 +156,13 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
             yield counts.without_minutes(unused) if unused else counts
 
     @override
-    def _may_lag(self, state: FeedState, /, *, waits: bool) -> bool:
+    def _may_lag(self, *, waits: bool) -> bool:
         # Under heavy traffic, every view would read a new sample, only to refine an estimate.
-        first = self._first_open_minute()
-        return any(
-            state.counts.get(minute, 0) > MAX_UNSAMPLED_SPANS
-            for minute in range(first - 1, first + 2)
-        )
+        return self.data.is_busy()
+
+    @override
+    def _predictable(self, minutes: range, state: FeedState, /) -> set[int]:
+        return {each + 1 for each in self._offered(minutes, state)}
 
     @override
     def _open_table(self, database: Database) -> DigestTable[Packed]:
@@ -228,6 +229,8 @@ def _step_minutes(query: MetricsQuery) -> int:
 def _restricted(query: MetricsQuery, minutes: range) -> Iterator[MetricsQuery]:
     """Yield the queries for some minutes of a query, each of whose steps lies within one of its own."""
     aligned = min(query.step_of(minutes.start) + _step_minutes(query), minutes.stop)
+    if query.step_of(minutes.start) == minutes.start:
+        aligned = minutes.stop
     for first, end in ((minutes.start, aligned), (aligned, minutes.stop)):
         starts_ns = query.starts_ns
         if starts_ns is not None:

@@ -32,6 +32,9 @@ _MAX_VARIABLES: Final = 8
 VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
 """Quoted text, and words with a digit or ``@``. The syntax is common to `re` and RE2."""
 
+_VARIABLE: Final = re.compile(VARIABLE.replace("|[^ /]*", """|(?<![^ /'"])[^ /]*"""))
+"""The same matches. Without the lookbehind, `re` would scan a word from each of its letters."""
+
 FRAME_LINE: Final = (
     r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
     r"|\n   [^ \n][^\n(]* [^ \n(]+\([^\n]*"
@@ -259,7 +262,7 @@ def message_pattern(message: str) -> str:
 def _constant_parts(message: str) -> tuple[list[str], bool]:
     """Return the text around the variable parts, and whether it is truncated."""
     line = skip_blank_lines(message).partition("\n")[0]
-    parts = re.split(VARIABLE, line[:MAX_LINE_CHARS])
+    parts = _VARIABLE.split(line[:MAX_LINE_CHARS], _MAX_VARIABLES + 1)
     # Counted without the variable parts, so that their length does not move the cut.
     remaining = MAX_MESSAGE_CHARS
     for index, part in enumerate(parts):

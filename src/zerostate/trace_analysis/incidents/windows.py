@@ -12,6 +12,10 @@ from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, EXPLAINED_S
 from zerostate.trace_analysis.incidents.tracks import Effect
 
+_MIN_BASELINE_MINUTES: Final = thresholds.BASELINE_S // 60
+_BUSY_MINUTE_SPANS: Final = 100_000
+"""Such a minute takes about a second to read, which delays the notification."""
+
 _MAX_FURTHER_SPANS: Final = 30_000
 """A window grows on each side until it has enough requests, or that many more spans."""
 
@@ -54,6 +58,13 @@ def window_s(cluster: Sequence[Change], counts: Mapping[int, int]) -> tuple[int,
         return minute + direction * sum(each <= _MAX_FURTHER_SPANS for each in totals)
 
     first = extended(int(cluster[0].start_s - EXPLAINED_S) // 60, -1)
+    is_frequent = wanted_s <= thresholds.BASELINE_S
+    for minute in range(first, int(cluster[0].start_s // 60) - _MIN_BASELINE_MINUTES):
+        following = range(minute + 1, minute + 1 + _MIN_BASELINE_MINUTES)
+        if is_frequent and all(
+            counts.get(each, 0) > _BUSY_MINUTE_SPANS for each in following
+        ):
+            first = minute + 1
     last = extended(int(cluster[-1].start_s + EXPLAINED_S) // 60, 1)
     end_s = min(max(map(reach_s, cluster)) + 2 * AFTERMATH_S, last * 60)
     return first * 60, int(end_s) // 60 * 60 + 60

@@ -222,3 +222,43 @@ def test_earliest_arrival_covers_all_polls_since_a_cursor(has_journals):
     offsets_s = [store.feed.state.earliest_arrival_s(_RECENT, n) % 60 for n in cursors]
 
     assert offsets_s == ([10, 30, 30] if has_journals else [0, 0, 0])
+
+
+def _store_with_expiring_minute():
+    store = _Store()
+    store.spans.add(_OLDEST, 99_998)
+    store.causes()
+    store.spans.expire(_OLDEST, 40_000)
+    assert store.causes() == set()
+    assert list(store.feed.state.expiring) == [_OLDEST]
+    return store
+
+
+def test_busy_minute_that_expires_in_parts_is_reported_once():
+    store = _store_with_expiring_minute()
+
+    store.spans.expire(_OLDEST, 50_000)
+    assert store.causes() == set()
+    store.spans.expire(_OLDEST, 10_000)
+    assert store.causes() == {(_OLDEST, "expired")}
+    assert not store.feed.state.expiring
+
+
+def test_partial_expiry_of_busy_minute_is_reported_within_three_minutes():
+    store = _store_with_expiring_minute()
+
+    assert [store.causes() for _ in range(3)] == [set(), set(), {(_OLDEST, "expired")}]
+    assert store.feed.state.counts[_OLDEST] == 60_000
+
+
+def test_partial_expiry_is_reported_before_any_deletion():
+    store = _store_with_expiring_minute()
+
+    assert store.causes(follows_deletion=True) == {(_OLDEST, "expired")}
+
+
+def test_partial_expiry_is_reported_after_a_restart():
+    store = _store_with_expiring_minute()
+    store.restart()
+
+    assert store.causes() == {(_OLDEST, "expired")}

@@ -329,7 +329,7 @@ def test_open_minute_that_was_deleted_is_never_stored():
 def test_view_leaves_a_busy_open_minute_to_the_rounds(
     monkeypatch, limit, is_scheduled, now_s, rejected
 ):
-    monkeypatch.setattr("zerostate.stack.requests.stored.MAX_UNSAMPLED_SPANS", limit)
+    monkeypatch.setattr("zerostate.stack.derived.data.MAX_UNSAMPLED_SPANS", limit)
     spans = Recording().serve("api GET /", range(5))
     spans.serve("api GET /", (10, 30), facts=http(404))
 

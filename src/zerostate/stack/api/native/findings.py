@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import final
+from typing import Final, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -20,10 +20,15 @@ from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.derived.request_counts import View
 from zerostate.stack.findings.ranking import FindingRanker, findings_of_trace
+from zerostate.stack.findings.tally import StoredTally, Tally
 from zerostate.stack.incidents.explained_findings import explaining_incident
 from zerostate.stack.store import Reader
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import attempt
+
+_MIN_STORED_NS: Final = 5 * MINUTE_NS
+"""Stored tallies may never cover enough of a shorter live range."""
 
 
 @final
@@ -78,6 +83,17 @@ class FindingsApi:
             stored = await self._analyses.findings.tally(
                 window.requested_start_ns, window.end_ns
             )
+        is_live = window.end_ns > self._clock.wall_ns() - MINUTE_NS
+        is_long = window.end_ns - window.requested_start_ns >= _MIN_STORED_NS
+        if (
+            stored is None
+            and is_live
+            and is_long
+            and not waits(request)
+            and data.is_busy()
+        ):
+            # A sample of the range would decode all its segments, which the rounds soon cover.
+            stored = StoredTally(Tally(), window.start_ns, is_complete=False)
         requests = self._analyses.requests
         starts_ns = await requests.counted_range(
             window.requested_start_ns, window.end_ns, waits=waits(request)

@@ -74,7 +74,7 @@ class ServiceGraphApi:
         )
         calls = await self._reader.call_metrics(replace(query, step_minutes=None))
         spans, environments = await in_environment(
-            self._reader, replace(query, step_minutes=None)
+            self._reader, replace(query, step_minutes=None, merges_operations=True)
         )
         figures = await self._requests.figures(
             query, View.SERVICE | View.CALL, waits=waits(request)
@@ -97,7 +97,7 @@ class ServiceGraphApi:
             request, self._reader, self._requests, self._clock.wall_ns()
         )
         spans, environments = await in_environment(
-            self._reader, replace(query, step_minutes=None)
+            self._reader, replace(query, step_minutes=None, merges_operations=True)
         )
         figures = await self._requests.figures(
             query, View.SERVICE, waits=waits(request)

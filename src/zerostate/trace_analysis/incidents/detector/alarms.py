@@ -127,15 +127,18 @@ class _Histograms:
     def candidates(self, test: Test) -> tuple[Array, Array, Array]:
         """Return the first row, the end and the column of each rise that is large enough."""
         values, weights = test.scale.value(self.levels), self._weights
-        usual = weights[:-1] - weights[self.baselines]
-        medians = values[np.maximum((2 * usual > usual[:, :1]).sum(1) - 1, 0)]
-        lowest = np.searchsorted(values, test.scale.limit(medians) * 0.999)
-        highest = (np.diff(self._counts, axis=0) > 0).sum(1) - 1
         firsts, lasts = self._windows(test.first_step)
+        # In a round, windows start in only a few of the rows.
+        starts, start_of = np.unique(firsts, return_inverse=True)
+        usual = weights[starts] - weights[self.baselines[starts]]
+        medians = values[np.maximum((2 * usual > usual[:, :1]).sum(1) - 1, 0)]
+        lowest = np.searchsorted(values, test.scale.limit(medians) * 0.999)[start_of]
+        ends, end_of = np.unique(lasts, return_inverse=True)
+        highest = ((self._counts[ends + 1] > self._counts[ends]).sum(1) - 1)[end_of]
         # Only a step with an abnormal observation can raise an alarm.
-        is_tested = highest[lasts] >= lowest[firsts]
+        is_tested = highest >= lowest
         firsts, lasts = firsts[is_tested], lasts[is_tested]
-        hits, usual = weights[lasts + 1] - weights[firsts], usual[firsts]
+        hits, usual = weights[lasts + 1] - weights[firsts], usual[start_of[is_tested]]
         share, usual_share = hits / hits[:, :1], usual / usual[:, :1]
         rise, columns = share - usual_share, np.arange(len(values))
         is_large = rise >= test.min_rise
@@ -147,8 +150,8 @@ class _Histograms:
                 >= np.maximum(thresholds.STALL_S, thresholds.MINOR_RATIO * means_s)
             )
         at, column = np.nonzero(
-            (columns >= lowest[firsts, None])
-            & (columns <= highest[lasts, None])
+            (columns >= lowest[is_tested, None])
+            & (columns <= highest[is_tested, None])
             & is_large
             & (
                 (share >= thresholds.MIN_RISK_RATIO * usual_share)

@@ -336,4 +336,6 @@ class _Detector:
 
 def _known(cells: Array, track: Track) -> Array:
     """Drop the unconsumed messages that have no wait; see `with_queue_cells`."""
-    return cells[cells["is_timed"] > 0] if track.effect is Effect.SLOW else cells
+    return (
+        cells.compress(cells["is_timed"] > 0) if track.effect is Effect.SLOW else cells
+    )

@@ -41,7 +41,7 @@ class Period:
         summary = self.history.summary(self.step_s, self.first_s, self.until_s)
         starts_s = summary.cells["start_s"]
         is_inside = (starts_s >= self.first_s) & (starts_s < self.until_s)
-        return summary._replace(cells=summary.cells[is_inside])
+        return summary._replace(cells=summary.cells.compress(is_inside))
 
     @cached_property
     def traffic(self) -> Traffic:

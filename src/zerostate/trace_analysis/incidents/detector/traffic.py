@@ -54,7 +54,7 @@ class Traffic:
         is_used = summary.has_signal(
             Signal.REQUEST, Signal.TRANSIT, Signal.CALL, Signal.RECEIPT
         )
-        cells = summary.cells[is_used[summary.cells["series"]]]
+        cells = summary.cells.compress(is_used[summary.cells["series"]])
         # Background work is a sign of life only for a service without requests, such as
         # a polling worker.
         services = encode((each[:2] for each in self.series), {})[cells["series"]]
@@ -64,7 +64,7 @@ class Traffic:
         is_background = is_request & has_flag(
             cells, Flag.IS_ORPHAN | Flag.IS_BACKGROUND
         )
-        cells = cells[~(is_background & has_requests)]
+        cells = cells.compress(~(is_background & has_requests))
         self.cells: Final = cells.take(np.argsort(cells["series"], kind="stable"))
         self._bounds = np.searchsorted(
             self.cells["series"], np.arange(len(self.series) + 1)

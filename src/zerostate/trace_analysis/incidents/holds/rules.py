@@ -7,6 +7,7 @@ from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import (
     daily,
     idle,
+    overload,
     pauses,
     renamed,
     retired,
@@ -47,12 +48,17 @@ def holds_of(
 ) -> list[Hold]:
     """Return the holds of a change, up to the first rule whose hold never lapses.
 
-    The `stored` holds of retired rules remain, so that an upgrade causes no notification.
+    The `stored` holds of retired rules remain, so that an upgrade causes no notification. So
+    do those of an overload, which the telemetry does not show.
     """
     change = situation.change
     if change.witness:
         return _as_judged(situation)
-    found = [each for each in stored if each.reason.kind in retired.REASONS]
+    found = [
+        each
+        for each in stored
+        if each.reason.kind in retired.REASONS or each.rule == overload.RULE
+    ]
     for judge, effects in RULES:
         if change.track.effect in effects and not any(e.is_final for e in found):
             # A rule that fails holds nothing.

@@ -21,6 +21,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     by_start,
     find,
 )
+from zerostate.trace_analysis.incidents.measure.summaries import concatenate
 from zerostate.trace_analysis.incidents.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.peer_names import distinct_name
 from zerostate.trace_analysis.service_names import service_names
@@ -173,7 +174,7 @@ class Timeline:
             for code, each in enumerate(self.series)
             if each.signal is Signal.OWN and each.service in services
         ]
-        return by_start(np.concatenate([self.rows[:0], *parts]))
+        return by_start(concatenate([self.rows[:0], *parts]))
 
     def own(self, code: int) -> int:
         """Return the series that has a row for each request of the operation of a series."""

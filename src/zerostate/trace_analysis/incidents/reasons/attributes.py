@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Collection, Iterator, Mapping
+from sys import getsizeof
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -359,8 +360,9 @@ def _columns(case: Case, sample: Sample) -> dict[Key, Column]:
                 span, has_resource=span.origin not in seen
             ):
                 key = Key(service, scope, name)
-                column = columns.setdefault(key, Column(set(), span.origin))
-                column.entries.add(
+                if key not in columns:
+                    columns[key] = Column(set(), span.origin)
+                columns[key].entries.add(
                     Entry(at, step if scope == "span" else "", value, span.origin)
                 )
             seen.add(span.origin)
@@ -408,8 +410,13 @@ def _values(
             is_route = (
                 isinstance(value, str) and value.startswith("/") and value in span.name
             )
-            if value is not None and not (is_route or _SECRET_VALUE.search(str(value))):
+            if value is not None and not (is_route or _is_secret(str(value))):
                 yield scope, name, value
+
+
+@memoise(max_bytes=10**6, size_of=getsizeof)
+def _is_secret(text: str) -> bool:
+    return bool(_SECRET_VALUE.search(text))
 
 
 @memoise(max_bytes=10**6)

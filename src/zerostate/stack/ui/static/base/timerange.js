@@ -36,7 +36,9 @@ export function readRange(params, nowMs) {
     LOOKBACKS.find(([key]) => key === requested) ??
     LOOKBACKS.find(([key]) => key === DEFAULT_LOOKBACK);
   const [lookback, , lengthS] = /** @type {typeof LOOKBACKS[number]} */ (known);
-  return { startMs: nowMs - lengthS * 1000, endMs: nowMs, lookback };
+  // Results are stored by minute, so a part of one would be counted from its spans.
+  const firstMinute = Math.floor((nowMs - lengthS * 1000) / 60_000);
+  return { startMs: firstMinute * 60_000, endMs: nowMs, lookback };
 }
 
 /**

@@ -43,7 +43,7 @@ export async function getServiceMetrics(range, signal) {
     range.lookback &&
       getJson(
         buildUrl("/api/zs/services", {
-          start: (Math.floor(endMs) - CURRENT_MIN * 60_000) * 1000,
+          start: (Math.floor(endMs / 60_000) - CURRENT_MIN) * 60_000_000,
           end: Math.ceil(endMs) * 1000,
           step: "1m",
           environment,

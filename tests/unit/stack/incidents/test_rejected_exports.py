@@ -1,0 +1,73 @@
+"""Spans that are lost during an overload cause no incident, but a real fault does."""
+
+import asyncio
+
+from kit.stack.incidents import causes, watched
+from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.otlp import SpanKind
+
+START_S, END_S = 600, 780
+CALLEE = (("server.address", "stock.internal"), ("http.request.method", "GET"))
+
+
+def _traffic(*, has_outage):
+    """Every fifth request fails in the callee, which loses most spans from `START_S` on."""
+    shop, stock = [], []
+    for number in range(1, 2 * END_S):
+        is_late = number >= 2 * START_S
+        error = number % 5 == 0 or (is_late and has_outage)
+        own = {"start_ms": number * 500, "duration_ms": 10, "error": error}
+        shop += [
+            span(number, 1, "GET /cart", kind=SpanKind.SERVER, **own),
+            span(
+                number,
+                2,
+                "GET",
+                parent=1,
+                kind=SpanKind.CLIENT,
+                attributes=CALLEE,
+                **own,
+            ),
+        ]
+        if not is_late or (number % 7 == 0 and not has_outage):
+            stock.append(
+                span(number, 3, "GET /", parent=2, kind=SpanKind.SERVER, **own)
+            )
+    return batch(of_service("shop", *shop), of_service("stock", *stock))
+
+
+def _bodies(overload_s, *, has_outage=False):
+    """Return the incidents before and after a restart, which forgets the rejections."""
+
+    async def run():
+        async with watched(_traffic(has_outage=has_outage)) as stack:
+            times_s = tuple(T0_NS / 1e9 + each for each in overload_s)
+            stack.analyses.data.sources.rejections_s.append(times_s)
+            first = await stack.body(END_S)
+            stack.restart()
+            late = span(10**6, 1, "GET /cart", kind=SpanKind.SERVER, start_ms=700_000)
+            await stack.store.write(batch(of_service("shop", late)))
+            return first, await stack.body(END_S + 1)
+
+    return asyncio.run(run())
+
+
+def test_lost_spans_are_held_during_an_overload():
+    for body in _bodies((START_S, END_S)):
+        assert body["incidents"] == []
+        assert "overload" in {each["rule"] for each in body["holds"]}
+
+
+def test_change_that_outlasts_the_overload_is_an_incident():
+    assert _bodies((START_S, START_S + 20))[0]["incidents"]
+
+
+def test_change_that_precedes_the_overload_is_an_incident():
+    assert _bodies((START_S + 90, END_S))[0]["incidents"]
+
+
+def test_outage_of_a_callee_is_reported_during_an_overload():
+    [incident] = _bodies((START_S, END_S), has_outage=True)[0]["incidents"]
+
+    assert causes(incident)[0].startswith("stock")
+    assert incident["failedRequests"] >= 2 * (END_S - START_S)
