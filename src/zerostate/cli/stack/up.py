@@ -22,6 +22,7 @@ from zerostate.stack.access.variables import (
     TLS_CLIENT_CA_VARIABLE,
     TLS_KEY_VARIABLE,
 )
+from zerostate.stack.config.memory_limit import MEMORY_LIMIT_VARIABLE
 from zerostate.stack.config.retention import (
     KEEP_INCIDENTS_VARIABLE,
     KEEP_VARIABLE,
@@ -227,6 +228,14 @@ def up(
             "NUMBER",
             "Maximum number of spans to retain, such as 5M. Default: no limit.",
             envvar=MAX_SPANS_VARIABLE,
+        ),
+    ] = "",
+    memory_limit: Annotated[
+        str,
+        option(
+            "SIZE",
+            "Memory for the stack, at least 300MB. Default: 600MB, or the container's limit if lower.",
+            envvar=MEMORY_LIMIT_VARIABLE,
         ),
     ] = "",
     read_only: Annotated[

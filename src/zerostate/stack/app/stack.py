@@ -15,6 +15,7 @@ from typing import Final, final
 
 from starlette.types import ASGIApp
 
+from zerostate._base.platform.memory import total_bytes
 from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.audit import WINDOW_S, AuditLog
 from zerostate.stack.access.token_file import restrict_token_file
@@ -45,6 +46,7 @@ from zerostate.stack.collector import (
     Ledger,
     WatchedWriter,
 )
+from zerostate.stack.config.memory_limit import effective_limit_bytes
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
@@ -66,7 +68,8 @@ from zerostate.stack.server.cpu_limiter import reduce_switch_interval
 from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.event_loop import on_stop_signal, run_loop
 from zerostate.stack.server.http_server import WebServer
-from zerostate.stack.server.memory_budget import MEMORY
+from zerostate.stack.server.memory_budget import MEMORY, TOTAL_BYTES
+from zerostate.stack.server.overload import Overload
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.server.request_limit import RequestLimit
 from zerostate.stack.server.reverse_proxy import BehindProxy
@@ -113,6 +116,10 @@ def run(config: StackConfig, *, on_ready: Callable[[StackUrls], None]) -> None:
             server is unreachable.
     """
     reduce_switch_interval()
+    budget_bytes = effective_limit_bytes(config.memory_limit_bytes, TOTAL_BYTES)
+    # Pipelines such as tail sampling may need more than a budget that nobody has chosen.
+    hard_bytes = budget_bytes if config.memory_limit_bytes else total_bytes()
+    MEMORY.set_limit(budget_bytes, max(budget_bytes, hard_bytes))
     run_loop(_Stack(config, on_ready).run())
 
 
@@ -208,6 +215,12 @@ class _Stack:
         reader = with_logged_exceptions(store.reader, store.logs)
         derived = StoredAnalyses(self._config, store, triage, running)
         analyses = derived.analyses
+        overload = Overload(
+            running.clock,
+            analyses.scheduler.is_lagging,
+            analyses.data.sources.rejections_s,
+        )
+        ingest.admit = overload.admit
         silences = Silences(
             triage, running.clock, lambda: analyses.data.presence.services
         )
@@ -257,7 +270,13 @@ class _Stack:
             *SilencesApi(silences).routes(),
         ]
         page = ui_app(
-            store, problem, alerting, stack_routes, running, analyses=analyses
+            store,
+            problem,
+            alerting,
+            stack_routes,
+            running,
+            analyses=analyses,
+            overload=overload,
         )
         ingest.auth_failures.on_failure = self._audit and self._audit.export_failure
         descriptors = _descriptor_budget()
@@ -281,7 +300,15 @@ class _Stack:
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
         servers += _otlp_http_servers(listeners, receivers, descriptors)
-        services = pipelines, upkeep, analyses.scheduler, alerting, deleter, MEMORY
+        services = (
+            pipelines,
+            upkeep,
+            analyses.scheduler,
+            alerting,
+            deleter,
+            MEMORY,
+            overload,
+        )
         try:
             await _start_grpc(listeners, receivers)
             async with self._in_background(each.run for each in services if each):

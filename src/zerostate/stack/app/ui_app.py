@@ -30,6 +30,7 @@ from zerostate.stack.running import (
     RunningSpans,
     live_reader,
 )
+from zerostate.stack.server.overload import Overload
 from zerostate.stack.store import Store
 from zerostate.stack.store.factory import damaged_files
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
@@ -46,6 +47,7 @@ def ui_app(
     running: RunningSpans | None = None,
     *,
     analyses: Analyses | None = None,
+    overload: Overload | None = None,
 ) -> ASGIApp:
     running = RunningSpans() if running is None else running
     reader = with_logged_exceptions(store.reader, store.logs)
@@ -61,6 +63,7 @@ def ui_app(
                 alerting.firing_count if alerting else None,
                 lambda: (
                     warnings()
+                    | (overload.warnings() if overload else {})
                     | background_warnings(alerting)
                     | (health_warnings(analyses.evaluator) if analyses else {})
                 ),

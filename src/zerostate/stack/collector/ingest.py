@@ -16,7 +16,7 @@ from zerostate.stack.collector.content_coding import (
 )
 from zerostate.stack.collector.ledger import DropReason, Ledger, Transport
 from zerostate.stack.collector.loop_scheduler import LoopScheduler
-from zerostate.stack.collector.reservation import Reservation
+from zerostate.stack.collector.reservation import BusyError, Reservation
 from zerostate.stack.collector.serial_executor import SerialExecutor
 from zerostate.stack.otlp import (
     DecodedRequest,
@@ -63,6 +63,8 @@ class Ingest:
         self.inflating: Final = SerialExecutor()
         self.decoding: Final = SerialExecutor()
         self.auth_failures: Final = AuthFailureLog()
+        self.admit: Callable[[int], bool] = lambda _size_bytes: True
+        """Decides whether the stack has the capacity for a request with spans."""
         self._inline_decoding = LoopScheduler()
         self._writer = writer
         self._protobuf_writer = _as_protobuf_writer(writer)
@@ -124,15 +126,17 @@ class Ingest:
         transport: Transport = "http",
         *,
         shield: bool = True,
+        is_import: bool = False,
     ) -> Accepted:
         """Decode an export request and return once its valid spans are stored durably.
 
         If the call is cancelled, the spans may still be stored. A caller that is only
         cancelled at shutdown can save a task with ``shield=False``; the ledger then
-        misses the spans of a cancelled call.
+        misses the spans of a cancelled call. An import cannot be retried in parts, so it
+        is accepted despite overload.
 
         Raises:
-            BusyError: The decode queue is full or timed out. Nothing was decoded.
+            BusyError: The stack is overloaded, or the decode queue is full or timed out.
             OtlpDecodeError: `body` is not a valid export request. Nothing was stored.
             StoreUnavailableError: The store cannot write. Nothing was acknowledged, and
                 the client may retry.
@@ -149,6 +153,8 @@ class Ingest:
             # does.
             self.ledger.repeated_requests += 1
             return previous
+        if not (is_import or self.admit(len(body))):
+            raise BusyError("the stack is overloaded; retry later")
         if decode is decode_protobuf and writer is not None:
             return await self._store_once(writer, body, transport, shield=shield)
         request = await self.decode(body, decode)

@@ -101,7 +101,9 @@ class ImportApi:
             while (
                 request := await asyncio.to_thread(next, requests, None)
             ) is not None:
-                accepted = await self._ingest.accept(request[0], decode_protobuf)
+                accepted = await self._ingest.accept(
+                    request[0], decode_protobuf, is_import=True
+                )
                 result.span_count += accepted.span_count
                 result.left_out["span", accepted.rejected_because] += (
                     accepted.rejected_spans
