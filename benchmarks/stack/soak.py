@@ -226,8 +226,13 @@ def costs(minutes: list[Minute]) -> dict[str, float]:
 
 
 def has_flat_cost(minutes: list[Minute]) -> bool:
-    """Print the early and the late costs, and return whether their totals are alike."""
+    """Print the early and the late costs, and return whether their totals are alike.
+
+    A short run prints only those of its second half.
+    """
     if len(minutes) < EARLY_MINUTES.stop - LATE_MINUTES.start:
+        for name, cost in costs(minutes[len(minutes) // 2 :]).items():
+            print(f"{name[:40]:40} {cost:7,.0f}")
         return True
     early, late = costs(minutes[EARLY_MINUTES]), costs(minutes[LATE_MINUTES])
     for name, cost in early.items():
@@ -300,13 +305,14 @@ def main() -> int:
     parser.add_argument("--viewers", type=int, default=1)
     parser.add_argument("--viewer-cost", action="store_true")
     parser.add_argument("--against", type=Path, metavar="CHECKOUT")
+    parser.add_argument("--checkout", type=Path, help="run the stack of other code")
     parser.add_argument("--phase-s", type=int, default=PHASE_S)
     parser.add_argument("--backlog-s", type=int, default=BACKLOG_S)
     arguments = parser.parse_args()
     if arguments.viewer_cost or arguments.against:
         return viewer_cost(arguments.against, arguments.phase_s, arguments.backlog_s)
     paths = [path for name in arguments.views for path in VIEWS[name]]
-    with stacks([None]) as servers:
+    with stacks([arguments.checkout]) as servers:
         run = Run(servers, connections=CONNECTIONS)
         with traffic(run), viewers(run, servers[0], paths, arguments.viewers):
             start_s = time.monotonic()

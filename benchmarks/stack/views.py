@@ -15,16 +15,14 @@ With `--against CHECKOUT`, a stack of that code is measured afterwards, in the s
 import argparse
 import json
 import random
-import shutil
 import statistics
-import tempfile
 import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from functools import partial
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import quote
@@ -33,9 +31,9 @@ from urllib.request import urlopen
 from playwright.sync_api import sync_playwright
 
 from benchmarks.stack import soak
-from benchmarks.stack.web_ui import FLAGS
 from benchmarks.support import steady_traffic
 from benchmarks.support.incident_api import TIMEOUT_S, export
+from benchmarks.support.observers import notifying_stack, open_overview
 from benchmarks.support.servers import Server, cpu_s, running_stack
 from benchmarks.support.workloads import (
     SERVER,
@@ -181,33 +179,11 @@ def week(checkout: Path | None, arguments: argparse.Namespace) -> dict[str, floa
     }
 
 
-class _Webhook(BaseHTTPRequestHandler):
-    def do_POST(self) -> None:
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        for labels in (each["labels"] for each in body["alerts"]):
-            if labels["alertname"] == "ZeroStateIncident":
-                self.server.notified_s.setdefault(labels["environment"], time.time())
-        self.send_response_only(204)
-        self.end_headers()
-
-
-@contextmanager
-def notifying_stack(
-    checkout: Path | None, notified_s: dict[str, float]
-) -> Iterator[Server]:
-    """Run a stack, and record the time of the first incident of each environment."""
-    with (
-        HTTPServer(("127.0.0.1", 0), _Webhook) as webhook,
-        tempfile.NamedTemporaryFile("w", suffix=".yaml") as rules,
-    ):
-        webhook.notified_s = notified_s
-        threading.Thread(target=webhook.serve_forever, daemon=True).start()
-        print(
-            f"webhook: http://127.0.0.1:{webhook.server_port}/", file=rules, flush=True
-        )
-        with running_stack(checkout, ZEROSTATE_ALERTS=rules.name) as server:
-            yield server
-        webhook.shutdown()
+def note_incident(notified_s: dict[str, float], alert: dict) -> None:
+    """Record the time of the first incident of each environment."""
+    labels = alert["labels"]
+    if labels["alertname"] == "ZeroStateIncident":
+        notified_s.setdefault(labels.get("environment", ""), time.time())
 
 
 def send_requests(server: Server, times_s: range, faults_s: dict[str, int]) -> None:
@@ -256,10 +232,9 @@ def refresh_times_s(requests: list[dict]) -> list[float]:
 
 
 def live(checkout: Path | None, arguments: argparse.Namespace) -> dict[str, float]:
-    chromium = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     notified_s = {}
     with (
-        notifying_stack(checkout, notified_s) as server,
+        notifying_stack(checkout, partial(note_incident, notified_s)) as server,
         steady_traffic.traffic(steady_traffic.Run([server]), arguments.backlog_s),
         sync_playwright() as playwright,
         ThreadPoolExecutor() as pool,
@@ -268,10 +243,7 @@ def live(checkout: Path | None, arguments: argparse.Namespace) -> dict[str, floa
         first_s = int(time.time()) + WARM_UP_S + arguments.length_s
         faults_s = {name: first_s + each for name, each in FAULT_OFFSETS_S.items()}
         faults = pool.submit(send_faults, server, faults_s, notified_s)
-        page = playwright.chromium.launch(
-            executable_path=chromium, args=FLAGS
-        ).new_page()
-        page.goto(server.query_url)
+        page = open_overview(playwright, server)
         page.evaluate("performance.setResourceTimingBufferSize(1e6)")
         page.wait_for_timeout(WARM_UP_S * 1e3)
         page.evaluate("performance.clearResourceTimings()")

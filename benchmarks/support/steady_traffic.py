@@ -84,7 +84,7 @@ def exports(run: Run, backlog_s: int) -> Iterator[Tick]:
         due.append(("logs", logs))
         ticks = round(METRICS_INTERVAL_S / TICK_S)
         for resource in resources[tick % ticks :: ticks] * run.sends_metrics:
-            metrics = _metrics(start_ns, now_ns, tick)
+            metrics = metrics_of_pod(start_ns, now_ns, tick)
             due.append(
                 ("metrics", json_request("Metrics", resource, {"metrics": metrics}))
             )
@@ -92,7 +92,7 @@ def exports(run: Run, backlog_s: int) -> Iterator[Tick]:
         due_s, tick = due_s + TICK_S, tick + 1
 
 
-def _metrics(start_ns: int, now_ns: int, count: int) -> list[dict[str, Any]]:
+def metrics_of_pod(start_ns: int, now_ns: int, count: int) -> list[dict[str, Any]]:
     times = {"startTimeUnixNano": start_ns, "timeUnixNano": now_ns}
     points = [
         times | {"asInt": count, "attributes": _attributes({"shelf": str(shelf)})}

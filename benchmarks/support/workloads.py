@@ -82,31 +82,45 @@ class Recording:
 
     def requests(self, count: int, seed: int = 0) -> Iterator[tuple[bytes, int]]:
         """Yield request bodies with their span counts, until `count` spans are reached."""
-        originals, rng = self.originals, random.Random(seed)
-        joined = Columns.join(originals)
+        template, rng = Template(self.originals), random.Random(seed)
+        now_ns = time.time_ns()
+        copies = -(-count // template.span_count)
+        for remaining in range(copies, 0, -1):
+            end_ns = now_ns - remaining * self.period_s * 10**9 // copies
+            for body, span_count in template.copy(rng, end_ns):
+                yield body, span_count
+                if (count := count - span_count) <= 0:
+                    return
+
+
+class Template:
+    """Requests that are copied with new ids and times, far faster than they are encoded."""
+
+    def __init__(self, originals: list[Columns]) -> None:
+        self._originals = originals
+        self._joined = joined = Columns.join(originals)
+        self.span_count = len(joined)
         spans, links = Spans(*joined.spans), Links(*joined.links)
         ids = [spans.span_id, spans.parent_id, links.span_id]
         ids += (item.trace_id + half for item in (spans, links) for half in (0, 8))
         times = [spans.start, spans.end, Events(*joined.events).time]
         # Absent fields are zero, and must remain so.
-        ids, times = (
+        self._ids, self._times = (
             offsets[joined.values(offsets, "<u8") != 0]
             for offsets in map(np.concatenate, (ids, times))
         )
-        to_now_ns = time.time_ns() - int(joined.ends().max())
-        copies = -(-count // len(joined))
-        for remaining in range(copies, 0, -1):
-            data = joined.data.copy()
-            words = np.ndarray((len(data) - 7,), "<u8", data, strides=(1,))
-            words[ids] ^= np.uint64(rng.getrandbits(64))
-            shift_ns = to_now_ns - remaining * self.period_s * 10**9 // copies
-            words[times] += np.uint64(shift_ns % 2**64)
-            start = 0
-            for original in originals:
-                yield data[start : start + original.zeros].tobytes(), len(original)
-                start += len(original.data)
-                if (count := count - len(original)) <= 0:
-                    return
+        self._end_ns = int(joined.ends().max())
+
+    def copy(self, rng: random.Random, end_ns: int) -> Iterator[tuple[bytes, int]]:
+        """Yield request bodies with their span counts. The last span ends at `end_ns`."""
+        data = self._joined.data.copy()
+        words = np.ndarray((len(data) - 7,), "<u8", data, strides=(1,))
+        words[self._ids] ^= np.uint64(rng.getrandbits(64))
+        words[self._times] += np.uint64((end_ns - self._end_ns) % 2**64)
+        start = 0
+        for original in self._originals:
+            yield data[start : start + original.zeros].tobytes(), len(original)
+            start += len(original.data)
 
 
 def _recorded_bodies(path: Path) -> Iterator[bytes]:
