@@ -165,6 +165,8 @@ def test_command_without_a_terminal_requires_yes(run_command):
         (["--delete", "", "--service", "a"], "an empty word"),
         (["--delete", "a", "--limit", "100"], "cannot be combined"),
         (["--delete", "--tag", "a=1", "--tag", "a=2"], "only one --tag"),
+        (["--tag", "a=1", "--tag", "a=2"], "'a' has several values"),
+        (["--tag", "a=1", "--tag", "a=1"], "require --delete"),
         (["a"], "require --delete"),
     ],
 )

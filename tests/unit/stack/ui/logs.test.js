@@ -68,3 +68,8 @@ test("log search round-trips through the URL", () => {
     end: "1970-01-01T06:00:00.000Z",
   });
 });
+
+test("validatePairs rejects different values for one key", () => {
+  assert.match(validatePairs("a=1 b=1 a=2"), /^a has several values/);
+  assert.equal(validatePairs('a=1 a="1"'), "");
+});

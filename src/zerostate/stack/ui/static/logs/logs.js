@@ -16,7 +16,14 @@ import { environmentPicker } from "../services/environment.js";
 import { gapNote, getGaps } from "../services/gaps.js";
 import { MIN_FITTED_MIN } from "../services/steps.js";
 import { logPages } from "./rows.js";
-import { SEVERITY_OPTIONS, apiParams, logsUrl, readSearch, validatePairs } from "./params.js";
+import {
+  SEVERITY_OPTIONS,
+  apiParams,
+  logsUrl,
+  readSearch,
+  validateKeys,
+  validatePairs,
+} from "./params.js";
 
 /** @type {import("../base/keyboard.js").Key[]} */
 export const KEYS = [["Enter", "Expand a log record"]];
@@ -25,6 +32,14 @@ export const KEYS = [["Enter", "Expand a log record"]];
 export function show(page) {
   setTitle("Logs");
   const search = readSearch(page.url.searchParams, Date.now());
+  const conflict = validateKeys(search.attributes);
+  if (conflict) {
+    page.view.replaceChildren(
+      ...form(page, search, null),
+      notice("empty", "Invalid filter", h("p", {}, untrustedText(conflict))),
+    );
+    return;
+  }
   const params = apiParams(search);
   const firstPage = getJson(buildUrl("/api/zs/logs", params), page.signal);
   const content = h(

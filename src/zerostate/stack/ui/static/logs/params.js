@@ -130,5 +130,19 @@ export function validatePairs(text) {
   const rest = text.replace(/[^\s="]+=(?:"[^"]*"|[^\s"]+)(?=\s|$)/g, "").trim();
   return rest
     ? `Invalid filter: ${rest}. Use key=value, and quote values that contain spaces.`
+    : validateKeys(text);
+}
+
+/**
+ * Return an error message if a key has several values, because the API accepts only one.
+ *
+ * @param {string} text
+ */
+export function validateKeys(text) {
+  const pairs = readPairs(text);
+  const last = new Map(pairs);
+  const [repeated] = pairs.find(([key, value]) => last.get(key) !== value) ?? [];
+  return repeated
+    ? `${repeated} has several values, but a record must match every filter. Search for one value at a time.`
     : "";
 }
