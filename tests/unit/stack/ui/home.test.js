@@ -15,6 +15,7 @@ import {
   byUrgency,
   excludeFrequentQuery,
   groupByRoot,
+  perRequest,
   stoppedServices,
   totalOf,
   verdictOf,
@@ -86,6 +87,7 @@ test("verdictOf is green only with current, healthy traffic that can be judged",
     [found({ status: "became_baseline" }), busy(0), "warn", "1 incident without a recovery"],
     [found(), busy(40), "error", "40% of requests are failing"],
     [found(), [], "quiet", "No spans in the last 2 minutes"],
+    [{ ...found(), state: "no_data", notice: "None for 39 min." }, [], "quiet", "None for 39 min."],
     [found(), null, "quiet", "No incidents in the selected range"],
     [{ ...found(), state: "too_little_data" }, busy(0), "quiet", "Receiving spans"],
   ];
@@ -364,4 +366,12 @@ test("groupByRoot puts requests before newer background work and health checks",
   }));
   const operations = groupByRoot(summaries).map(({ operation }) => operation);
   assert.deepEqual(operations, purposes.toReversed());
+});
+
+test("perRequest has no figure without requests", () => {
+  const steps = [totalOf([{ calls: 1, p95: 7 }]), totalOf([])];
+  assert.deepEqual(
+    perRequest(steps[1], steps, ({ p95 }) => p95),
+    { overall: null, values: [7, null] },
+  );
 });

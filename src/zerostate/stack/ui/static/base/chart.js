@@ -47,7 +47,7 @@ const TIME_FORMATS = [
  * @typedef {object} Series
  * @property {string} label
  * @property {(number | null)[]} values One per timestamp; null for gaps.
- * @property {number} [overall] The figure that the legend shows without a cursor.
+ * @property {number | null} [overall] The figure that the legend shows without a cursor; null for a dash.
  * @property {string} [colour] A custom property of base.css.
  * @property {string} [className] The class that defines the property, if it is not global: "svc-3".
  *
@@ -265,8 +265,11 @@ export function timeChart({
             const fill = isBars ? stroke : undefined;
             /** @type {(plot: uPlot, value: number, series: number, at: number | null) => string} */
             const value = (_plot, _value, _series, at) => {
-              if (at === null && !showsLatest) return overall === undefined ? "" : format(overall);
-              const shown = values[Math.min(at ?? latest, values.length - 1)] ?? null;
+              const shown =
+                at === null && !showsLatest
+                  ? overall
+                  : (values[Math.min(at ?? latest, values.length - 1)] ?? null);
+              if (shown === undefined) return "";
               return shown === null ? "–" : format(shown);
             };
             return {

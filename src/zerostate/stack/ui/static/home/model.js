@@ -36,6 +36,20 @@ export function totalOf(parts) {
   };
 }
 
+/** @typedef {ReturnType<typeof totalOf>} Total */
+
+/**
+ * Return a ratio or percentile overall and for each step; null where there are no requests.
+ *
+ * @param {Total} total
+ * @param {Total[]} steps
+ * @param {(total: Total) => number} figure
+ */
+export function perRequest(total, steps, figure) {
+  const valueOf = (/** @type {Total} */ each) => (each.calls ? figure(each) : null);
+  return { overall: valueOf(total), values: steps.map(valueOf) };
+}
+
 /**
  * Return the rows behind every figure of the Overview, and their period. Without any current spans,
  * the whole range says more than dashes.
@@ -163,6 +177,7 @@ export function verdictOf(
     );
   if (!isIdle && !total.calls && serving.length < current.length)
     return verdict("quiet", `Only background work in the last ${CURRENT_MIN} minutes`);
+  if (state === "no_data" && !total.calls && notice) return verdict("quiet", notice);
   if (!isIdle && !total.calls)
     return verdict(
       "quiet",

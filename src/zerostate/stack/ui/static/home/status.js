@@ -21,7 +21,7 @@ import {
 } from "../services/format.js";
 import { fillGaps } from "../services/steps.js";
 import { withParams } from "../services/urls.js";
-import { figuresOf, totalOf } from "./model.js";
+import { figuresOf, perRequest, totalOf } from "./model.js";
 
 /**
  * @param {Page} page
@@ -37,10 +37,10 @@ export function drawVerdict(page, { tone, title, detail, notice }, isPast) {
   return h(
     "div",
     { class: `home-verdict ${tone}`, "data-testid": "verdict" },
-    h("h2", {}, title),
+    h("h2", notice === title ? { "data-testid": "incident-notice" } : {}, title),
     h("p", {}, detail),
     isPast && toNow,
-    ...incidentNotice(notice),
+    ...incidentNotice(notice === title ? "" : notice),
   );
 }
 
@@ -76,8 +76,7 @@ export function drawTimeline(page, { steps, services, current, incomplete }, fou
   };
   const rejections = {
     title: "Rejected",
-    overall: rejectedRatio(total),
-    values: totals.map((step) => (step.calls ? rejectedRatio(step) : null)),
+    ...perRequest(total, totals, rejectedRatio),
     format: formatRatio,
     colour: "--warn",
     minTop: 10 * RED_RATIO,
@@ -93,17 +92,15 @@ export function drawTimeline(page, { steps, services, current, incomplete }, fou
     },
     {
       title: "Failed",
-      overall: total.errorRatio,
-      values: totals.map(({ calls, errorRatio }) => (calls ? errorRatio : null)),
+      ...perRequest(total, totals, ({ errorRatio }) => errorRatio),
       format: formatRatio,
       colour: "--bad",
       minTop: 10 * RED_RATIO,
     },
     ...(totals.some(({ rejected }) => rejected) ? [rejections] : []),
     {
-      title: "Highest p95",
-      overall: total.p95,
-      values: totals.map(({ calls, p95 }) => (calls ? p95 : null)),
+      title: "p95 latency",
+      ...perRequest(total, totals, ({ p95 }) => p95),
       format: formatMicros,
       unit: microsUnit,
       colour: "--accent",
@@ -135,7 +132,7 @@ export function drawTimeline(page, { steps, services, current, incomplete }, fou
     h(
       "p",
       { class: "hint" },
-      `All services${services.some(({ healthChecks }) => healthChecks) ? ", without health checks" : ""}. Figures cover ${scope}. Shaded periods are incidents (red for failures and outages), and dashed lines are deployments. Drag to select a range.`,
+      `All services${services.some(({ healthChecks }) => healthChecks) ? ", without health checks" : ""}. Figures cover ${scope}; the p95 is the slowest service's. Shaded periods are incidents (red for failures and outages), and dashed lines are deployments. Drag to select a range.`,
     ),
     ...(incomplete ? [h("p", { class: "hint" }, INCOMPLETE_HINT)] : []),
     deploymentCommits(found),
