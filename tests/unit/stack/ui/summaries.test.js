@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { rateUnit, valueAxis } from "./static/base/axis.js";
+import { labelCentre, rateUnit, valueAxis } from "./static/base/axis.js";
 import { duration, rate } from "./static/base/format.js";
 import { formatJson } from "./static/base/values.js";
 import { buildTrace, rowsOf } from "./static/trace/model.js";
@@ -55,4 +55,9 @@ test("axes have round ticks in one unit", () => {
     rulerTicks({ from: 0, to: 1 }, 1.93e9).ticks.map(({ label }) => label),
     ["0 s", "0.5 s", "1 s", "1.5 s"],
   );
+});
+
+test("labelCentre moves only a label that would be clipped", () => {
+  assert.equal(labelCentre(100, 60, 500), 100);
+  assert.equal(labelCentre(479, 60, 500), 470);
 });

@@ -85,3 +85,14 @@ function decimalUnit(value, format) {
 export function logTickLabel(ns) {
   return ns < 6e10 ? duration(ns) : `${number(Math.round(ns / 1e9))} s`;
 }
+
+/**
+ * Return the centre of a tick's label, moved left as far as needed to end at `rightPx`.
+ *
+ * @param {number} tickPx
+ * @param {number} widthPx The width of the label.
+ * @param {number} rightPx
+ */
+export function labelCentre(tickPx, widthPx, rightPx) {
+  return Math.min(tickPx, rightPx - widthPx / 2);
+}

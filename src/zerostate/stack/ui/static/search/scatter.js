@@ -2,7 +2,7 @@
 // Scatter plot of results by start time and duration. The result list is its accessible equivalent.
 
 /** @import { Colour } from "./traces.js" */
-import { logTickLabel } from "../base/axis.js";
+import { labelCentre, logTickLabel } from "../base/axis.js";
 import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
 import { h, svg, untrustedName, untrustedText } from "../base/dom.js";
@@ -277,9 +277,10 @@ function drawAxes(context, axes) {
     const x = LEFT + Math.round(pixelOf(axes, { atMs, durationNs: axes.minNs })[0]) + 0.5;
     context.moveTo(x, 0);
     context.lineTo(x, HEIGHT);
-    // Skip labels that would be clipped at the edge.
+    const centre = labelCentre(x, context.measureText(label).width, LEFT + axes.width);
+    // A label at the very edge would overlap its neighbour.
     if (x > LEFT + 16 && x < LEFT + axes.width - 20)
-      context.fillText(label, x, HEIGHT + BELOW / 2 + 1);
+      context.fillText(label, centre, HEIGHT + BELOW / 2 + 1);
   }
   context.stroke();
 }

@@ -4,7 +4,7 @@
 /** @import { History } from "./api.js" */
 /** @import { Region } from "./heat.js" */
 /** @import { Steps } from "./steps.js" */
-import { logTickLabel } from "../base/axis.js";
+import { labelCentre, logTickLabel } from "../base/axis.js";
 import { keepDrawn } from "../base/canvas.js";
 import { canvasColour } from "../base/colours.js";
 import { h } from "../base/dom.js";
@@ -64,9 +64,10 @@ export function heatMap({ steps, history, selected, onSelect }) {
     for (const [index, atMs] of timeTicks(steps, Math.floor(width / 110)).entries()) {
       const x = LEFT_PX + ((atMs - steps.startMs) / stepMs) * cellWidth;
       const label = tickText(atMs, steps.endMs - steps.startMs);
+      const text = index ? label : `${label} ${timeZone(atMs)}`;
       context.fillText(
-        index ? label : `${label} ${timeZone(atMs)}`,
-        Math.min(x, LEFT_PX + width - 20),
+        text,
+        labelCentre(x, context.measureText(text).width, LEFT_PX + width),
         height + 14,
       );
     }
