@@ -55,6 +55,15 @@ _BY_MECHANISM: Final[dict[Mechanism | None, str]] = {
     Mechanism.CACHE_MISSES: "Check whether the cache was emptied, or its keys changed.",
 }
 
+_EXCEPTION: Final = "Read that exception in full, and find what raises it."
+
+_BY_QUOTATION: Final = {
+    "exception": _EXCEPTION,
+    "driver": _EXCEPTION,
+    "log": "Read those log records in full, and the ones just before them.",
+}
+"""Advice for quoted evidence. A measurement or a mechanism is more specific."""
+
 _BY_EFFECT: Final = {
     Effect.SLOW: "Check the load on {cause}, and where a slow trace spends its time.",
     Effect.MORE_CALLS: "Find the code that makes the added calls.",
@@ -70,7 +79,9 @@ def advice_for(episode: Episode, claims: Sequence[str]) -> str:
     """Return one sentence, given the kinds of fact that the reasons claim, best first."""
     if episode.mechanism is Mechanism.DEPLOYMENT:
         return _RELEASE
-    general = _BY_MECHANISM.get(episode.mechanism, _BY_EFFECT[episode.effect])
+    quoted = (_BY_QUOTATION[each] for each in claims if each in _BY_QUOTATION)
+    fallback = next(quoted, _BY_EFFECT[episode.effect])
+    general = _BY_MECHANISM.get(episode.mechanism, fallback)
     template = next((_BY_CLAIM[each] for each in claims if each in _BY_CLAIM), general)
     name, kind, _ = episode.causes[0]
     return template.format(

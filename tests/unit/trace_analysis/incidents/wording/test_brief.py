@@ -1,11 +1,15 @@
 """Tests of the brief of an incident, and of the example of a peer's incident."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from kit.stack.reasons import FAULT, examine, failing, requests, slowdown, thrown
 from kit.stack.task_network import Network
+from zerostate.trace_analysis.incidents.advice import advice_for
 from zerostate.trace_analysis.incidents.brief import _without_echoes
 from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
 _TRACEBACK = """\
@@ -89,3 +93,21 @@ def test_log_reason_is_dropped_only_if_it_repeats_the_exception(claim, is_kept):
     logged = Reason("log", claim, "", None)
 
     assert (logged in _without_echoes([root, logged])) == is_kept
+
+
+@pytest.mark.parametrize(
+    ("claims", "advice"),
+    [
+        ([], "Check the load"),
+        (["log"], "those log records"),
+        (["exception", "log"], "that exception"),
+        (["driver"], "that exception"),
+        (["exception", "table"], "those queries"),
+    ],
+)
+def test_advice_follows_the_most_specific_evidence(claims, advice):
+    episode = SimpleNamespace(
+        mechanism=None, effect=Effect.SLOW, causes=[("shop", "service", 1)]
+    )
+
+    assert advice in advice_for(episode, claims)
