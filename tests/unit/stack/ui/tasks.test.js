@@ -5,7 +5,7 @@ import test from "node:test";
 
 import { shortPeer } from "./static/base/peers.js";
 import { matches } from "./static/tasks/filter.js";
-import { figureLabel, figureValue, splitFigures } from "./static/tasks/labels.js";
+import { figureLabel, figureValue, messageNamesType, splitFigures } from "./static/tasks/labels.js";
 
 test("figureValue adds units and leaves non-numeric values unchanged", () => {
   assert.equal(figureValue("wall_time_ns", "465000000"), "465 ms");
@@ -56,4 +56,9 @@ test("matches filters tasks by state, verdict and text", () => {
   assert.ok(!accepts({ state: "paid" }));
   assert.ok(!accepts({ verdict: "contradicts" }));
   assert.equal(shortPeer(peer.peerId), "…MtimQ5");
+});
+
+test("messageNamesType matches complete words", () => {
+  assert.ok(messageNamesType({ type: "exit_code", message: "exited with exit code 1" }));
+  assert.ok(!messageNamesType({ type: "trap", message: "bootstrap failed" }));
 });

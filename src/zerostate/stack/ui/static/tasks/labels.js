@@ -134,6 +134,13 @@ export function errorLabel(type) {
   return type === "peer_lost" || type === "peer_unreachable" ? "Disconnected" : type;
 }
 
+/** @param {{type: string, message?: string | null}} error */
+export function messageNamesType({ type, message }) {
+  const words = (/** @type {string} */ text) =>
+    ` ${text.toLowerCase().replace(/[\s_:,.]+/g, " ")} `;
+  return Boolean(type) && words(message ?? "").includes(words(type));
+}
+
 /** The API lists this event among the warnings, although it is ordinary output. */
 export const STDERR_EVENT = "wasm.stderr_written";
 

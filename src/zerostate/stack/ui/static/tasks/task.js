@@ -13,7 +13,7 @@ import { routePath } from "../base/prefix.js";
 import { getTask, jobUrl } from "./api.js";
 import { guildCard, messagesCard, phasesCard, stagesCard, usageCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
-import { STATES, STDERR_EVENT, groupDigits } from "./labels.js";
+import { STATES, STDERR_EVENT, groupDigits, messageNamesType } from "./labels.js";
 import { keepFresh, progressCard, showOnArrival, stderrFigure } from "./progress.js";
 import { verdictCard } from "./verdict.js";
 
@@ -186,7 +186,7 @@ function failureCard({ error }) {
     h(
       "p",
       { class: "task-error" },
-      h("strong", {}, untrustedText(error.type, "", "error")),
+      !messageNamesType(error) && h("strong", {}, untrustedText(error.type, "", "error")),
       " ",
       untrustedText(error.message, "", ""),
     ),
