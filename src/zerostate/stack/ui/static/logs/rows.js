@@ -137,7 +137,12 @@ function logDetails(log) {
     value ? [h("dt", {}, name), h("dd", {}, untrustedText(value))] : [],
   );
   const parts = [
-    h("p", { class: "log-body" }, longText(text), text ? copyButton(text, "message") : false),
+    h(
+      "p",
+      { class: text.trim().includes("\n") ? "log-body mono" : "log-body" },
+      longText(text),
+      text ? copyButton(text, "message") : false,
+    ),
     section("Attributes", attributeTable(attributes), attributes.length),
     section("Resource", attributeTable(resource.attributes), resource.attributes.length),
     facts.length ? h("dl", { class: "facts" }, ...facts) : null,

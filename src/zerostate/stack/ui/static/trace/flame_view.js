@@ -73,8 +73,8 @@ function spansGraph({ trace, colour }) {
     const colours = new Map(
       [...trace.services.keys()].map((key) => [key, canvasColour("--service", colour(key))]),
     );
-    const [surface, text, quiet, bad] = ["--surface", "--text", "--raised", "--bad"].map((key) =>
-      canvasColour(key),
+    const [surface, text, quiet, bad] = ["--surface", "--text", "--line-strong", "--bad"].map(
+      (key) => canvasColour(key),
     );
     for (const { operation, from, to } of frames) {
       const [x, y, length] = [
