@@ -22,9 +22,6 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
 )
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
-from zerostate.trace_analysis.incidents.grouping.task_examples import (
-    illustrating_symptom,
-)
 from zerostate.trace_analysis.incidents.impact import (
     Loss,
     per_request,
@@ -48,6 +45,9 @@ from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.saturation import Meters
 from zerostate.trace_analysis.incidents.sentences import describe
 from zerostate.trace_analysis.incidents.symptoms import Symptom, label_of
+from zerostate.trace_analysis.incidents.task_examples import (
+    illustrating_symptom,
+)
 from zerostate.trace_analysis.incidents.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
