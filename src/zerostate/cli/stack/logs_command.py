@@ -78,14 +78,6 @@ def logs(
         tags = tag_map(tuple(tag or ()))
         if is_deletion and (follow or is_given("limit")):
             raise ConfigError("--delete cannot be combined with --follow or --limit")
-        if is_deletion and len(tags) < len(tag or ()):
-            raise ConfigError("--delete accepts only one --tag for each key")
-        if dropped := set(tag or ()) - {f"{key}={tags[key]}" for key in tags}:
-            key = min(dropped).partition("=")[0]
-            raise ConfigError(
-                f"--tag: {key[:80]!r} has several values, but a record must match"
-                " every filter; search for one value at a time"
-            )
         if is_deletion and not all(word.strip('" ') for word in words or ()):
             raise ConfigError("WORDS: an empty word would match every record")
         for name in ("since", "service", "severity", "trace"):

@@ -318,11 +318,17 @@ def _go_duration(option: str, text: str) -> str:
 
 
 def tag_map(tags: tuple[str, ...]) -> Mapping[str, str]:
-    pairs = [tag.partition("=") for tag in tags]
-    for tag, (key, equals, _) in zip(tags, pairs, strict=True):
+    values: dict[str, str] = {}
+    for tag in tags:
+        key, equals, value = tag.partition("=")
         if not key or not equals:
             raise ConfigError(f"--tag: expected KEY=VALUE, got {tag[:80]!r}")
-    return {key: value for key, _, value in pairs}
+        if values.setdefault(key, value) != value:
+            raise ConfigError(
+                f"--tag: {key[:80]!r} has several values, but every filter must match;"
+                " use only one --tag for each key"
+            )
+    return values
 
 
 def _rfc3339(time_ns: int) -> str:
