@@ -67,8 +67,9 @@ def test_header_is_one_row_with_the_links_of_the_task_network(
     page: Page, ui: str
 ) -> None:
     page.set_viewport_size({"width": 1_280, "height": 800})
+    tags = {"scopes": [{"tags": ["peer.id"]}], "metrics": {}}
+    page.route("**/search/tags?scope=span", lambda route: route.fulfill(json=tags))
     page.goto(f"{ui}/about")
-    page.evaluate("document.body.classList.add('has-peers')")
 
     expect(page.get_by_label("Main").get_by_role("link")).to_have_count(13)
     assert page.get_by_role("banner").bounding_box()["height"] < 60
