@@ -64,7 +64,9 @@ def test_stacks_share_data_and_recover_from_outage(server, tmp_path):
     assert read_response.json()["errors"] == [{"code": 503, "msg": message}]
     assert health.json() == {"status": "unavailable", "problem": message}
     assert code == 0, errors
-    assert errors.splitlines() == [
+    # A round of evaluation may coincide with the outage.
+    of_round = f"task incidents failed: {message}", "task incidents has recovered"
+    assert [line for line in errors.splitlines() if line not in of_round] == [
         f"storing requests failed: {message}; retrying",
         "storing requests has recovered",
     ]
