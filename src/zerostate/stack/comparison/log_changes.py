@@ -66,7 +66,7 @@ class Scope(NamedTuple):
     name: str
     query: LogQuery
     accepts: Callable[[StoredLog], bool]
-    variant: Hashable
+    variant: Hashable = None
 
     def with_words(self, words: Sequence[str]) -> "Scope":
         return self._replace(query=replace(self.query, words=tuple(words)))
