@@ -1,7 +1,6 @@
 """Generator of the configuration, CLI, environment, Python API and HTTP API references.
 
-It also generates the table of thresholds, and the web UI's types from the response types
-of the HTTP API.
+It also generates the web UI's types from the response types of the HTTP API.
 
 python tools/generate_references.py            write the files
 python tools/generate_references.py --check    exit 1 if one of them is stale
@@ -35,7 +34,6 @@ from python_reference import (
     summary,
 )
 from response_types import declarations
-from threshold_reference import INTRODUCTION, threshold_rows
 
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 from zerostate.trace_analysis import readable_names
@@ -78,9 +76,8 @@ def render() -> dict[Path, str]:
         DOCS / "reference" / "environment.md": ("Environment variables", env_page()),
         DOCS / "reference" / "api.md": ("Python API", api_page()),
         DOCS / "reference" / "http-api.md": ("HTTP API", http_page()),
-        DOCS / "internals" / "thresholds.md": ("Thresholds", thresholds_page()),
     }
-    introductions = SOURCE["introductions"] | {"thresholds": INTRODUCTION}
+    introductions = SOURCE["introductions"]
     files = {
         DOCS / "reference" / "openapi.json": json.dumps(openapi(), indent=1) + "\n",
         UI / "responses.d.ts": declarations(schemas()),
@@ -92,11 +89,6 @@ def render() -> dict[Path, str]:
         parts = (f"# {title}", introductions[path.stem], notice, *body)
         files[path] = "\n\n".join(part.strip("\n") for part in parts if part) + "\n"
     return files
-
-
-def thresholds_page() -> Iterator[str]:
-    rows = [(constants, markdown(text)) for constants, text in threshold_rows()]
-    yield table(("constants", "purpose"), rows)
 
 
 def config_page() -> Iterator[str]:

@@ -6,11 +6,9 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
-import pytest
 import typer
 
 from architecture.repository import ROOT, documents, package_files
-from kit.public_surface import import_tool
 from zerostate.cli.main import app
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 
@@ -90,20 +88,6 @@ def test_http_reference_lists_every_field_of_each_native_response() -> None:
     for heading, response in responses.items():
         expected = set(schema_fields(response, types, set()))
         assert set(listed_fields(heading, texts, set())) == expected, heading
-
-
-def test_adjacent_thresholds_share_their_docstring() -> None:
-    source = '"Module."\nA: int = 1\nB = 2\n"Both."\n\nC: int = 3\n"Last."'
-
-    groups = import_tool("threshold_reference").documented_groups(source)
-
-    assert list(groups) == [(["A", "B"], "Both."), (["C"], "Last.")]
-
-
-@pytest.mark.parametrize("source", ["A: int = 1", 'A: int = 1\n\nB = 2\n"Only B."'])
-def test_threshold_without_docstring_is_rejected(source: str) -> None:
-    with pytest.raises(ValueError, match=r"no docstring for \['A'\]"):
-        list(import_tool("threshold_reference").documented_groups(source))
 
 
 def test_generated_protobuf_modules_are_up_to_date() -> None:

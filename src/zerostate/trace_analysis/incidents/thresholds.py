@@ -1,7 +1,6 @@
 """The thresholds that decide whether telemetry has changed, each with its reason.
 
-`make docs` copies the values and docstrings to docs/internals/thresholds.md. A docstring
-describes all constants since the previous empty line.
+A docstring describes all constants since the previous empty line.
 """
 
 from typing import Final

@@ -1,15 +1,12 @@
-"""Generator of the table of thresholds, from the values and docstrings of their module."""
+"""The rule that every threshold of incidents has a docstring."""
 
 import ast
 import inspect
 from collections.abc import Iterator
 
-from zerostate.trace_analysis.incidents import thresholds
+import pytest
 
-INTRODUCTION = """\
-These are the constants of [thresholds.py](../../src/zerostate/trace_analysis/incidents/thresholds.py), which
-[detection](incidents.md) and explanation share. The table is not exhaustive: most holds, mechanisms and sources of
-evidence define further limits in their own modules. None is configurable. The suffix `_S` means seconds."""
+from zerostate.trace_analysis.incidents import thresholds
 
 UNITS = {"DAY_S"}
 """The constants of the module that are not thresholds."""
@@ -40,8 +37,19 @@ def documented_groups(source: str) -> Iterator[tuple[list[str], str]]:
         raise ValueError(message)
 
 
-def threshold_rows() -> Iterator[tuple[str, str]]:
-    """Yield the formatted constants and the docstring of each group."""
-    for names, docstring in documented_groups(inspect.getsource(thresholds)):
-        values = (f"`{name}`: {getattr(thresholds, name)}" for name in names)
-        yield "; ".join(values), docstring
+def test_every_threshold_has_a_docstring() -> None:
+    assert list(documented_groups(inspect.getsource(thresholds)))
+
+
+def test_adjacent_thresholds_share_their_docstring() -> None:
+    source = '"Module."\nA: int = 1\nB = 2\n"Both."\n\nC: int = 3\n"Last."'
+
+    groups = documented_groups(source)
+
+    assert list(groups) == [(["A", "B"], "Both."), (["C"], "Last.")]
+
+
+@pytest.mark.parametrize("source", ["A: int = 1", 'A: int = 1\n\nB = 2\n"Only B."'])
+def test_threshold_without_docstring_is_rejected(source: str) -> None:
+    with pytest.raises(ValueError, match=r"no docstring for \['A'\]"):
+        list(documented_groups(source))
