@@ -1,6 +1,6 @@
 """Labelled recordings, and the validation of their labels files.
 
-CONTRIBUTING.md describes the format.
+docs/internals/changing-diagnosis.md describes the format.
 """
 
 import json

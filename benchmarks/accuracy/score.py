@@ -1,7 +1,7 @@
 """Accuracy of incidents on labelled recordings: `make accuracy RECORDINGS=DIRECTORY`.
 
 Each recording is imported into an empty stack, and replayed live into another.
-CONTRIBUTING.md describes the columns and the format of a recording.
+docs/internals/changing-diagnosis.md describes the columns and the format of a recording.
 """
 
 import argparse

@@ -197,7 +197,7 @@ def demo(
         ),
     ] = False,
     as_json: Json = False,
-    peers: Annotated[int, option("N", "Number of peers, 3 to 12.")] = 3,
+    peers: Annotated[int, option("N", "Peers besides the spare one, 3 to 12.")] = 3,
     data: DataDir = None,
     verbose: Verbose = False,
 ) -> int:
