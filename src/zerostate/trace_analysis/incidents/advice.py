@@ -1,10 +1,12 @@
 """The first thing to check for an incident, chosen by its strongest evidence."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
 from zerostate.trace_analysis.incidents.blame import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.episodes import Episode
+from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import shorten
 
@@ -47,13 +49,53 @@ _BY_MECHANISM: Final[dict[Mechanism | None, str]] = {
     Mechanism.POOL: _POOL,
     Mechanism.STOPPED: _REACHABLE,
     Mechanism.BLOCKED: "Look for a lock or a pause in {cause}.",
-    Mechanism.STALLED_CALLER: "Check the CPU, the host and the network of {cause}.",
+    Mechanism.STALLED_CALLER: (
+        "Check whether {cause} was short of CPU time: its usage, its limit and other "
+        "processes on its host. If it was not, check the network of that host."
+    ),
     Mechanism.CONCURRENCY_LIMIT: "Check the number of workers of {cause}.",
     Mechanism.MORE_LOAD: _LOAD,
     Mechanism.SATURATION: _CPU,
     Mechanism.NAME_RESOLUTION: "Check the DNS resolver of the callers.",
     Mechanism.CACHE_MISSES: "Check whether the cache was emptied, or its keys changed.",
 }
+
+_BY_MESSAGE: Final = {
+    r"deadlock|lock (wait )?timeout|database is locked": (
+        "Find the transaction or thread that held the lock, and end or shorten it."
+    ),
+    r"access denied for user|authentication failed|"
+    r"invalid[ _](login|password|(client_)?credentials)": (
+        "Check whether the rejected credentials changed or expired, "
+        "and update them in the client that sends them."
+    ),
+    r"read.?only (transaction|replica|database)": (
+        "Check whether the database was made read-only, or writes go to a replica."
+    ),
+    r"(unknown|no such) (column|table)|(column|relation) \S+ does not exist": (
+        "Check whether a migration of the database schema is missing."
+    ),
+    r"no space left|disk (is )?full": "Free disk space, and find what used it.",
+    r"certificate (has expired|verify failed)": (
+        "Check the expiry, the names and the issuer of the certificate."
+    ),
+    r"too many (connections|clients)": _POOL,
+}
+"""Advice for errors that name their own condition, by a pattern of lower-case words."""
+
+_BY_SYMPTOM: Final = {
+    (Effect.SLOW, Signal.OWN): (
+        "Profile that operation in {cause}, or add spans to it, "
+        "and check whether its settings or its input changed."
+    ),
+    (Effect.SLOW, Signal.CALL): (
+        "Check the load on {cause}, and the network latency between it and its callers."
+    ),
+    (Effect.FAILING, Signal.CALL): (
+        "Check the status of {cause}, and whether it or the calls to it changed."
+    ),
+}
+"""Advice for a symptom that was measured on the cause itself."""
 
 _EXCEPTION: Final = "Read that exception in full, and find what raises it."
 
@@ -75,15 +117,42 @@ _BY_EFFECT: Final = {
 }
 
 
-def advice_for(episode: Episode, claims: Sequence[str]) -> str:
-    """Return one sentence, given the kinds of fact that the reasons claim, best first."""
+def advice_for(
+    episode: Episode, claims: Sequence[str], messages: Sequence[str] = ()
+) -> str:
+    """Return what to check first.
+
+    Args:
+        episode: The main episode of the incident.
+        claims: The kinds of fact that the reasons claim, best first.
+        messages: The errors and log messages that the brief quotes, best first.
+    """
+    by_message = _for_messages(messages)
     if episode.mechanism is Mechanism.DEPLOYMENT:
-        return _RELEASE
-    quoted = (_BY_QUOTATION[each] for each in claims if each in _BY_QUOTATION)
-    fallback = next(quoted, _BY_EFFECT[episode.effect])
-    general = _BY_MECHANISM.get(episode.mechanism, fallback)
-    template = next((_BY_CLAIM[each] for each in claims if each in _BY_CLAIM), general)
-    name, kind, _ = episode.causes[0]
-    return template.format(
-        cause="the database" if kind == "database" else shorten(name)
+        return f"{by_message} {_RELEASE}".lstrip()
+    cause, series = episode.causes[0].name, episode.track.series
+    by_symptom = (
+        _BY_SYMPTOM.get((episode.effect, series.signal))
+        if series.subsystem == cause
+        else None
     )
+    candidates = (
+        *map(_BY_CLAIM.get, claims),
+        _BY_MECHANISM.get(episode.mechanism),
+        by_message,
+        # The caller's exception only reports that its dependency failed.
+        by_symptom if episode.effect is Effect.FAILING else None,
+        *map(_BY_QUOTATION.get, claims),
+        by_symptom,
+    )
+    template = next(filter(None, candidates), _BY_EFFECT[episode.effect])
+    return template.format(cause=shorten(cause))
+
+
+def _for_messages(messages: Sequence[str]) -> str:
+    for message in messages:
+        words = message.lower()
+        for pattern, advice in _BY_MESSAGE.items():
+            if re.search(rf"\b(?:{pattern})", words):
+                return advice
+    return ""

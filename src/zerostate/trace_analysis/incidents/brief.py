@@ -4,6 +4,7 @@ A summary stands alone in a notification. A brief is read below the title and th
 so it omits what they state, and has every other fact once.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -18,6 +19,7 @@ from zerostate.trace_analysis.incidents.narration import (
     lead_of,
     sequel_of,
 )
+from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement, fact
 
 _STAGES: Final = ("slow_s", "before_s", "then", "is_intermittent")
@@ -27,6 +29,9 @@ _OPENING_WORDS: Final = ("an", "by", "calls", "it", "its", "messages", "no", "th
 """The words with which our clauses start. Any other is a name, which keeps its case."""
 
 _OF_THE_CODE: Final = ("exception", "line")
+
+_QUOTED: Final = re.compile(r"""(['"`])\S+?\1""")
+"""A quoted name, in which the messages of one error may differ."""
 
 _SAME_AS_MECHANISM: Final = {
     "served_by": (Mechanism.DEPLOYMENT, *PLACES),
@@ -70,12 +75,20 @@ def brief_of(incident: Incident, status: Status) -> Brief:
         who=[Line(str(harm))] if harm else [],
         where=[Line(each.text, each) for each in places],
         why=[*(Line(each.text, each) for each in reasons), *_inference(incident)],
-        advice=advice_for(main, claims),
+        advice=advice_for(main, claims, _messages(incident, reasons)),
     )
 
 
 def _kind(statement: Statement) -> str:
     return statement.kind if isinstance(statement, Fact) else ""
+
+
+def _messages(incident: Incident, reasons: Sequence[Reason]) -> list[str]:
+    """Return the errors and log messages that the brief quotes."""
+    main = incident.main
+    quotes = [each.value(name) for each in reasons for name in ("error", "message")]
+    is_logged = main.effect is Effect.LOGGING
+    return [*quotes, main.track.series.operation if is_logged else main.error]
 
 
 def _without_echoes(reasons: Sequence[Reason]) -> list[Reason]:
@@ -93,7 +106,7 @@ def _observations(
     incident: Incident, status: Status, quoted: Reason | None
 ) -> Iterator[Line]:
     main, lead = incident.main, lead_of(incident, status)
-    circumstance = _without_exception(main.circumstance, main.reasons)
+    circumstance = _without_exception(main.circumstance, main.error, main.reasons)
     # A title omits the part of its subject, which a reason names only if it is a place.
     has_part = main.subject.values.get("part") and main.mechanism not in PLACES
     has_news = has_part or any(map(lead.values.get, _STAGES))
@@ -115,8 +128,15 @@ def _sentence(clause: str) -> str:
     return clause if clause.endswith((".", "…")) else f"{clause}."
 
 
-def _without_exception(statement: Statement, reasons: Sequence[Reason]) -> Statement:
-    is_repeated = any(e.kind == "exception" and e.is_stated for e in reasons)
+def _without_exception(
+    statement: Statement, error: str, reasons: Sequence[Reason]
+) -> Statement:
+    pattern = _QUOTED.sub("?", error)
+    is_repeated = any(
+        each.is_stated or (pattern and pattern in _QUOTED.sub("?", each.value("error")))
+        for each in reasons
+        if each.kind == "exception"
+    )
     if is_repeated and isinstance(statement, Fact):
         return statement.revised("failure", error="")
     return statement

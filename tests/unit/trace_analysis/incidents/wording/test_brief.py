@@ -7,8 +7,9 @@ import pytest
 from kit.stack.reasons import FAULT, examine, failing, requests, slowdown, thrown
 from kit.stack.task_network import Network
 from zerostate.trace_analysis.incidents.advice import advice_for
-from zerostate.trace_analysis.incidents.brief import _without_echoes
+from zerostate.trace_analysis.incidents.brief import _without_echoes, _without_exception
 from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.incidents.wording.facts import fact
 
@@ -106,8 +107,59 @@ def test_log_reason_is_dropped_only_if_it_repeats_the_exception(claim, is_kept):
     ],
 )
 def test_advice_follows_the_most_specific_evidence(claims, advice):
-    episode = SimpleNamespace(
-        mechanism=None, effect=Effect.SLOW, causes=[("shop", "service", 1)]
+    assert advice in advice_for(_episode(), claims)
+
+
+def _episode(effect=Effect.SLOW, signal=Signal.REQUEST, subsystem="shop"):
+    return SimpleNamespace(
+        mechanism=None,
+        effect=effect,
+        causes=[SimpleNamespace(name="shop")],
+        track=SimpleNamespace(
+            series=SimpleNamespace(signal=signal, subsystem=subsystem)
+        ),
     )
 
+
+@pytest.mark.parametrize(
+    ("message", "advice"),
+    [
+        ("Lock timeout on orders", "held the lock"),
+        ("Block timeout on orders", "those log records"),
+        ("error=invalid_credentials", "rejected credentials"),
+        ("write to a read-only replica", "made read-only"),
+        ('column "unit_price" does not exist', "migration"),
+        ("the disk is full", "disk space"),
+        ("the certificate has expired", "expiry"),
+        ("too many clients", "holds the connections"),
+    ],
+)
+def test_advice_follows_the_condition_that_a_message_names(message, advice):
+    assert advice in advice_for(_episode(), ["log"], [message])
+    assert "those queries" in advice_for(_episode(), ["table", "log"], [message])
+
+
+@pytest.mark.parametrize(
+    ("episode", "claims", "advice"),
+    [
+        (_episode(signal=Signal.OWN), [], "Profile that operation in shop"),
+        (_episode(signal=Signal.CALL), [], "network latency"),
+        (_episode(Effect.FAILING, Signal.CALL), ["exception"], "status of shop"),
+        (_episode(Effect.FAILING, Signal.CALL, "db"), ["exception"], "that exception"),
+    ],
+)
+def test_advice_follows_a_symptom_of_the_cause_itself(episode, claims, advice):
     assert advice in advice_for(episode, claims)
+
+
+@pytest.mark.parametrize(
+    ("error", "observation"),
+    [("no such column 'a.price'", "GET failed."), ("boom", "GET failed with boom.")],
+)
+def test_error_is_omitted_if_only_a_name_differs_from_the_exception(error, observation):
+    root = Reason(
+        "exception", fact("exception", error="E: no such column 'price'"), "", None
+    )
+    failure = fact("failure", step="GET", error=error)
+
+    assert f"{_without_exception(failure, error, [root])}." == observation
