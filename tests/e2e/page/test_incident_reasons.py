@@ -70,4 +70,6 @@ def test_peer_incident_links_to_the_lost_task_and_its_job(page: Page, tmp_path) 
         ):
             expect(page.get_by_role("link", name=name)).to_have_attribute("href", path)
         expect(page.get_by_role("heading", name="Affected task: 1 s")).to_be_visible()
+        expect(page.locator(".incident-side")).to_contain_text("task.run")
+        expect(page.locator(".incident-top")).not_to_contain_text("task.executor.check")
         page.goto("about:blank")

@@ -1,7 +1,7 @@
 // @ts-check
 // The top of an incident's page: what happened, who was affected, where, why, and what to open next.
 
-/** @import { BriefLine, Incident } from "../../responses.js" */
+/** @import { BriefLine, ConcurrentChanges, Incident } from "../../responses.js" */
 /** @import { Child } from "../base/dom.js" */
 /** @import { Example } from "./examples.js" */
 import { h, untrustedName, untrustedText } from "../base/dom.js";
@@ -9,6 +9,7 @@ import { escapeName } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 import { serviceUrl, viewParams } from "../services/urls.js";
+import { concurrentClues, gapClues } from "./clues.js";
 import { exampleLinks } from "./examples.js";
 import { rangeAround, severityOf } from "./model.js";
 import { evidenceLine } from "./reasons.js";
@@ -19,20 +20,27 @@ const MAX_UNFOLDED = 2;
 /**
  * @param {Incident} incident
  * @param {(Example | null)[]} examples Empty while they load.
+ * @param {ConcurrentChanges | null} changes
  */
-export function briefCard(incident, examples) {
+export function briefCard(incident, examples, changes) {
   const { what = [], who = [], where = [], why = [], advice = "" } = incident.brief ?? {};
   const lines = (/** @type {BriefLine[]} */ part) =>
     folded(part.map((line) => statement(line, incident)));
-  const links = [...exampleLinks(incident, examples), ...viewLinks(incident)];
+  const clues = (/** @type {string[]} */ texts) => lines(texts.map((text) => ({ text })));
+  const span = examples[0]?.trace.bySpanId.get(examples[0].spanId);
+  const [traces, views] = [exampleLinks(incident, examples), viewLinks(incident)];
+  // The first link is the prominent one.
+  const links =
+    incident.symptom === "logging_errors" ? [...views, ...traces] : [...traces, ...views];
   const steps = [...lines([{ text: advice }]), h("p", { class: "next-steps" }, ...links)];
   return h(
     "section",
     { class: "card brief", "aria-label": "Brief" },
     row("What happened", lines(what)),
     row("Impact", lines(who)),
-    row("Where", [pathList(incident), ...lines(where)]),
+    row("Where", [pathList(incident), ...lines(where), ...clues(gapClues(incident, span))]),
     row("Why", lines(why), "brief-why"),
+    row("At the same time", clues(concurrentClues(incident, changes))),
     incident.status !== "withdrawn" && row("Next", steps),
   );
 }
@@ -72,7 +80,13 @@ function statement({ text, reason, location }, { reasons = [] }) {
 
 /** @param {Incident} incident */
 function pathList(incident) {
-  const { causes, path, operations } = incident;
+  const { causes, operations, mechanism } = incident;
+  // The callees of a stalled process only appear to be slow.
+  const first =
+    mechanism?.kind === "stalled_caller"
+      ? incident.path.findIndex((node) => node.name === causes[0].name)
+      : 0;
+  const path = incident.path.slice(Math.max(0, first));
   const services = new Set([
     ...causes.filter(({ kind }) => kind === "service").map(({ name }) => name),
     ...operations.map(({ service }) => service),
@@ -114,10 +128,13 @@ function viewLinks(incident) {
   const view = (label, path, params) =>
     link(buildUrl(path, { ...params, ...viewParams(rangeAround(incident)) }), label);
   const isRelease = mechanism?.kind === "deployment" && kind === "service";
+  const isDatabase = kind === "dependency" && name.includes("://");
   return [
     isRelease && view("Compare versions", "/service", { name, compare: "versions" }),
     failedRequests > 0 && symptom === "failing" && view("View errors", "/errors"),
-    kind === "database" && effect !== "failing" && view("View queries", "/queries"),
+    mechanism?.kind === "stalled_caller" &&
+      view("View metrics", "/service-metrics", { service: name }),
+    isDatabase && effect !== "failing" && view("View queries", "/queries"),
     symptom === "logging_errors" && view("View all logs", "/logs", { service: name }),
   ];
 }

@@ -11,7 +11,7 @@ import { link } from "../home/lists.js";
 import { jobUrl, taskUrl } from "../tasks/api.js";
 import { getOutline, getValues } from "../trace/api.js";
 import { buildTrace } from "../trace/model.js";
-import { exampleTitle } from "./model.js";
+import { exampleTitle, periodOf } from "./model.js";
 import { waterfall } from "./waterfall.js";
 
 /**
@@ -102,6 +102,10 @@ export function exampleLinks(incident, [affected, healthy]) {
 export function exampleCards(incident, [affected, healthy], colour) {
   // The waterfall of a single span, such as a probe, only repeats its duration.
   if (!affected || [affected, healthy].every((each) => !each?.trace.spans[1])) return [];
+  // A trace that outlasts the log records, such as that of a worker's loop, shows mostly other work.
+  const { startMs, endMs } = periodOf(incident);
+  if (incident.symptom === "logging_errors" && affected.trace.durationNs / 1e6 > endMs - startMs)
+    return [];
   const scaleNs = Math.max(1, affected.trace.durationNs, healthy?.trace.durationNs ?? 0);
   /** @type {(title: string, example: Example, spanId?: string) => HTMLElement} */
   const draw = (title, { trace, spanId: own }, spanId = own) =>

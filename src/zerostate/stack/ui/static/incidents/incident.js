@@ -23,6 +23,7 @@ import { gapCard, getGaps } from "../services/gaps.js";
 import { viewParams } from "../services/urls.js";
 import { actionBar } from "./actions.js";
 import { briefCard } from "./brief.js";
+import { concurrentClues } from "./clues.js";
 import { changeCards } from "./concurrent_changes.js";
 import { exampleCards, getExample } from "./examples.js";
 import { withheldNotice } from "./holds.js";
@@ -62,7 +63,6 @@ export async function show(page) {
   const changes = incident.status === "withdrawn" ? null : getJson(`${url}/changes`, page.signal);
   /** @type {ConcurrentChanges | null} */
   let loaded = null;
-  changes?.then((value) => (loaded = value)).catch(() => {});
   /** @type {Awaited<ReturnType<typeof getTransitions>>} */
   let history = null;
   const actions = actionBar(page, incident);
@@ -71,9 +71,9 @@ export async function show(page) {
   let examples = [];
   const parts = [
     () => headline(incident),
-    () => briefCard(incident, examples),
-    () => signalCard(page, incident),
-    () => operationCard(incident),
+    () => briefCard(incident, examples, loaded),
+    () => (showsTasks(incident) ? operationCard(incident) : signalCard(page, incident)),
+    () => (showsTasks(incident) ? h("div") : operationCard(incident)),
     () => historyCard(history),
   ];
   const shown = parts.map((draw) => draw());
@@ -88,6 +88,12 @@ export async function show(page) {
     };
   };
   const [redrawBrief, redrawHistory] = [brief, transitions].map(redrawer);
+  changes
+    ?.then((value) => {
+      loaded = value;
+      if (concurrentClues(incident, loaded).length) redrawBrief();
+    })
+    .catch(() => {});
   void getTransitions(incident.id, page.signal).then((value) => {
     history = value;
     redrawHistory();
@@ -148,6 +154,15 @@ export async function show(page) {
       actions.notifications,
     ),
   );
+}
+
+/**
+ * Return whether the affected tasks replace the chart, which would only show the probes of a peer.
+ *
+ * @param {Incident} incident
+ */
+function showsTasks({ series, affectedRequests }) {
+  return series.operation === "task.executor.check" && affectedRequests > 0;
 }
 
 /**
@@ -243,7 +258,7 @@ function signalCard(page, incident) {
   const events = getIncidents(shownRange, page.signal).catch(() => null);
   const chart = timeChart({
     title:
-      series.resource === incident.causes[0].name
+      series.resource === incident.causes[0].name || incident.mechanism?.kind === "stalled_caller"
         ? label
         : `${label}: ${displayName(series.resource)}`,
     timesS,
