@@ -130,7 +130,7 @@ def advice_for(
     by_message = _for_messages(messages)
     if episode.mechanism is Mechanism.DEPLOYMENT:
         return f"{by_message} {_RELEASE}".lstrip()
-    cause, series = episode.causes[0].name, episode.track.series
+    cause, series = episode.causes[0].name, episode.chart.series
     by_symptom = (
         _BY_SYMPTOM.get((episode.effect, series.signal))
         if series.subsystem == cause

@@ -61,6 +61,7 @@ def test_slowdown_without_evidence_has_an_unknown_reason():
     incident = examine(slowdown()).incident
 
     assert _statements(incident, "why") == ["The underlying reason is unknown."]
+    assert "Profile that operation" in incident["brief"]["advice"]
 
 
 def test_peer_incident_quotes_its_error_once_and_shows_the_lost_task():
@@ -115,7 +116,7 @@ def _episode(effect=Effect.SLOW, signal=Signal.REQUEST, subsystem="shop"):
         mechanism=None,
         effect=effect,
         causes=[SimpleNamespace(name="shop")],
-        track=SimpleNamespace(
+        chart=SimpleNamespace(
             series=SimpleNamespace(signal=signal, subsystem=subsystem)
         ),
     )
