@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { concurrentClues, gapClues } from "./static/incidents/clues.js";
+import { concurrentClues, explainedOverlaps, gapClues } from "./static/incidents/clues.js";
 
 const SLOW = { causes: [{ name: "api" }], effect: "slow", series: { signal: "own_work" } };
 const RISE = { service: "api", before: 0.1, during: 0.5 };
@@ -43,4 +43,16 @@ test("concurrentClues reports the warnings that the incident does not quote", ()
   const clues = concurrentClues(incident, { logs, metrics: [] });
   assert.equal(clues.length, 1);
   assert.match(clues[0], /undelivered/);
+});
+
+test("explainedOverlaps requires the same cause and effect, a common time and a reason", () => {
+  const incident = { ...SLOW, id: "a", startTimeUnixNano: "10", endTimeUnixNano: "20" };
+  const match = { ...incident, id: "b", reasons: [{}] };
+  const others = [
+    { reasons: [] },
+    { effect: "failing" },
+    { causes: [{ name: "web" }] },
+    { startTimeUnixNano: "20" },
+  ].map((each) => ({ ...match, ...each }));
+  assert.deepEqual(explainedOverlaps(incident, [match, ...others]), [match]);
 });

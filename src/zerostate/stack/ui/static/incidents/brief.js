@@ -21,8 +21,9 @@ const MAX_UNFOLDED = 2;
  * @param {Incident} incident
  * @param {(Example | null)[]} examples Empty while they load.
  * @param {ConcurrentChanges | null} changes
+ * @param {Incident[]} overlaps
  */
-export function briefCard(incident, examples, changes) {
+export function briefCard(incident, examples, changes, overlaps) {
   const { what = [], who = [], where = [], why = [], advice = "" } = incident.brief ?? {};
   const lines = (/** @type {BriefLine[]} */ part) =>
     folded(part.map((line) => statement(line, incident)));
@@ -40,7 +41,10 @@ export function briefCard(incident, examples, changes) {
     row("Impact", lines(who)),
     row("Where", [pathList(incident), ...lines(where), ...clues(gapClues(incident, span))]),
     row("Why", lines(why), "brief-why"),
-    row("At the same time", clues(concurrentClues(incident, changes))),
+    row("Meanwhile", [
+      ...folded(overlaps.map(overlapLine)),
+      ...clues(concurrentClues(incident, changes)),
+    ]),
     incident.status !== "withdrawn" && row("Next", steps),
   );
 }
@@ -53,6 +57,16 @@ export function briefCard(incident, examples, changes) {
 function row(title, content, className) {
   if (!content.length) return null;
   return h("div", { class: className }, h("h2", {}, title), h("div", {}, ...content));
+}
+
+/** @param {Incident} incident */
+function overlapLine({ id, title = "" }) {
+  return h(
+    "p",
+    {},
+    "An overlapping incident has a known reason: ",
+    link(`/incidents/${id}`, h("bdi", {}, escapeName(title))),
+  );
 }
 
 /** @param {HTMLElement[]} lines */

@@ -4,7 +4,7 @@
 /** @import { ConcurrentChanges, Incident } from "../../responses.js" */
 /** @import { Span } from "../trace/model.js" */
 import { duration } from "../base/format.js";
-import { changeText } from "./model.js";
+import { changeText, periodOf } from "./model.js";
 
 /** A smaller rise is within the usual variation of a rate. */
 const MIN_RISE_RATIO = 2;
@@ -39,6 +39,27 @@ export function concurrentClues({ causes, effect, reasons, series }, changes) {
   return changes.logs
     .filter((each) => rose(each) && each.warning && !isQuoted(each.words))
     .map((each) => `It logged "${each.example}" (${changeText(each)}).`);
+}
+
+/**
+ * Return the simultaneous incidents with the same cause and effect that have a reason, if this one has none.
+ *
+ * @param {Incident} incident
+ * @param {Incident[]} others
+ */
+export function explainedOverlaps(incident, others) {
+  if (incident.reasons?.length) return [];
+  const { startMs, endMs } = periodOf(incident);
+  return others.filter(
+    (other) =>
+      other.id !== incident.id &&
+      other.effect === incident.effect &&
+      other.reasons?.length &&
+      other.environment === incident.environment &&
+      other.causes[0].name === incident.causes[0].name &&
+      periodOf(other).startMs < endMs &&
+      periodOf(other).endMs > startMs,
+  );
 }
 
 /**

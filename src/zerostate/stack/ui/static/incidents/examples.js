@@ -120,8 +120,10 @@ export function exampleCards(incident, [affected, healthy], colour) {
     ({ service, name, summary }) =>
       service === marked?.service && name === marked.name && summary === marked.summary,
   );
+  // A healthy peer also runs programs that fail.
+  const isFailedTask = healthy?.noun === "task" && healthy.trace.spans[0].status === "ERROR";
   return [
     draw(exampleTitle(incident, affected.noun), affected),
-    ...(healthy ? [draw(`Healthy ${healthy.noun}`, healthy, twin?.spanId)] : []),
+    ...(healthy && !isFailedTask ? [draw(`Healthy ${healthy.noun}`, healthy, twin?.spanId)] : []),
   ];
 }

@@ -23,7 +23,7 @@ import { gapCard, getGaps } from "../services/gaps.js";
 import { viewParams } from "../services/urls.js";
 import { actionBar } from "./actions.js";
 import { briefCard } from "./brief.js";
-import { concurrentClues } from "./clues.js";
+import { concurrentClues, explainedOverlaps } from "./clues.js";
 import { changeCards } from "./concurrent_changes.js";
 import { exampleCards, getExample } from "./examples.js";
 import { withheldNotice } from "./holds.js";
@@ -69,9 +69,11 @@ export async function show(page) {
   actions.element.hidden = incident.status === "withdrawn";
   /** @type {(Example | null)[]} */
   let examples = [];
+  /** @type {Incident[]} */
+  let overlaps = [];
   const parts = [
     () => headline(incident),
-    () => briefCard(incident, examples, loaded),
+    () => briefCard(incident, examples, loaded, overlaps),
     () => (showsTasks(incident) ? operationCard(incident) : signalCard(page, incident)),
     () => (showsTasks(incident) ? h("div") : operationCard(incident)),
     () => historyCard(history),
@@ -94,6 +96,13 @@ export async function show(page) {
       if (concurrentClues(incident, loaded).length) redrawBrief();
     })
     .catch(() => {});
+  if (changes && !incident.reasons?.length)
+    getIncidents(rangeAround(incident), page.signal)
+      .then(({ incidents }) => {
+        overlaps = explainedOverlaps(incident, incidents);
+        if (overlaps.length) redrawBrief();
+      })
+      .catch(() => {});
   void getTransitions(incident.id, page.signal).then((value) => {
     history = value;
     redrawHistory();
