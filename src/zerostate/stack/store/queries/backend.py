@@ -10,7 +10,7 @@ from collections.abc import (
     Sequence,
 )
 from types import MappingProxyType
-from typing import Any, Final, Literal, Protocol, Self, TypeAlias, runtime_checkable
+from typing import Any, Final, Literal, Protocol, Self, TypeAlias
 
 import pyarrow as pa
 from sqlglot import exp
@@ -137,17 +137,6 @@ class Selection(Protocol):
 
     def with_attribute(self, attribute: Attribute, /) -> "Selection":
         """Return a subset that still contains every selected span with `attribute`."""
-
-
-@runtime_checkable
-class IndexedSelection(Protocol):
-    """A selection that may find its newest traces without SQL."""
-
-    def newest_traces(self, limit: int) -> list[tuple[bytes, int]] | None:
-        """Return trace ids with their earliest selected start time, or None to use SQL.
-
-        They are ordered by that time, descending, and then by id.
-        """
 
 
 class BackendSelection(Selection, Protocol):

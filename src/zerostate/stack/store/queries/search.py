@@ -19,7 +19,6 @@ from zerostate.stack.store.model.records import (
 from zerostate.stack.store.queries.backend import (
     SPANS,
     BackendSnapshot,
-    IndexedSelection,
     Selection,
 )
 from zerostate.stack.store.queries.links import resolve_query_links
@@ -159,9 +158,11 @@ class Search:
 
 
 def newest_in(spans: Selection, limit: int) -> list[tuple[bytes, int]]:
-    """Return the result of `IndexedSelection.newest_traces` for any selection."""
-    rows = spans.newest_traces(limit) if isinstance(spans, IndexedSelection) else None
-    return spans.rows(_NEWEST.limit(limit)) if rows is None else rows
+    """Return trace ids with their earliest selected start time.
+
+    They are ordered by that time, descending, and then by id.
+    """
+    return spans.rows(_NEWEST.limit(limit))
 
 
 def _by_start(match: tuple[int, bytes, Trace]) -> tuple[int, bytes]:

@@ -182,9 +182,9 @@ def matching_indices(
     table: pa.Table, trace_ids: Collection[bytes], span_ids: Collection[bytes] | None
 ) -> np.ndarray:
     """Return the rows of `trace_ids`, optionally only those with `span_ids`."""
-    stored, hashes = trace_index(table)
+    stored, hashes = _trace_index(table)
     wanted = np.frombuffer(b"".join(trace_ids), np.uint64).reshape(-1, 2)
-    indices = among(hashes, _hashes(wanted)).nonzero()[0]
+    indices = _among(hashes, _hashes(wanted)).nonzero()[0]
     if span_ids is not None:
         own_ids = _words(table["span_id"])[indices]
         indices = indices[
@@ -196,7 +196,7 @@ def matching_indices(
 
 
 @per_table
-def trace_index(table: pa.Table) -> tuple[np.ndarray, np.ndarray]:
+def _trace_index(table: pa.Table) -> tuple[np.ndarray, np.ndarray]:
     """Return the trace id of each row as two words, and as a hash that is faster to scan."""
     words = _words(table["trace_id"]).reshape(-1, 2)
     return words, _hashes(words)
@@ -206,8 +206,8 @@ def _hashes(words: np.ndarray) -> np.ndarray:
     return words.view(np.uint16)[:, -1].copy()
 
 
-def among(hashes: np.ndarray, wanted: np.ndarray) -> np.ndarray:
-    """Return a mask of the `hashes` of a `trace_index` that are in `wanted`."""
+def _among(hashes: np.ndarray, wanted: np.ndarray) -> np.ndarray:
+    """Return a mask of the `hashes` of a `_trace_index` that are in `wanted`."""
     if len(wanted) == 1:
         return np.asarray(hashes == wanted[0])
     is_wanted = np.zeros(1 << 16, bool)

@@ -8,7 +8,6 @@ from typing import Any, Final, Protocol, Self
 import pyarrow as pa
 from sqlglot import exp
 
-from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.queries.attribute_rows import KeyCounts
 from zerostate.stack.store.queries.backend import (
     NO_COLUMNS,
@@ -21,7 +20,6 @@ from zerostate.stack.store.queries.expressions import compile_column
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.fields import SegmentFields
-from zerostate.stack.store.segments.read.newest_traces import SimpleFilter
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.span_attributes import (
     ATTRIBUTE_TABLE,
@@ -50,8 +48,6 @@ class Stored(Protocol):
     @property
     def deadline_s(self) -> float: ...
 
-    def decoded(self, segment: Segment) -> pa.Table | None: ...
-
     def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]: ...
 
 
@@ -60,21 +56,10 @@ class SegmentSpans:
     stored: Stored
     segments: tuple[Segment, ...]
     make_condition: Callable[[], exp.Expr | None]
-    simple: SimpleFilter | None = None
-    """The equivalent of the condition, if it has one."""
 
     @cached_property
     def condition(self) -> exp.Expr | None:
         return self.make_condition()
-
-    def newest_traces(self, limit: int) -> list[tuple[bytes, int]] | None:
-        tables = {}
-        for segment in self.segments:
-            check_deadline(self.stored.deadline_s)
-            if self.simple is None or (table := self.stored.decoded(segment)) is None:
-                return None
-            tables[segment] = table
-        return self.simple.newest(tables, limit) if self.simple and tables else None
 
     @property
     def last_start_ns(self) -> int:

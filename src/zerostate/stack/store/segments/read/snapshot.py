@@ -49,7 +49,6 @@ from zerostate.stack.store.segments.format.segment import Segment, trace_fingerp
 from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.minute_spans import MinuteSpans
-from zerostate.stack.store.segments.read.newest_traces import SimpleFilter
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import (
     SegmentCache,
@@ -288,14 +287,14 @@ class Snapshot:
             self._candidates(query, conditions),
             key=lambda segment: -segment.last_start_ns,
         )
-        size, simple = 1, SimpleFilter.of(query, condition)
+        size = 1
         # The parts of a memtable add up to one segment, and each batch costs a query.
         count = sum(1 for _ in takewhile(lambda s: s.table is not None, candidates))
         while candidates:
             end = count or size
             group, candidates = tuple(candidates[:end]), candidates[end:]
             yield SegmentSpans(
-                self, group, partial(conditions.over, group, self.engine.files), simple
+                self, group, partial(conditions.over, group, self.engine.files)
             )
             if count:
                 count = 0

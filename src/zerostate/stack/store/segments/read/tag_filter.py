@@ -1,13 +1,10 @@
 """Segment pruning and row conditions for a tag filter."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache, partial, reduce
+from collections.abc import Iterator, Sequence
+from functools import cache, partial
 from typing import Final, TypeAlias, final
 
-import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 from sqlglot import exp
 
 from zerostate._base.caches import memoise
@@ -84,35 +81,6 @@ class TagFilter:
                 terms.append(self._is_member_in(_nested_attributes(column)))
         return exp.or_(*terms) if terms else exp.false()
 
-    def mask(self, segment: Segment, table: pa.Table, rows: np.ndarray) -> np.ndarray:
-        """Return which of `rows` in the decoded `table` may have the tag; see `condition`."""
-        key, labels, mask = self._tag.key, segment.labels, np.zeros(len(rows), bool)
-        prefixes = [f"{key_text(key)}:{value}" for value in self._values]
-        for name, value in self._columns.items():
-            if name in labels.columns.values:
-                values = table[name].take(rows)
-                if isinstance(value, frozenset):
-                    mask |= _where(values, partial(_contains, value))
-                else:
-                    mask |= _where(values, partial(_equal_to, value))
-        for name, accepts, listing in (
-            ("resource", _accepts_resource, labels.resources),
-            ("scope", _accepts_scope, labels.scopes),
-        ):
-            if not listing.is_complete or any(
-                accepts(self._tag, t) for t in listing.values
-            ):
-                mask |= _where(table[name].take(rows), partial(_contains, prefixes))
-        if labels.rest_keys.may_contain(key):
-            mask |= _where(table[OVERFLOW].take(rows), partial(_contains, prefixes))
-        for name, keys in (("events", labels.event_keys), ("links", labels.link_keys)):
-            if keys.may_contain(key):
-                items = table[name].take(rows)
-                texts = pc.struct_field(pc.list_flatten(items), "attributes")
-                parents = pc.list_parent_indices(items).to_numpy()
-                mask[parents[_where(texts, partial(_contains, prefixes))]] = True
-        return mask
-
     def _may_contain(self, segment: Segment, column: str) -> bool:
         hashed = self._hashes.get(column)
         return hashed is None or segment.values.may_contain(hashed)
@@ -183,25 +151,6 @@ def _equals(column: exp.Column, value: _Stored) -> exp.Expr:
     if isinstance(value, float):
         return column.eq(exp.cast(exp.convert(repr(value)), "DOUBLE"))
     return column.eq(exp.convert(value))
-
-
-def _where(column: pa.ChunkedArray, test: Callable[[pa.Array], pa.Array]) -> np.ndarray:
-    values = column.combine_chunks()
-    is_encoded = isinstance(values, pa.DictionaryArray)
-    passed = (
-        test(values.dictionary).take(values.indices) if is_encoded else test(values)
-    )
-    return np.asarray(passed.fill_null(fill_value=False))
-
-
-def _equal_to(value: str | float, values: pa.Array) -> pa.Array:
-    if type(value) is int:  # It may exceed 64 bits; rounding only adds false positives.
-        return pc.equal(values.cast(pa.float64(), safe=False), float(value))
-    return pc.equal(values, value)
-
-
-def _contains(texts: Iterable[str], values: pa.Array) -> pa.Array:
-    return reduce(pc.or_, (pc.match_substring(values, text) for text in texts))
 
 
 def _integer(kind: type, value: str | bool | float) -> int | None:  # noqa: FBT001  # data
