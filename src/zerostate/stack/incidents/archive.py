@@ -228,7 +228,7 @@ class SummaryArchive:
                 self._put(step_s, built)
             found |= built
             missing = missing[len(run) :]
-        return Summary.join([found[each] for each in numbers])
+        return Summary.join(found.pop(each) for each in numbers)
 
     def update(self, minutes: Mapping[int, Minute]) -> None:
         self.minutes |= minutes

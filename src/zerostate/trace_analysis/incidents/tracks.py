@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from enum import StrEnum
+from functools import cached_property
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -142,18 +143,18 @@ def levels_of(summary: Summary, effect: Effect) -> Array:
     cells = summary.cells
     if effect in OUTCOMES:
         flag = Flag.FAILED if effect is Effect.FAILING else Flag.REJECTED
-        return np.where(has_flag(cells, flag), HIT, 0)
+        return has_flag(cells, flag) * np.int16(HIT)
     if effect in (Effect.HANGING, Effect.LOGGING):
-        return np.full(len(cells), HIT)
+        return np.full(len(cells), HIT, np.int16)
     # A failure may end a step early or late, which says nothing about its speed.
     is_own = summary.has_signal(Signal.OWN)[cells["series"]]
     is_valid = ~np.where(
         is_own, has_flag(cells, Flag.REQUEST_FAILED), has_flag(cells, Flag.FAILED)
     )
     if effect is Effect.MORE_CALLS:
-        return np.where(is_valid, cells["calls_level"].astype(int), -1)
+        return np.where(is_valid, cells["calls_level"].astype(np.int16), -1)
     is_valid &= (cells["is_timed"] > 0) | (cells["level"] == MAX_LEVEL)
-    return np.where(is_valid, cells["level"].astype(int), -1)
+    return np.where(is_valid, cells["level"].astype(np.int16), -1)
 
 
 class Observer:
@@ -161,7 +162,6 @@ class Observer:
 
     def __init__(self, summary: Summary, effect: Effect) -> None:
         self._summary, self._effect = summary, effect
-        self._levels = levels_of(summary, effect)
         self.members: dict[Track, list[int]] = {}
         self._requests: dict[tuple[str, str], list[int]] = {}
         for code, series in enumerate(summary.series):
@@ -171,12 +171,15 @@ class Observer:
                 self._requests.setdefault(series[:2], []).append(code)
         self._by_series: tuple[Array, Array] | None = None
 
+    @cached_property
+    def _levels(self) -> Array:
+        return levels_of(self._summary, self._effect)
+
     def active(self, since_s: float) -> Iterator[Track]:
         """Yield the tracks with an observation since a time that could be abnormal."""
-        cells = self._summary.cells
-        lowest = TIME.level(TIME.margin)
-        is_high = (self._levels >= lowest) & (cells["start_s"] >= since_s)
-        codes = set(np.unique(cells["series"][is_high]).tolist())
+        recent = self._summary.since(since_s)
+        is_high = levels_of(recent, self._effect) >= TIME.level(TIME.margin)
+        codes = set(np.unique(recent.cells["series"][is_high]).tolist())
         for track, members in self.members.items():
             is_copy = track.is_pooled and len(members) == 1
             if not (is_copy or codes.isdisjoint(members)):

@@ -39,9 +39,7 @@ class Period:
     def summary(self) -> Summary:
         """The cells from `first_s` on."""
         summary = self.history.summary(self.step_s, self.first_s, self.until_s)
-        starts_s = summary.cells["start_s"]
-        is_inside = (starts_s >= self.first_s) & (starts_s < self.until_s)
-        return summary._replace(cells=summary.cells.compress(is_inside))
+        return summary.since(self.first_s, self.until_s)
 
     @cached_property
     def traffic(self) -> Traffic:

@@ -3,6 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Iterable
+from functools import cached_property
 from typing import Final, final
 
 import numpy as np
@@ -51,24 +52,12 @@ class Traffic:
 
     def __init__(self, summary: Summary) -> None:
         self.series: Final = summary.series
-        is_used = summary.has_signal(
-            Signal.REQUEST, Signal.TRANSIT, Signal.CALL, Signal.RECEIPT
-        )
-        cells = summary.cells.compress(is_used[summary.cells["series"]])
-        # Background work is a sign of life only for a service without requests, such as
-        # a polling worker.
-        services = encode((each[:2] for each in self.series), {})[cells["series"]]
-        is_request = summary.has_signal(Signal.REQUEST)[cells["series"]]
-        is_served = is_request & ~has_flag(cells, Flag.IS_ORPHAN | Flag.IS_JOB)
-        has_requests = np.isin(services, services[is_served])
-        is_background = is_request & has_flag(
-            cells, Flag.IS_ORPHAN | Flag.IS_BACKGROUND
-        )
-        cells = cells.compress(~(is_background & has_requests))
-        self.cells: Final = cells.take(np.argsort(cells["series"], kind="stable"))
-        self._bounds = np.searchsorted(
-            self.cells["series"], np.arange(len(self.series) + 1)
-        )
+        self._all_cells = summary.cells
+        used = np.flatnonzero(_is_traffic(summary))
+        codes = summary.cells["series"][used]
+        self._order = used[np.argsort(codes, kind="stable")]
+        counts = np.bincount(codes, minlength=len(self.series))
+        self._bounds = np.append(0, counts.cumsum())
         members: defaultdict[Track, list[int]] = defaultdict(list)
         for code, series in enumerate(self.series):
             if series.signal is Signal.REQUEST and not is_probe(series):
@@ -77,11 +66,16 @@ class Traffic:
                     members[silence_track(series, series.operation)].append(code)
         self.members: Final = dict(members)
 
+    @cached_property
+    def cells(self) -> Array:
+        """The cells of all requests and calls, by series."""
+        return self._all_cells.take(self._order)
+
     def of(self, codes: Iterable[int]) -> Array:
         """Return the cells of series, by start."""
         parts = (np.arange(*self._bounds[code : code + 2]) for code in codes)
         at = np.concatenate([np.empty(0, int), *parts])
-        return by_start(self.cells.take(at))
+        return by_start(self._all_cells.take(self._order[at]))
 
     def requests(self, track: Track) -> Array:
         """Return the cells of the service or operation of a track, by start."""
@@ -95,6 +89,20 @@ class Traffic:
             for each in self.members
             if each.series.environment.lower() not in conventions.LOCAL_ENVIRONMENTS
         ]
+
+
+def _is_traffic(summary: Summary) -> Array:
+    """Return a mask of the cells that show a service to be alive."""
+    cells, codes = summary.cells, summary.cells["series"]
+    is_request = summary.has_signal(Signal.REQUEST)[codes]
+    is_call = summary.has_signal(Signal.TRANSIT, Signal.CALL, Signal.RECEIPT)[codes]
+    # Background work is a sign of life only for a service without requests, such as
+    # a polling worker.
+    services = encode((each[:2] for each in summary.series), {})
+    is_served = is_request & ~has_flag(cells, Flag.IS_ORPHAN | Flag.IS_JOB)
+    has_requests = np.isin(services, services[codes[is_served]])[codes]
+    is_background = has_flag(cells, Flag.IS_ORPHAN | Flag.IS_BACKGROUND)
+    return np.asarray(is_call | (is_request & ~(is_background & has_requests)))
 
 
 def totals(cells: Array, edges_s: Array, name: str = "weight") -> Array:

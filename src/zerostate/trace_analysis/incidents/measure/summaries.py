@@ -1,7 +1,8 @@
 """Mergeable summaries of requests: a histogram for each series and step."""
 
+import math
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from enum import IntFlag
 from typing import Any, Final, NamedTuple, Self
@@ -82,19 +83,27 @@ class Summary(NamedTuple):
     messages: Array = NO_MESSAGES
 
     @classmethod
-    def join(cls, parts: Sequence[Self]) -> Self:
+    def join(cls, parts: Iterable[Self]) -> Self:
+        """Concatenate summaries. Each is copied in turn, so that it can be freed early."""
         series: dict[Series, int] = {}
-        codes = [encode(part.series, series) for part in parts]
+        cells, messages = bytearray(), bytearray()
+        for part in parts:
+            codes = encode(part.series, series)
+            cells += _renumbered(part.cells, codes)
+            messages += _renumbered(part.messages, codes)
+        return cls(
+            list(series), np.frombuffer(cells, CELL), np.frombuffer(messages, MESSAGE)
+        )
 
-        def joined(empty: Array, arrays: list[Array]) -> Array:
-            rows = concatenate([empty, *arrays])
-            own = (new[a["series"]] for new, a in zip(codes, arrays, strict=True))
-            rows["series"] = np.concatenate([empty["series"], *own])
-            return rows
-
-        cells = joined(NO_CELLS, [part.cells for part in parts])
-        messages = joined(NO_MESSAGES, [part.messages for part in parts])
-        return cls(list(series), cells, messages)
+    def since(self, first_s: float, end_s: float = math.inf) -> Self:
+        """Keep the cells that start in a range. Adjacent ones are not copied."""
+        starts_s = self.cells["start_s"]
+        is_inside = (starts_s >= first_s) & (starts_s < end_s)
+        first = int(is_inside.argmax()) if len(starts_s) else 0
+        adjacent = slice(first, first + np.count_nonzero(is_inside))
+        if is_inside[adjacent].all():
+            return self._replace(cells=self.cells[adjacent])
+        return self._replace(cells=self.cells.compress(is_inside))
 
     def has_signal(self, *signals: Signal) -> Array:
         """Return a mask of the series."""
@@ -144,6 +153,14 @@ class Summary(NamedTuple):
                 rows["series"] = np.searchsorted(used, rows["series"])
             series = [self.series[order[rank]] for rank in used.tolist()]
             yield number, type(self)(series, cells, messages)
+
+
+def _renumbered(rows: Array, codes: Array) -> bytearray:
+    """Return the bytes of rows, with each series replaced by its entry in `codes`."""
+    data = bytearray(rows.tobytes())
+    if data:
+        np.frombuffer(data, rows.dtype)["series"] = codes[rows["series"]]
+    return data
 
 
 def concatenate(arrays: Sequence[Array]) -> Array:
