@@ -77,6 +77,7 @@ def query_routes(
         clock,
         lambda: (reader.analysis.generation, errors.decisions(), incidents.decisions),
         analyses.data.is_busy,
+        analyses.data.sources.rejections_s,
     )
     routes = [
         # First, because routes are tried in order and these have the cheapest requests.

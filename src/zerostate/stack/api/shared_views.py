@@ -20,7 +20,11 @@ from zerostate.stack.api.responses import Endpoint, v3_errors
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
 from zerostate.stack.derived.scheduler import INTERVAL_S
 from zerostate.stack.store.capabilities.analysis import TIMEOUT
-from zerostate.stack.store.context.omissions import collect_omissions, repeat_omissions
+from zerostate.stack.store.context.omissions import (
+    collect_omissions,
+    repeat_omissions,
+    report_omission,
+)
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.units import NS_PER_S
 
@@ -77,11 +81,14 @@ class SharedViews:
         clock: Clock,
         version: Callable[[], object],
         is_busy: Callable[[], bool] = lambda: False,
+        rejections_s: Iterable[tuple[float, float]] = (),
     ) -> None:
         """A change of `version` invalidates all responses, whatever their age.
 
         While the stack `is_busy`, requests that do not wait share responses without ``maxAge``.
+        A response is marked as partial if its range overlaps a period in `rejections_s`.
         """
+        self._rejections_s = rejections_s
         self._is_busy = is_busy
         self._clock = clock
         self._version = version
@@ -101,10 +108,21 @@ class SharedViews:
     def _shared(self, endpoint: Endpoint) -> Endpoint:
         return v3_errors(lambda request: self._respond(endpoint, request))
 
+    def _report_rejections(self, start_ns: int, end_ns: int) -> None:
+        if any(
+            first_s <= end_ns / NS_PER_S and start_ns / NS_PER_S <= last_s
+            for first_s, last_s in self._rejections_s
+        ):
+            report_omission(
+                "overload",
+                "the stack was overloaded in this time range, so counts may be too low",
+            )
+
     async def _respond(self, endpoint: Endpoint, request: Request) -> Response:
         params, turn = request.query_params, next(self._turns)
         max_age_ns, now_ns = _max_age_ns(request), self._clock.wall_ns()
         times = bounds_ns(params, now_ns)
+        self._report_rejections(*times)
         key: object = request.url.path, request.url.query
         max_reuse_s = 0 if waits(request) else _MAX_REUSE_S.get(request.url.path, 0)
         is_live = times[1] >= now_ns - INTERVAL_S * NS_PER_S

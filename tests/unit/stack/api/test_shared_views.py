@@ -31,7 +31,9 @@ class _View:
         self.omission = "test"
         self.is_released = asyncio.Event()
         self.is_released.set()
-        routes = SharedViews(self.clock, int).routes([Route(ERRORS, self._compute)])
+        self.rejections_s = []
+        views = SharedViews(self.clock, int, rejections_s=self.rejections_s)
+        routes = views.routes([Route(ERRORS, self._compute)])
         self.client = _client(PartialResults(Starlette(routes=routes), dict))
 
     async def _compute(self, _request):
@@ -221,3 +223,16 @@ def test_repeatable_reads_keep_their_first_view_of_the_memtable():
             assert await count() == 3
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("period_s", "is_marked"),
+    [((-900, -500), True), ((-900, -700), False), ((-10, 50), True), ((10, 50), False)],
+)
+def test_range_that_overlaps_an_overload_is_marked(period_s, is_marked):
+    view = _View()
+    view.rejections_s.append([MINUTE_START_NS / 1e9 + each for each in period_s])
+
+    response = asyncio.run(view.client.get(ERRORS, params={"since": "10m"}))
+
+    assert ("overloaded" in response.headers["ZeroState-Partial"]) == is_marked
