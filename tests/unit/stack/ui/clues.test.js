@@ -43,6 +43,8 @@ test("concurrentClues reports the warnings that the incident does not quote", ()
   const clues = concurrentClues(incident, { logs, metrics: [] });
   assert.equal(clues.length, 1);
   assert.match(clues[0], /undelivered/);
+  const stopped = { ...incident, mechanism: { kind: "stopped" } };
+  assert.deepEqual(concurrentClues(stopped, { logs, metrics: [] }), []);
 });
 
 test("explainedOverlaps requires the same cause and effect, a common time and a reason", () => {

@@ -20,7 +20,7 @@ const CPU_USAGE = /\bcpu\.(recent_)?(utilization|usage|time)$/;
  * @param {Incident} incident
  * @param {ConcurrentChanges | null} changes
  */
-export function concurrentClues({ causes, effect, reasons, series }, changes) {
+export function concurrentClues({ causes, effect, mechanism, reasons, series }, changes) {
   if (!changes || reasons?.length) return [];
   /** @param {{ service: string, before: number, during: number }} change */
   const rose = ({ service, before, during }) =>
@@ -34,6 +34,8 @@ export function concurrentClues({ causes, effect, reasons, series }, changes) {
           !Object.values(each.attributes).includes("idle"),
       )
       .map((each) => `Its CPU usage rose: ${changeText(each)} (${each.name}).`);
+  // A service that had stopped repeats its usual warnings when it starts again.
+  if (mechanism?.kind === "stopped") return [];
   const isQuoted = (/** @type {string[]} */ words) =>
     series.signal === "log" && words.every((word) => series.operation.includes(word));
   return changes.logs
