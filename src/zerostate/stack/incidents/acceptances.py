@@ -40,7 +40,7 @@ async def accept(
 
 
 def accepted_times_s(store: TriageStore) -> dict[str, list[float]]:
-    """Return the times of the decisions, by the hashes of their tracks."""
+    """Return the times at which operators accepted incidents as normal, by the hash of each track."""
     accepted = defaultdict(list)
     for entry in store.entries(_SECTION).values():
         for name in entry.hashes:

@@ -18,7 +18,7 @@ _SECTION: Final = "acknowledged_incidents"
 
 @final
 class Acknowledgements:
-    """The acknowledgements in the triage store, under the ids that their incidents had then."""
+    """The stored acknowledgements of incidents, which remain valid if an incident's id changes."""
 
     def __init__(
         self,

@@ -38,9 +38,10 @@ def coarsen(
 def _surplus_steps(
     archive: SummaryArchive, changes: Collection[Change], span_count: int, now_s: float
 ) -> list[int]:
-    """Return the steps of `COARSE_S` that exceed the space for fine summaries. Blocks.
+    """Return the periods whose fine summaries must be coarsened to save disk space. Blocks.
 
-    The steps of changes are kept before the others, and new steps before old ones.
+    Periods are numbered in units of `COARSE_S`. Those near a change, and then the newest, stay fine
+    longest.
     """
     sizes_bytes = Counter[int]()
     for step_s, start_s, size_bytes in archive.block_sizes():

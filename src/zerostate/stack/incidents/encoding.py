@@ -163,7 +163,7 @@ def hold_json(
 
 
 def held_change_json(change: Change, hold: Hold, now_s: float) -> schemas.Hold:
-    """Encode a hold, which is active until its change ends or its prediction is decided."""
+    """Encode a held change for the API. It is active until the change ends or the hold lapses."""
     end_s = None if change.is_open else change.progress.end_s
     is_active = change.is_open and now_s <= hold.until_s
     return hold_json(hold, change.track, (change.start_s, end_s), is_active)

@@ -1,4 +1,4 @@
-"""The episodes of a cluster of changes, with the reasons that its evidence shows."""
+"""The diagnosis of related changes: their episodes, with reasons from spans, logs and metrics."""
 
 import asyncio
 import logging
@@ -41,7 +41,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 class EpisodeQuery(NamedTuple):
-    """Changes, and the time that explains them.
+    """The changes to diagnose together, and the time range whose telemetry is read for them.
 
     Attributes:
         healthy_s: The time before the changes, if `window_s` has only their last minutes.
@@ -57,7 +57,10 @@ class EpisodeQuery(NamedTuple):
 
 @final
 class EpisodeBuilder:
-    """Evidence that cannot be read never hides an episode, which then has no reasons."""
+    """A builder that turns changes into episodes, and reads the evidence for their reasons.
+
+    If the evidence cannot be read, the episode is still returned, without reasons.
+    """
 
     def __init__(self, reader: EvidenceReader, problems: Problems) -> None:
         self._reader, self._problems = reader, problems
@@ -128,7 +131,7 @@ class EpisodeBuilder:
     async def _read_meters(
         self, services: frozenset[str], query: EpisodeQuery
     ) -> Meters:
-        """Reuse the last result until data points arrive, which is usually once a minute."""
+        """Return the resource metrics of services, cached until new data points arrive."""
         _, points = query.volume
         key = services, query.window_s[0], points
         # The count is also 0 if its query has failed.
@@ -175,7 +178,7 @@ class EpisodeBuilder:
 
 
 def _as_partial(reason: Reason) -> Reason:
-    """Mark the counts of a proof as those of only some of the requests."""
+    """Mark the counts in a reason's evidence as coming from a sample of the affected requests."""
     if isinstance(proof := reason.proof, str):
         return reason
     for kind in (proof.kind, "of_failed"):

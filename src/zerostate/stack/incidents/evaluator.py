@@ -43,7 +43,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 class _State:
-    """The contents of the database. After any error, they are loaded again."""
+    """The evaluator's in-memory copy of the incident database, which is reloaded after any error."""
 
     def __init__(
         self, database: Database, sources: Sources, problems: Problems, offer: Offer
@@ -108,7 +108,10 @@ class Evaluator(Consumer):
         await self._finish_erasure()
 
     async def erase_history(self) -> None:
-        """Remove what `erase_deleted` cannot search. Call it afterwards; it raises alike."""
+        """Erase the text of incidents whose telemetry has expired, which a deletion cannot search.
+
+        Call it after `erase_deleted`. It raises the same exceptions.
+        """
         self._must_erase_text = True
         await self._finish_erasure()
         await asyncio.to_thread(self.data.database.remove_damaged_files)
@@ -343,7 +346,7 @@ class Evaluator(Consumer):
 
 
 def _with_expiry(change: Change, archive: SummaryArchive) -> Change:
-    """Mark a closed change whose spans are gone, so that no replay detects it from nothing."""
+    """Mark a closed change as expired if its spans are gone, so that re-evaluation preserves it."""
     has_spans = archive.has_spans(change.progress.last_s) or archive.can_replay(change)
     if change.is_open or change.is_expired or has_spans:
         return change

@@ -32,7 +32,7 @@ _PLACEHOLDER: Final = re.compile(r"\[deleted [0-9a-f]{8}\]")
 
 @final
 class TextEraser:
-    """Idempotent conversions of stored values to those without the text of expired telemetry.
+    """An idempotent eraser of the text that stored changes and episodes quote from expired telemetry.
 
     Times and figures remain, and so do the names of environments, services and other causes,
     on which the id of an incident depends.
@@ -62,7 +62,7 @@ class TextEraser:
         }
 
     def key(self, key: str) -> str:
-        """Return the new key of a change, which depends on the name of its operation."""
+        """Return the key that a change has once the name of its operation has been erased."""
         track, _, rest = key.partition("-")
         return f"{self._hashes.get(track, track)}-{rest}"
 

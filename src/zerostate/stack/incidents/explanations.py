@@ -56,7 +56,7 @@ _SECONDARY: Final = (Signal.REQUEST, Signal.UNFINISHED, Signal.LOG)
 
 
 class Outcome(NamedTuple):
-    """The incidents by start, the changes whose spans show none, and the keys of both."""
+    """The result of diagnosis: incidents, changes held as harmless, and the keys of handled changes."""
 
     incidents: list[tuple[Incident, Chart]]
     holds: list[tuple[Change, Hold]]
@@ -64,7 +64,7 @@ class Outcome(NamedTuple):
 
 
 class _Explained(NamedTuple):
-    """The episodes of a cluster, with what they were computed from.
+    """The stored diagnosis of related changes, with the inputs that show whether it is outdated.
 
     Attributes:
         volume: The log records and the data points in the window.
@@ -94,7 +94,7 @@ class _Charted(NamedTuple):
 
 @final
 class StoredExplanations:
-    """Spans are read only while the start of a change is new. Later, its summaries suffice.
+    """The stored diagnoses of changes, which are recomputed from spans when their inputs change.
 
     Attributes:
         backlog: The spans that remained to be read for the past after the last round.
@@ -127,7 +127,7 @@ class StoredExplanations:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the explanations can change only with the spans, and not with time."""
+        """Whether the diagnoses are final unless spans change, so that later rounds can reuse them."""
         is_settled = all(each.is_settled for each in self._explained.values())
         return is_settled and not (self._awaits_signals or self.backlog)
 
@@ -154,9 +154,10 @@ class StoredExplanations:
         self._explained, self._charts = explained, charts
 
     def _storage_key(self, first: Change) -> str:
-        """Return the key of the explanation of a cluster, given its first change.
+        """Return the key under which the diagnosis of related changes is stored.
 
-        Without spans it cannot be made again, so it must survive a new first change.
+        This is the key of the first change. If its spans have expired, the diagnosis cannot be
+        repeated, so the key of a stored one that includes this change is used.
         """
         key, has_spans = first.key, int(first.start_s // 60) in self._summariser.counts
         if has_spans or key in self._explained:
@@ -269,7 +270,10 @@ class StoredExplanations:
     async def _explain_cluster(
         self, cluster: Sequence[Change], explained: dict[str, _Explained], now_s: float
     ) -> tuple[list[Episode], list[Episode]]:
-        """Add to `explained`, and return the episodes of the first and of the last minutes."""
+        """Diagnose the first and the last minutes of related changes, and return the episodes of each.
+
+        The results are also added to `explained`.
+        """
         key, found = self._storage_key(cluster[0]), list[list[Episode]]()
         first_s, _ = period_s = window_s(cluster, self._summariser.counts)
         healthy_s = first_s, int(cluster[0].start_s // 60) * 60
@@ -345,9 +349,9 @@ class StoredExplanations:
     def _awaits_settling(
         self, key: str, old: _Explained, new: _Explained, cluster: Sequence[Change]
     ) -> bool:
-        """Return whether a fault was explained after its end, and has not recurred since.
+        """Return whether a fault that has ended can keep its diagnosis until its time range is complete.
 
-        Its window still gains healthy requests, which its final explanation includes.
+        Only healthy requests are still arriving, and the final diagnosis will include them.
         """
         last_s = _end_s(cluster)
         explained_s, version = self._explained_at.get(key, (0, 0))
@@ -388,7 +392,7 @@ class StoredExplanations:
     async def _episodes(
         self, query: EpisodeQuery, now_s: float
     ) -> tuple[list[Episode], bool]:
-        """Return the episodes of an query, and whether all their evidence could be read."""
+        """Return the episodes of a query, and whether all their evidence could be read."""
         first, counts = query.changes[0], self._summariser.counts
         if first.track.effect is Effect.LOGGING:
             return [await log_episode(self._sources.logs, first)], True
@@ -452,7 +456,11 @@ def _end_s(cluster: Sequence[Change]) -> float:
 
 
 def _stage(change: Change) -> int:
-    """Return the rank of a change. Each is reported only where the earlier ones show nothing."""
+    """Return the stage in which a change is diagnosed; those that name a subsystem come first.
+
+    A change of a later stage, such as logged errors, is reported only if no earlier incident
+    explains it.
+    """
     if change.track.symptom:
         return len(_SECONDARY) + 1
     signal = change.track.series.signal

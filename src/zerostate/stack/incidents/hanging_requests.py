@@ -28,7 +28,7 @@ _MAX_RUNNING_S: Final = 6 * 3_600
 
 @final
 class HangingRequests:
-    """Use it on the event loop. A request that ends leaves the table, and so its summary.
+    """The measurements of long-running requests that have not ended. Use it on the event loop.
 
     Attributes:
         charges: The requests and their running calls. Their own time is unknown.
@@ -56,7 +56,10 @@ class HangingRequests:
             self._steps = steps
 
     def reported_s(self, environment: str, service: str, since_s: float) -> float:
-        """Return until when requests of a service that began since a time waited for a call, or 0."""
+        """Return the last time at which a hanging request of a service was waiting for a call, or 0.
+
+        Only requests that started at or after `since_s` count.
+        """
         rows, series = self.charges.rows, self.charges.series
         is_own = np.array([each[:2] == (environment, service) for each in series], bool)
         rows = rows[~self.charges.has_signal(Signal.OWN)]

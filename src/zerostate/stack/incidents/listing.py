@@ -175,7 +175,7 @@ class IncidentListing:
         return await self.incident(incident_id)
 
     async def unusual_stops(self) -> dict[str, Stopped]:
-        """Return the stopped environments that are due, unless an incident reports them."""
+        """Return the environments without requests for long enough to notify, unless an incident does."""
         data, now_s = self.evaluator.data, self._now_s()
         # While the stack was down, exporters may have kept their spans.
         if data.started_s > now_s - NO_DATA_S:
@@ -206,7 +206,7 @@ class IncidentListing:
         return {name: each.last_s for name, each in found.items()}
 
     def overlapping(self, incident: schemas.Incident) -> list[schemas.Incident]:
-        """Return the other incidents of the last round whose periods overlap that of one."""
+        """Return the other incidents that overlap `incident` in time, as of the last evaluation."""
         now_s = self._now_s()
         start_s = int(incident["startTimeUnixNano"]) / NS_PER_S
         end_ns = incident["endTimeUnixNano"]
@@ -253,7 +253,7 @@ class IncidentListing:
         return next((e for e in found if record and e[0].id == record.id), None)
 
     def record(self, incident_id: str) -> Record | None:
-        """Return the lifecycle to which an id leads, without waiting for the evaluation."""
+        """Return the stored record of an incident by its id or an alias, without awaiting evaluation."""
         results = self.evaluator.results
         record = results.records.get(incident_id)
         if record is None or record.state is Kind.MERGED:
@@ -419,7 +419,7 @@ def _closest_id(incident_id: str, results: Results) -> str:
 
 
 def _one_per_symptom(held: Sequence[tuple[Change, Hold]]) -> list[tuple[Change, Hold]]:
-    """Drop the holds that repeat another, as the tracks of one slow operation do."""
+    """Keep one hold per operation, effect, rule and starting minute, to avoid listing duplicates."""
     found: dict[object, tuple[Change, Hold]] = {}
     for change, hold in sorted(held, key=lambda e: (e[0].track.is_pooled, e[0].key)):
         series, effect, *_ = change.track

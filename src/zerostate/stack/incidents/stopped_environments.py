@@ -1,4 +1,4 @@
-"""The environments whose requests have all stopped, so that no incident can be witnessed."""
+"""The environments in which all requests have stopped, so that incidents cannot be detected."""
 
 import math
 from collections.abc import Sequence
@@ -36,7 +36,7 @@ class Stopped(NamedTuple):
 def stopped_environments(
     presence: Presence, first_s: float, now_s: float
 ) -> dict[str, Stopped]:
-    """Return those that stopped after `first_s`, for longer than their rate explains. Blocks."""
+    """Return the environments whose requests stopped after `first_s` for unusually long. Blocks."""
     found = {}
     for name, last_s in presence.environments(first_s, now_s).items():
         if last_s >= now_s - NO_DATA_S or name.lower() in LOCAL_ENVIRONMENTS:
@@ -53,7 +53,7 @@ def stopped_environments(
 
 
 def _wait_s(minutes: Sequence[int]) -> float:
-    """Return the length of an unusual gap after the minutes of a day that had requests."""
+    """Return how long a gap in requests must be to be unusual, given the last day's active minutes."""
     if len(minutes) < MIN_BASELINE:
         return math.inf
     ages_s = 60 * (minutes[-1] - np.array(minutes))

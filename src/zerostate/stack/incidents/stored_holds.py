@@ -54,7 +54,7 @@ class HoldRecord(NamedTuple):
 
 @final
 class StoredHolds:
-    """Holds are decided from summaries, and stay as they are once those have expired.
+    """The stored holds of all changes, which are re-evaluated while their step summaries exist.
 
     Attributes:
         current: The hold that applies to each change, by key.
@@ -84,14 +84,17 @@ class StoredHolds:
         self._database.update_records("witnesses", {}, self.witnessed_s)
 
     def erase_text(self, eraser: TextEraser) -> None:
-        """Follow the changes to their new keys. Holds have no text from telemetry. Blocks."""
+        """Rename the stored keys, which change when operation names are erased. Blocks.
+
+        The holds themselves contain no text from telemetry.
+        """
         self._save(
             {eraser.key(key): each for key, each in self._records.items()},
             {eraser.key(key): at_s for key, at_s in self.witnessed_s.items()},
         )
 
     def lapsed_s(self, change: Change) -> float:
-        """Return when a change that is an incident ceased to be held, or else its alarm."""
+        """Return when the last hold of a change lapses, or the time of its alarm if that is later."""
         record = self._records.get(change.key)
         holds = record.holds if record else ()
         return max([change.alarm_s, *(each.until_s for each in holds)])
@@ -186,7 +189,7 @@ class StoredHolds:
 
 @final
 class _Past:
-    """The summaries of one round, which the rules of all changes share."""
+    """A cache of past step summaries, shared by all hold rules during one round of evaluation."""
 
     def __init__(self, summariser: Summariser) -> None:
         self._summariser = summariser
@@ -203,7 +206,10 @@ class _Past:
         return not (minute.is_pruned and change.step_s == STEP_S)
 
     def version(self, start_s: float, end_s: float) -> tuple[float, int]:
-        """Return a value that grows if a rule could see new telemetry, and not if any expires."""
+        """Return a version of the telemetry on which the holds of a period depend.
+
+        It increases when new telemetry is summarised, but not when old telemetry expires.
+        """
         if self._versions is None:
             rows = ((n, e.stored_s, e.spans + e.logs) for n, e in self._minutes.items())
             self._versions = np.array(sorted(rows), float).reshape(-1, 3)
@@ -232,7 +238,7 @@ class _Past:
 
 
 def _is_past_verdict(old: HoldRecord, new: HoldRecord) -> bool:
-    """Return whether an earlier release had finished judging a change, so that its incidents stay."""
+    """Return whether holds that an earlier ZeroState release decided are final, and must be retained."""
     start_s, known_s = old.period_s
     is_finished = old.period_s == new.period_s or known_s - start_s > EXPLAINED_S
     return old.is_inherited and is_finished
@@ -245,7 +251,11 @@ def _end_s(change: Change) -> float:
 
 
 def _known_s(change: Change, now_s: float) -> float:
-    """Return the time up to which a change is judged. As it ages, that moves in longer steps."""
+    """Return the time up to which a change's telemetry is used to decide its holds.
+
+    It is rounded down more coarsely as an open change ages, so that old changes are re-evaluated
+    less often.
+    """
     is_growing = change.is_open and change.track.effect is Effect.SILENT
     age_s = min(
         (now_s if is_growing else _end_s(change)) - change.start_s, _MAX_JUDGED_S

@@ -39,7 +39,7 @@ Offer: TypeAlias = Callable[[Sequence[int], Reading, FeedState], None]
 
 @final
 class Summariser:
-    """The summaries of a stack, and the position of detection in them.
+    """The maintainer of the step summaries, and of the record of which ones detection has evaluated.
 
     Both change in the same transactions, so a crash leaves no summary unevaluated.
 
@@ -128,10 +128,10 @@ class Summariser:
             self._pending_logs.update(n for n, e in minutes.items() if e.logs == _STALE)
 
     def _revise(self) -> None:
-        """Have the minutes of another `_REVISION` summarised again.
+        """Schedule the rebuilding of summaries that were computed under another `_REVISION`.
 
-        As a baseline, they would make the failures that they omit seem new. Those
-        whose spans have expired are marked as obsolete instead.
+        They may count failures differently, so as a baseline they would make old failures seem new.
+        Those whose spans have expired are marked as obsolete instead.
         """
         if self._database.records("cursors", int).get("revision") == _REVISION:
             return
@@ -151,7 +151,7 @@ class Summariser:
         self._revised = intact
 
     def _prune_coarse(self, changes: Mapping[int, Entry]) -> None:
-        """Prune expired coarse minutes immediately, so that none is restored without spans."""
+        """Prune coarsened minutes as soon as their spans expire, since their detail cannot be rebuilt."""
         expired = [
             number
             for number, each in changes.items()
@@ -179,7 +179,7 @@ class Summariser:
         return has_changed
 
     def _due(self, now_s: float) -> list[int]:
-        """Return the pending minutes, except those of a clock that is ahead, and count them."""
+        """Return the minutes that await summarising, except future ones, and update the backlog."""
         due = [each for each in self._pending if each * 60 <= now_s]
         self._due_spans = sum(self.counts.get(each, 1) for each in due)
         return due
@@ -196,7 +196,11 @@ class Summariser:
             await asyncio.to_thread(archive.restore, summaries, now_s)
 
     def _with_dependants(self, changed_s: Mapping[int, float]) -> dict[int, float]:
-        """Add the minutes whose requests may have spans among the changes, with their times."""
+        """Extend the changed minutes with nearby ones whose summaries depend on the changed spans.
+
+        For example, a request that began a minute earlier may have gained a child span. Both
+        mappings give the earliest changed time for each minute.
+        """
         minutes, found = self.archive.minutes, dict(changed_s)
         for number, since_s in changed_s.items():
             for each in range(number - _REACH_MINUTES, number):
@@ -377,7 +381,7 @@ class Summariser:
         self._pending_logs.update(logged)
 
     def expire(self, oldest_s: float, affordable_s: float = 0) -> bool:
-        """Prune the minutes whose spans are gone, and drop the old ones among them. Blocks."""
+        """Shrink the summaries of minutes whose spans have expired, and delete the old ones. Blocks."""
         minutes = self.archive.minutes
         gone = [
             n for n, e in minutes.items() if n not in self.counts and e.spans != _STALE
@@ -408,7 +412,10 @@ def _has_grown(summarised: Minute | None, entry: Entry, cursor: int) -> bool:
 
 
 def _reaches_s(charges: Charges, batch: Sequence[int]) -> dict[int, float]:
-    """Return the latest end of the requests of each minute that can have children."""
+    """Return, for each minute, the latest end of the requests that started in it.
+
+    A request that is longer than `MAX_REQUEST_S` counts only with its start.
+    """
     rows = charges.rows
     times_s = np.where(
         rows["request_time_s"] > MAX_REQUEST_S, 0, rows["request_time_s"]

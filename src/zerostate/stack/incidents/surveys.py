@@ -22,7 +22,7 @@ _MAX_GROWTH: Final = 1.1
 
 
 class _Survey(NamedTuple):
-    """A result, with the time axis of its metrics and the amount of telemetry that it read."""
+    """The cached logs and metrics that changed with an incident, with the data to detect staleness."""
 
     axis: tuple[str, str]
     volume: tuple[int, int]
@@ -64,7 +64,7 @@ class Surveys:
         return changes
 
     def keep(self, ids: Collection[str]) -> None:
-        """Remove the surveys of all other incidents. Blocks."""
+        """Delete the cached log and metric comparisons of all incidents except `ids`. Blocks."""
         with self._database.transaction():
             # A survey that is under way may have read what is now being deleted.
             self._generation += 0 if ids else 1

@@ -44,7 +44,7 @@ class Results:
 
 @final
 class IncidentTracker:
-    """The stored state of everything after detection."""
+    """The stages after detection, with their stored state: holds, diagnoses and incident lifecycles."""
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class IncidentTracker:
     async def update(
         self, changes: Sequence[Change], now_s: float, *, has_changed: bool
     ) -> None:
-        """Bring `results` up to date. `has_changed` refers to the changes and the summaries."""
+        """Update `results`. `has_changed` means that changes or summaries differ since the last call."""
         previous = [incident for incident, _ in self.results.incidents]
         has_changed |= await self.holds.update(changes, now_s, has_changed=has_changed)
         results = self.results

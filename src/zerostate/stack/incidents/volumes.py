@@ -14,9 +14,10 @@ _MAX_WINDOWS: Final = 256
 
 @final
 class Volumes:
-    """A cache that counts a window again only if its telemetry may have changed.
+    """A cache of the numbers of log records and data points in time ranges.
 
-    From its first count on, the journals collect events for it, so discard an idle one.
+    Once it is used, the stores' journals queue invalidation events for it, so discard it when it is
+    idle.
     """
 
     def __init__(self, evidence: EvidenceReader, journals: Journals | None) -> None:
@@ -25,7 +26,7 @@ class Volumes:
         self._counts: dict[tuple[int, int], tuple[int, int]] = {}
 
     async def count(self, window_s: tuple[int, int]) -> tuple[int, int]:
-        """Return `EvidenceReader.volume`, or raise like it."""
+        """Return the numbers of log records and data points in a range, as `EvidenceReader.volume` does."""
         if self._journals is None:
             return await self._evidence.volume(*window_s)
         await asyncio.to_thread(self._drop_changed, self._journals)

@@ -47,7 +47,10 @@ class Witnesses:
         self._delays: dict[object, _Delay] = {}
 
     async def signs(self, change: Change, known: Signs, now_s: float) -> Signs:
-        """Return the signs of life at the start of a silence, given those found earlier."""
+        """Return whether metrics, logs or hanging requests continued after a service's requests stopped.
+
+        `known` is the result of the previous call.
+        """
         first_s = max(change.start_s + SIGNS_S[0], change.alarm_s)
         last_s = first_s + SIGNS_S[1]
         if not change.is_open:
@@ -69,7 +72,7 @@ class Witnesses:
         known: Mapping[str, float],
         now_s: float,
     ) -> dict[str, float]:
-        """Return the time until which each open silence has been witnessed, given its holds."""
+        """Return, for each open silence, the latest time at which other telemetry shows that it lasted."""
         found = {}
         for change, holds in silences:
             seen_s = max(known.get(change.key, 0), change.alarm_s)

@@ -145,7 +145,10 @@ def cause_shown_by(reasons: Sequence[Reason], found: Attribution) -> Cause | Non
 
 
 def _harm(each: Attribution) -> float:
-    """Weigh the requests of a cause by what they suffered. A noticeable delay has the weight 1."""
+    """Return the score of a cause, weighted by the time that each of its requests lost.
+
+    A delay of `MIN_HARM_S` has the weight 1, and a failure counts as a delay of `LONG_WAIT_S`.
+    """
     if each.case is None:
         return each.score
     lost_s = (
@@ -157,7 +160,7 @@ def _harm(each: Attribution) -> float:
 
 
 def _entry_times_s(timeline: Timeline) -> tuple[Array, Array]:
-    """Return the keys of all requests, and the longest time of each and its topmost caller."""
+    """Return each request's key, and its duration or that of its topmost caller if longer."""
     rows = timeline.rows.take(timeline.requests)
     callers = find(rows["request"], rows["caller"])
     tops = roots(np.where(callers < 0, np.arange(len(rows)), callers))
@@ -219,7 +222,10 @@ def _tests(now: Timeline, before: Timeline) -> Iterator[_Test]:
 def _symptoms(
     now: Timeline, before: Timeline
 ) -> Iterator[tuple[Symptom, float, float]]:
-    """Yield symptoms with their scores and evidence, which the users of a subsystem pool."""
+    """Yield the symptoms that distinguish `now` from `before`, with their scores and evidence.
+
+    Operations that use the same subsystem are also tested together, so a rare one can qualify.
+    """
     pools = defaultdict(list)
     for test in _tests(now, before):
         pools[test.symptom.series[3:], test.symptom.effect].append(test)
@@ -235,7 +241,11 @@ def _symptoms(
 
 
 def _evidence(tests: Sequence[_Test]) -> float:
-    """Return a log-likelihood ratio. Magnitudes count as if tails fell as slowly as 1/x."""
+    """Return the log-likelihood ratio that the selection is abnormal more often than the baseline.
+
+    Extreme durations add evidence: one that is k times the baseline's maximum counts as k times as
+    rare.
+    """
     hits, count, usual, base = np.sum([each.counts for each in tests], axis=0)
     rise = hits / count - usual / base
     if rise < MIN_SHARE or hits == 1:
@@ -285,7 +295,10 @@ def _of_symptom(  # noqa: PLR0917  # private
 
 
 def _of_logs(timeline: Timeline, found: Sequence[Deviation]) -> Iterator[Attribution]:
-    """Blame the deviating request that ends first in each trace; the others may follow from it."""
+    """Yield the services whose requests log a new warning or omit a usual log record.
+
+    Only the first such request to end in each trace is blamed, since it may have caused the others.
+    """
     if not found:
         return
     found = sorted(found, key=lambda each: (-each.evidence, each.is_missing))

@@ -69,7 +69,10 @@ def periods_of(symptoms: Sequence[Symptom]) -> Periods:
 def saturations(
     timeline: Timeline, meters: Meters, origins: Array, periods: Periods
 ) -> list[Saturation]:
-    """Return what was saturated in the processes of affected requests, and not in their peers."""
+    """Return the resources, such as CPU, that were saturated only in the affected processes.
+
+    They are compared with the healthy instances of the same services.
+    """
     codes, counts = np.unique(origins[origins >= 0], return_counts=True)
     affected = {
         timeline.origins[code]: count

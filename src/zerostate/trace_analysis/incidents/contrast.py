@@ -88,7 +88,10 @@ def typical_values(requests: Requests, rows: Array, codes: Array) -> list[int]:
 
 
 def chance_of(chosen: int, candidates: int) -> float:
-    """Return the further evidence that several values need, since some set always fits."""
+    """Return the extra evidence required to blame `chosen` of `candidates` attribute values.
+
+    This corrects for multiple comparisons: among many hosts, some pair fits the failures by chance.
+    """
     return math.log(math.comb(candidates, chosen)) if chosen > 1 else 0
 
 
@@ -98,7 +101,9 @@ def confinement(
     has_key: Array,
     min_evidence: float = MIN_CONFINEMENT_EVIDENCE,
 ) -> Confinement | None:
-    """Compare a value with the other values of its key.
+    """Test whether a fault is confined to requests with one attribute value, such as a tenant.
+
+    Return the supporting counts, or None if it is not.
 
     The absence of the key proves nothing, because a request that fails early lacks spans.
     """
@@ -143,7 +148,7 @@ def _evidence_within_operations(
 
 
 def _is_new(requests: Requests, has_value: Array, is_earlier: Array) -> bool:
-    """Return whether a value has had the fault since it replaced another one."""
+    """Return whether an attribute value, such as a version, first appeared when the fault began."""
     earliest = has_value[requests.is_affected][:EARLIEST]
     if (
         np.count_nonzero(is_earlier & ~has_value) < MIN_AFFECTED

@@ -65,7 +65,7 @@ class _Description(NamedTuple):
 
 
 def describe(record: logging.LogRecord) -> bool:
-    """Replace the consultation in a record of `decisions.LOGGER` with text, as its filter."""
+    """Format the rule call that a log record carries as its message. This is a logging filter."""
     call = vars(record).pop("consultation", None)
     if not isinstance(call, Consultation):
         return True

@@ -67,7 +67,10 @@ def _logged(
 def _logging_items(
     items: Iterator[object], log: Callable[[object], None]
 ) -> Iterator[object]:
-    """Log the items that the caller has read. Reading ahead could change a result."""
+    """Yield the items of a rule's generator, then log those that the caller consumed.
+
+    The rest is not evaluated, because logging must not change a result.
+    """
     read = []
     with suppress(GeneratorExit):
         for item in items:

@@ -18,7 +18,7 @@ _SPREAD_RATIO: Final = 2
 
 
 def is_timeless(reason: Reason) -> bool:
-    """Return whether a reason holds for requests whatever happened before them.
+    """Return whether a reason, such as an exception, needs no comparison with earlier requests.
 
     The spans between the start of a fault and its last minutes are not read.
     """
@@ -57,7 +57,7 @@ def _share(episode: Episode) -> float:
 
 
 def subject_of(episode: Episode) -> tuple[bool, str, str]:
-    """Return whether an episode fails, the template of its error, and the part that suffers."""
+    """Return whether requests fail, their error template, and the host or attribute they share."""
     errors = (e.value("error") for e in episode.reasons if e.kind == "exception")
     error = message_key(episode.error) or message_key(next(errors, ""))
     parts = [str(episode.subject)] if episode.mechanism in PLACES else []

@@ -149,7 +149,11 @@ class Episode:
     served: float = 0
 
     def may_lead_to_silence(self, start_s: float) -> bool:
-        """Return whether it is early or severe enough to have stopped its service at a time."""
+        """Return whether this episode can explain why its service's requests stopped at `start_s`.
+
+        It can if it had only just begun, or if it is severe, as when requests hang or most of them
+        fail.
+        """
         early_s = ONSET_S if self.effect in DELAYS else AFTERMATH_S
         return (
             start_s <= self.start_s + early_s
@@ -325,10 +329,10 @@ def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
 def _followed(
     own: Sequence[Symptom], found: Sequence[Symptom], start_s: float
 ) -> list[str]:
-    """Return the keys of the changes whose progress is that of an episode.
+    """Return the keys of the changes that determine whether an episode is still ongoing.
 
-    These end with it. One that began well before it may go on for a milder reason, and
-    counts only if there is no other.
+    These are the changes that end with it. A slowdown that began well before the episode may have
+    another cause, and counts only if there is no other change.
     """
     lasts_s = defaultdict[str, float](float)
     for each in found:
@@ -347,7 +351,10 @@ def _followed(
 
 
 def _abnormal_weights(own: Sequence[Symptom]) -> tuple[float, float]:
-    """Count each abnormal row once, although a series and its pool both report it."""
+    """Return the estimated numbers of failed and of otherwise abnormal observations.
+
+    An observation that several symptoms report counts once.
+    """
     parts = defaultdict(list)
     for each in own:
         if each.change and each.effect is not Effect.SILENT:
@@ -375,7 +382,11 @@ def _shared_kind(group: Group) -> str:
 
 
 def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[Cause]:
-    """Rank the blamed subsystem, the other side of its symptom, and what it explains."""
+    """Return an episode's candidate causes, most likely first.
+
+    The blamed subsystem is followed by the callee or consumers at which the symptom was observed,
+    and then by the subsystems that suffered as a consequence.
+    """
     causes: dict[str, Cause] = {}
     for member in group.with_explained():
         main = member.main.symptom

@@ -56,13 +56,13 @@ _MIN_BUSY_RATIO: Final = 0.8
 
 @dataclass(frozen=True, eq=False)
 class Loss:
-    """The impact of some symptoms. A row that several of them report counts once."""
+    """The added time and the failures of a set of symptoms, counting each observation once."""
 
     symptoms: Sequence[Symptom]
 
     @cached_property
     def distinct(self) -> tuple[Array, Array]:
-        """The rows, and the time that each lost."""
+        """The abnormal observations without duplicates, and the delay of each in seconds."""
         rows = np.concatenate([each.rows for each in self.symptoms])
         delays_s = np.concatenate([each.delays_s for each in self.symptoms])
         keys = rows["span"] + rows["series"].astype(np.uint64)
@@ -106,7 +106,7 @@ class Loss:
 
     @cached_property
     def core(self) -> "Loss":
-        """The part that an explanation must cover, which is all but the minor delays."""
+        """This loss without the observations whose delay is far below the typical one."""
         least_s = self.delay_s / MINOR_RATIO if self.is_delay else 0
         return self.where([each.delays_s >= least_s for each in self.symptoms])
 
@@ -146,7 +146,10 @@ class Loss:
         return self.is_delay and is_shorter and self.lost_s < other.lost_s
 
     def may_cause(self, other: "Loss") -> bool:
-        """Return whether it is severe enough. Delays cause failures by backlogs or timeouts."""
+        """Return whether this loss is severe enough to have caused `other`.
+
+        A delay can cause failures only if it is long enough for a backlog or a timeout.
+        """
         if self.is_minor:
             return other.is_minor
         if other.is_delay or not self.is_delay:
@@ -164,7 +167,7 @@ class Loss:
         return bool(chances[requests["start_s"] >= time_s].sum() >= MAX_SPARED)
 
     def spared(self, timeline: Timeline) -> tuple[Array, Array]:
-        """Return the earlier requests, each with the chance that the fault would have hit it."""
+        """Return the requests before the fault, each with its chance of being affected had it begun."""
         first_s, last_s = np.sort(self.rows["request_start_s"])[[0, -1]].tolist()
         services = {each.series.service for each in self.symptoms}
         requests = timeline.served(services, -np.inf, last_s)
@@ -208,7 +211,7 @@ class Loss:
 
 
 def typical_delay_s(delays_s: Array, weights: Array) -> float:
-    """Return the delay above which half of the time is lost, ignoring a stray or two."""
+    """Return the median delay, weighted by lost time. The two longest are capped as outliers."""
     delays_s = np.minimum(
         delays_s, np.sort(delays_s)[-MIN_AFFECTED:].min(initial=np.inf)
     )
@@ -216,7 +219,7 @@ def typical_delay_s(delays_s: Array, weights: Array) -> float:
 
 
 def by_subsystem(symptoms: Sequence[Symptom]) -> list[list[Symptom]]:
-    """Collect the routes of a service that have one effect on one subsystem, largest first."""
+    """Group the symptoms that differ only in route or database name, largest impact first."""
     pools = defaultdict(list)
     for each in sorted(symptoms, key=lambda each: -each.impact):
         series = each.series._replace(operation="", subsystem="")
@@ -270,7 +273,7 @@ def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Sympt
 def timeouts(
     timeline: Timeline, delays: Loss, known: Sequence[Symptom]
 ) -> Iterator[Symptom]:
-    """Yield the new failures after a wait like that of a slowdown, even if they are few."""
+    """Yield failures that look like timeouts caused by a slowdown, even if too few for an alarm."""
     reported = np.concatenate([timeline.rows[:0], *(e.rows for e in known)])["request"]
     for code, series in enumerate(timeline.series):
         if (series.service, series.server) != (

@@ -128,7 +128,7 @@ class Incident:
         )
 
     def _latest_of(self, episode: Episode) -> Episode:
-        """Return the last minutes of an episode, or else the episode."""
+        """Return the separate diagnosis of a long episode's last minutes, or else the episode itself."""
         own = [self.latest[key] for key in episode.changes if key in self.latest]
         if episode.is_period:
             # A change that began long before a period has last minutes that are its first.
@@ -139,13 +139,17 @@ class Incident:
 
     @cached_property
     def development(self) -> Episode | None:
-        """The last minutes of its largest episode, if they show another fault."""
+        """The diagnosis of the largest episode's last minutes, if the fault has changed since it began."""
         latest = self._latest_of(self._largest)
         return latest if differs(self._largest, latest) else None
 
     @cached_property
     def main(self) -> Episode:
-        """The episode that stands for the incident: for the present, while it is open."""
+        """The episode that describes the incident.
+
+        This is the largest one, or its last minutes if the incident is open and the fault has
+        changed.
+        """
         first, latest = self._largest, self.development
         if not (latest and self.is_open):
             return first
@@ -181,7 +185,7 @@ class Incident:
 
     @cached_property
     def topic(self) -> str:
-        """A hash that changes with its cause, its first reason, or its development."""
+        """A hash that changes when the cause changes, a reason is first found, or the fault changes."""
         development = self.development and subject_of(self.development)
         return short_hash(self.causes[0].name, repr((bool(self.reasons), development)))
 
@@ -248,12 +252,15 @@ class Incident:
 
     @cached_property
     def outlasts_spans(self) -> bool:
-        """Whether it went on after the spans that explain it."""
+        """Whether the incident continued beyond the period whose spans were read to diagnose it."""
         return any(self._end_of(each) > each.known_s for each in self.episodes)
 
     @cached_property
     def _open(self) -> list[Change]:
-        """The open changes, without those of rare series that merely lack proof of recovery."""
+        """The changes that keep the incident open.
+
+        A rarely used operation that looks healthy again does not, once the others have recovered.
+        """
         return [
             each
             for each in self.changes
@@ -299,7 +306,10 @@ class Incident:
 
     @cached_property
     def _growth(self) -> tuple[float, float]:
-        """The factors from the failed and the other requests in the spans to all of them."""
+        """The factors that extrapolate counts from the analysed spans to the entire incident.
+
+        The first is for failed requests, and the second for the other affected ones.
+        """
         if not self.outlasts_spans:
             return 1, 1
         factors: list[float] = []
@@ -326,7 +336,10 @@ class Incident:
 
     @property
     def counted(self) -> Sequence[Episode]:
-        """The episodes whose requests count. Minor ones repeat those of the others."""
+        """The episodes whose requests are added up.
+
+        Minor episodes would count requests twice, so they are used only if there are no others.
+        """
         return [each for each in self.episodes if not each.is_minor] or self.episodes
 
     def _grown(self, affected: float, failed: float) -> tuple[int, int]:
@@ -383,7 +396,7 @@ class Incident:
 
     @cached_property
     def names(self) -> list[str]:
-        """Its subsystem and its causes, and then all that suffer from it."""
+        """The names of the incident's subsystem, its causes and the affected services, in this order."""
         return [
             self.main.subsystem,
             *(each.name for each in self.causes),

@@ -18,7 +18,10 @@ _log: Final = logging.getLogger(__name__)
 @final
 @dataclass(frozen=True)
 class _Isolation:
-    """Unlike with `contextlib.contextmanager`, type checkers see that it swallows exceptions."""
+    """A context manager that reports and suppresses unexpected exceptions.
+
+    It is a class so that type checkers see the suppression.
+    """
 
     report: Callable[[Exception], None]
 

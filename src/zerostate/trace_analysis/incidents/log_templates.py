@@ -73,7 +73,10 @@ def templates_by_request(spans: Spans, logs: Sequence[Log]) -> _Templates:
 def deviations(
     timelines: tuple[Timeline, Timeline], templates: Sequence[_Templates]
 ) -> Iterator[Deviation]:
-    """Compare a selection with a baseline, whose timelines have the same series."""
+    """Yield the warnings that are new, and the log messages that are missing, in selected requests.
+
+    Both arguments hold the selection, then the baseline. The timelines must have the same series.
+    """
     selection, baseline = timelines
     # The records of other traces may be sampled out, late, or beyond a limit.
     logged = [

@@ -60,7 +60,7 @@ STATES: Final = {
 
 
 class Explanation(NamedTuple):
-    """The parts of a summary.
+    """The parts from which an incident's summary is written: what was affected, how and why.
 
     Attributes:
         main: The symptom that stands for the incident.
@@ -125,7 +125,7 @@ def _explain_service(timeline: Timeline, group: Group) -> Explanation:
 def _of_mechanism(
     timeline: Timeline, group: Group, mechanism: Mechanism
 ) -> Explanation:
-    """Describe the mechanism by which a group was blamed."""
+    """Return the summary's parts for a fault whose mechanism, such as a deployment, is known."""
     main, server, _, values, *_ = group.main
     symptom, place = (
         describe(timeline.labels, main),
@@ -151,7 +151,7 @@ def _of_mechanism(
 
 
 def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
-    """Describe calls that failed without a server span, by what the callee did meanwhile."""
+    """Describe a callee that recorded no spans for failed calls: unreachable, unresponsive or hanging."""
     first_s, last_s = main.rows["start_s"][[0, -1]].tolist()
     served = timeline.served({main.series.server}, first_s - BASELINE_S, last_s)
     count = int(np.count_nonzero(served["start_s"] > first_s + _LEAD_S))
@@ -201,7 +201,11 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
 
 
 def _only_stopped(names: Array, offsets_s: Array) -> str:
-    """Return the one instance or operation whose requests stopped at time 0 while others went on."""
+    """Return the only instance or operation whose requests stopped while others continued, or ''.
+
+    `names` and `offsets_s` have each request's instance or operation, and its time since the fault
+    began.
+    """
     is_during = offsets_s > _LEAD_S
     during, count = set(names[is_during]), np.count_nonzero(is_during)
     stopped = [
@@ -254,7 +258,10 @@ def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
 
 
 def _whole(rows: Array) -> Array:
-    """Return rows that last from the end of their step to the end of their request."""
+    """Convert waits for a connection into the estimated periods in which the connection was held.
+
+    Each lasts from the end of the wait until shortly before the end of its request.
+    """
     rows = rows.copy()
     rows["start_s"] += rows["time_s"]
     rows["time_s"] = rows["request_start_s"] + rows["request_time_s"] - rows["start_s"]

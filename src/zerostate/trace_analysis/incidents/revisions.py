@@ -1,4 +1,4 @@
-"""The revision of episodes by their reasons."""
+"""The updating of episodes once their reasons are known: causes are reranked, duplicates merged."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -109,6 +109,6 @@ def _is_release(episode: Episode) -> bool:
 
 
 def _other_reasons(episode: Episode, other: Episode) -> list[Reason]:
-    """Return the reasons of further kinds, none of which the other's summary states."""
+    """Return the reasons of `episode` whose kinds `other` lacks, marked as not yet in the summary."""
     known = {each.kind for each in other.reasons}
     return [e._replace(is_stated=False) for e in episode.reasons if e.kind not in known]

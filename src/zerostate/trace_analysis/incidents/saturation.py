@@ -48,7 +48,7 @@ class Source(NamedTuple):
 
 
 class Reading(NamedTuple):
-    """A time series: levels, or the rates per second of the intervals that end at its times.
+    """A metric's time series: gauge values, or per-second rates since the previous data point.
 
     Attributes:
         container: The name of a container in the owner's pod, if the series describes one.
@@ -71,7 +71,10 @@ class Periods(NamedTuple):
 
 
 class Saturation(NamedTuple):
-    """The value of a meter in one owner. `before` is None if it had no earlier data."""
+    """The usage of a saturated resource, such as CPU, before and during a fault.
+
+    `before` is None if there is no earlier data.
+    """
 
     meter: Meter
     curve: Reading
@@ -168,7 +171,10 @@ class Meters:
 def _curves(
     meter: Meter, readings: Sequence[Reading], totals: Sequence[Reading]
 ) -> Iterator[Reading]:
-    """Combine the series of one metric and owner."""
+    """Combine a metric's time series from one process or host into curves of resource usage.
+
+    The values are divided by the capacities in `totals`, if the meter has any.
+    """
     keys, pattern = meter.only
 
     def is_counted(reading: Reading) -> bool:
@@ -275,7 +281,7 @@ def _saturation(
 
 
 def _predecessors(curve: Reading, curves: Sequence[Reading], periods: Periods) -> Array:
-    """Return the earlier values of the other instances, for one that is new."""
+    """Return the earlier values of a metric in the whole service, as a baseline for a new instance."""
     is_service = curve.owner.name != UNKNOWN_SERVICE
     parts = [
         _values(each, periods.before_s)

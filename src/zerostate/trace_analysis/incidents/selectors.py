@@ -29,7 +29,10 @@ def shared_attributes(members: Iterable[Mapping[str, str]]) -> dict[str, str]:
 
 
 def attribute_filter(attributes: Mapping[str, str]) -> str:
-    """Return the parameter ``attributes`` for as many as fit, or nothing without any."""
+    """Encode attributes as JSON for a query's ``attributes`` parameter, dropping any excess.
+
+    The result is '' if none remain.
+    """
     items = list(attributes.items())[:_MAX_ATTRIBUTES]
     while len(text := json.dumps(dict(items), ensure_ascii=False)) > _MAX_CHARS:
         items.pop()

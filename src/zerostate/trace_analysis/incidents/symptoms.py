@@ -38,7 +38,7 @@ _SLACK_S: Final = 0.001
 
 @dataclass(frozen=True)
 class Symptom:
-    """A change of one series.
+    """The abnormal requests of one operation on one subsystem, such as its slow calls to Redis.
 
     Attributes:
         rows: The abnormal rows, in time order. For a service that fell silent, its last row.
@@ -76,9 +76,10 @@ class Symptom:
 
     @property
     def starts_s(self) -> Array:
-        """The start of each row, including the calls before its longest one.
+        """The estimated time at which each request first used the subsystem.
 
-        The time of calls that does not fit into the rest of their request came earlier.
+        A row records only the start of its longest call. If the total time of the calls does not
+        fit between then and the request's end, the start is moved back by the excess.
         """
         rows = self.rows
         if self.series.signal is not Signal.CALL:
@@ -94,7 +95,7 @@ class Symptom:
 
     @property
     def _times_s(self) -> Array:
-        """A call without a server span has no time in transit, but its caller did wait."""
+        """The time of each row or, for a call without a server span, the time that its caller waited."""
         times_s = self.rows["time_s"].astype(float)
         return np.where(np.isnan(times_s), self.rows["step_s"], times_s)
 
@@ -141,7 +142,10 @@ class Symptom:
 
 
 def failure_costs_s(rows: Array) -> Array:
-    """Count a failure as a long wait, or as a short one if its request got a result anyway."""
+    """Return the cost of each failure in seconds, so that failures and delays can be ranked together.
+
+    A failure costs less if its request succeeded anyway.
+    """
     return np.where(
         rows["request_failed"] | rows["request_rejected"], LONG_WAIT_S, STALL_S
     )
@@ -150,7 +154,7 @@ def failure_costs_s(rows: Array) -> Array:
 def label_of(
     labels: Sequence[Label], rows: Array, weights: Array | None = None
 ) -> Label:
-    """Return the heaviest label among those of the heaviest error."""
+    """Return the most common label (step and error) among the rows with the most common error."""
     totals = np.bincount(rows["label"], weights)
     by_error = defaultdict[str, dict[Label, float]](dict)
     for code in sorted(np.unique(rows["label"]).tolist(), key=labels.__getitem__):
@@ -213,7 +217,7 @@ def _is_start_up(timeline: Timeline, change: Change, runs: Array) -> bool:
 
 
 class _Member(NamedTuple):
-    """The rows of one series of a track: its abnormal ones, and the healthy ones before."""
+    """The abnormal rows of one series during a change, and its healthy rows before the change."""
 
     code: int
     abnormal: Array
@@ -268,7 +272,10 @@ def _of_subsystem(timeline: Timeline, change: Change) -> Iterator[Symptom]:
 
 
 def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
-    """Find what changed in the traces of requests, or else blame the service that suffers."""
+    """Yield the symptoms of slow or failed requests, at the call or code that accounts for them.
+
+    If no single part of their traces does, the symptom is attributed to the requests' own service.
+    """
     effect = change.track.effect
     for code, abnormal, healthy in _members(timeline, change):
         series = timeline.series[code]
@@ -356,7 +363,7 @@ def _located(
 
 
 def makes_more_calls(rows: Array, baseline: Array) -> bool:
-    """Return whether the number of calls per request rose by more than the time of each."""
+    """Return whether a slowdown comes from more calls per request, rather than from slower calls."""
     calls, usual = median(rows["calls"]), max(1, median(baseline["calls"]))
     slowdown = median(rows["time_s"]) / max(median(baseline["time_s"]), 1e-6)
     is_new = not baseline["calls"].any()
@@ -373,7 +380,10 @@ def are_retries(rows: Array, baseline: Array) -> bool:
 
 
 def measured(rows: Array, signal: Signal, effect: Effect) -> tuple[Array, Array]:
-    """Return a mask of the rows that have a value for an effect, and all values."""
+    """Return a mask of the valid rows, and the value by which `effect` is measured in each row.
+
+    The value is a duration, a number of calls, or 1 for a failure or rejection.
+    """
     is_own = signal is Signal.OWN
     if effect is Effect.FAILING:
         return np.ones(len(rows), bool), rows["failed"].astype(float)

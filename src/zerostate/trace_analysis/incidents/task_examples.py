@@ -12,7 +12,7 @@ from zerostate.trace_analysis.incidents.waiting import rows_of
 
 
 def illustrating_symptom(timeline: Timeline, fault: Fault) -> Symptom:
-    """Return the main symptom, with the affected tasks in place of a peer's checks.
+    """Return the symptom from which examples are taken, preferring tasks to a peer's health checks.
 
     Checks detect most faults, because a faulty executor soon gets no more tasks. The few
     tasks that it lost need not amount to a symptom.

@@ -39,7 +39,10 @@ _AT_LIMIT_SHARE: Final = 0.7
 def rows_of(
     timeline: Timeline, like: Series, start_s: float, end_s: float, **fields: object
 ) -> Array:
-    """Return the rows in a range, by start, of the series that have the values `fields`."""
+    """Return the rows in a time range of all series that match `fields`, in time order.
+
+    Only series in the environment of `like` are included.
+    """
     parts = [
         timeline.during(code, start_s, end_s)
         for code, series in enumerate(timeline.series)

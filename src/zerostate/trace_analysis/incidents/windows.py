@@ -45,7 +45,10 @@ def reach_s(change: Change) -> float:
 
 
 def window_s(cluster: Sequence[Change], counts: Mapping[int, int]) -> tuple[int, int]:
-    """Return the entire minutes whose spans explain a cluster, given the spans per minute."""
+    """Return the time range whose spans are read to diagnose a group of related changes.
+
+    It is aligned to minutes. `counts` has the spans per minute, which limit its length.
+    """
     gaps_s = [e.usual_gap_s for e in cluster if e.track.effect is not Effect.SILENT]
     wanted_s = min(
         thresholds.EXPLAINED_REQUESTS * min(gaps_s, default=0), thresholds.DAY_S

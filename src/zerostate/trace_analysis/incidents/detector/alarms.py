@@ -21,7 +21,10 @@ from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED
 
 
 class Alarm(NamedTuple):
-    """The observations of a window and its baseline, and the lowest abnormal level."""
+    """A significant difference between a recent window of observations and its baseline.
+
+    The slices select their histogram cells, and `level` is the lowest abnormal bucket.
+    """
 
     window: slice
     baseline: slice
@@ -44,7 +47,10 @@ class Test(NamedTuple):
 
 
 def alarms(tracks: Array, steps: Array, cells: Array, test: Test) -> Iterator[Alarm]:
-    """Yield the alarms of cells that are sorted by track and step, strongest first in a step.
+    """Yield an alarm for each window of time steps that differs significantly from its past.
+
+    The histogram `cells` must be sorted by track and step. Within a step, the strongest alarm is
+    first.
 
     An alarm depends only on its own and earlier steps, so later data never withdraws it.
     """
@@ -76,7 +82,7 @@ def alarms(tracks: Array, steps: Array, cells: Array, test: Test) -> Iterator[Al
 
 @final
 class _Histograms:
-    """A row for each step with observations, and a column for each level that occurs.
+    """A table of observation counts, with a row per time step and a column per histogram bucket.
 
     Attributes:
         bounds: The index of the first cell of each row, and the number of cells.
@@ -102,7 +108,7 @@ class _Histograms:
             self._weights = self._totals(positions, cells["weight"])
 
     def _totals(self, positions: Array, values: Array) -> Array:
-        """Return the sums before each row of the observations at or above each level."""
+        """Return cumulative sums: element [r, c] covers the steps before r and the buckets from c up."""
         width = len(self.levels)
         sums = np.bincount(positions, values, len(self._steps) * width).reshape(
             -1, width
@@ -125,7 +131,11 @@ class _Histograms:
         return firsts[is_tested], lasts[is_tested]
 
     def candidates(self, test: Test) -> tuple[Array, Array, Array]:
-        """Return the first row, the end and the column of each rise that is large enough."""
+        """Return the time windows in which the share of high values rose enough to be tested.
+
+        The arrays hold each window's first row, its end row, and the bucket from which values are
+        high.
+        """
         values, weights = test.scale.value(self.levels), self._weights
         firsts, lasts = self._windows(test.first_step)
         # In a round, windows start in only a few of the rows.
@@ -182,7 +192,10 @@ class _Histograms:
         return np.asarray(MIN_AFFECTED * np.maximum(excess, 0))
 
     def has_bursts(self, first: int, column: int, share: float) -> bool:
-        """Return whether such bursts, like garbage collections, keep recurring in the baseline."""
+        """Return whether the baseline has repeated bursts of values in the bucket `column` or above.
+
+        A new burst is then normal, as with garbage collections.
+        """
         counts, weights = (
             np.diff(totals[self.baselines[first] : first + 1], axis=0)
             for totals in (self._counts, self._weights)

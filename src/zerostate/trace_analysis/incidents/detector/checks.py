@@ -23,9 +23,9 @@ _ASSUMED_SUCCESSES: Final = 100
 
 
 def by_pool(summary: Summary, effect: Effect, step_s: int) -> dict[Track, list[int]]:
-    """Return the series of checks, by the track of all calls to their peer.
+    """Group the codes of the task network's check series by the peer that is checked.
 
-    In that track, successful tasks prove a recovery too.
+    The key is the track of all calls to that peer, so successful tasks prove a recovery too.
     """
     pools: dict[Track, list[int]] = {}
     if effect is Effect.FAILING and step_s == STEP_S:
@@ -40,7 +40,10 @@ def by_pool(summary: Summary, effect: Effect, step_s: int) -> dict[Track, list[i
 def first_failure(
     track: Track, cells: Array, codes: list[int], since_s: float
 ) -> Suspicion | None:
-    """Return the first alarm from `since_s` on, given the codes of the series of checks."""
+    """Return an alarm for the first step from `since_s` on with enough recent failed checks.
+
+    `codes` identifies the series of the checks among the peer's `cells`.
+    """
     steps_s = cells["start_s"] // STEP_S * STEP_S
     has_failed = (cells["level"] >= HIT) & np.isin(cells["series"], codes)
     for step_s in np.unique(steps_s[has_failed & (steps_s >= since_s)]).tolist():

@@ -53,7 +53,7 @@ _BATCH_CELLS: Final = 20_000
 
 
 def _differences(changes: Sequence[Change], period: Period) -> list[Change]:
-    """Advance the changes in the share of abnormal observations, for each effect."""
+    """Update and open the changes in which unusually many observations are slow, failed or the like."""
     effects = effects_at(period.step_s)
     result, by_effect = [], defaultdict(list)
     for change in changes:
@@ -75,7 +75,7 @@ SYMPTOMS: Final[Sequence[Callable[[Sequence[Change], Period], list[Change]]]] = 
 
 
 def advance(changes: Sequence[Change], period: Period) -> list[Change]:
-    """Return the changes of a resolution after a period, given those before it."""
+    """Run detection over one more period, and return the updated and the newly found changes."""
     past = [each for each in changes if each.closed_s <= period.first_s]
     recent = [each for each in changes if each.closed_s > period.first_s]
     for symptom in SYMPTOMS:
@@ -118,7 +118,7 @@ class _Detector:
             yield from own
 
     def _cells(self, track: Track) -> Array:
-        """Return the observations of a track, except in the steps of finer changes."""
+        """Return a track's observations, except during changes already found with shorter time steps."""
         cells, step_s = self._observer.of(track), self._period.step_s
         members = self._observer.members.get(track, ())
         if not (codes := [code for code in members if code in self._finer]):
@@ -151,7 +151,7 @@ class _Detector:
         return np.asarray(cells["start_s"] // self._period.step_s, np.int64)
 
     def _suspects(self, tracks: Sequence[Track]) -> Iterator[Track]:
-        """Yield the tracks that have an alarm, material or not."""
+        """Yield the tracks with a statistically significant difference, even one too small to matter."""
         by_test = defaultdict(list)
         for track in tracks:
             by_test[self._test(track, self._period.since_s)].append(track)
@@ -276,7 +276,11 @@ class _Detector:
         return failure and open_change(failure, (HIT, {}), self._series, earliest_s)
 
     def _after(self, last: Change, cells: Array, steps: Array) -> tuple[Array, Array]:
-        """Replace the steps up to the end of a change with the baseline that it froze."""
+        """Return the cells and steps in which to look for a new change after `last` has recovered.
+
+        The baseline saved with `last` replaces everything up to its end, so its fault does not
+        count as normal.
+        """
         step = int(last.progress.last_s // last.step_s)
         is_later = steps > step
         first_step = (last.start_s - last.baseline_s) // last.step_s
@@ -294,7 +298,10 @@ class _Detector:
 
     @rule
     def _is_accepted(self, track: Track, baseline: Array, window: Array) -> bool:
-        """Return whether a finer change became normal after the start of the baseline."""
+        """Return whether the baseline is outdated, because a change has since become the new normal.
+
+        Only changes that were found with shorter time steps are considered.
+        """
         return any(
             change.progress.status is Status.ADOPTED
             and baseline["start_s"].min() < change.closed_s <= window["start_s"][-1]
@@ -307,10 +314,11 @@ class _Detector:
     def _limits(
         track: Track, alarm: Alarm, window: Array, baseline: Array, scale: Scale
     ) -> tuple[int, dict[int, int]] | None:
-        """Return the lowest abnormal level, and its exceptions by series.
+        """Return the histogram bucket from which values are abnormal, and overrides for single series.
 
-        In a pool, each series is judged by its own past. Otherwise more requests to an
-        operation that is always slow, or always fails, would look like a change.
+        If a track combines several operations, each is judged by its own past. Otherwise more
+        requests to an operation that is always slow would look like a change. None rejects the
+        alarm.
         """
         if not track.is_pooled:
             return alarm.level, {}
@@ -335,7 +343,7 @@ class _Detector:
 
 
 def _known(cells: Array, track: Track) -> Array:
-    """Drop the unconsumed messages that have no wait; see `with_queue_cells`."""
+    """Drop observations without a duration, such as unconsumed messages, if slowness is tested."""
     return (
         cells.compress(cells["is_timed"] > 0) if track.effect is Effect.SLOW else cells
     )

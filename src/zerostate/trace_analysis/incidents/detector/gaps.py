@@ -41,7 +41,10 @@ A stray request, or an uptime check, does not end an outage."""
 
 
 class Gap(NamedTuple):
-    """A gap after `last_s`, which is unusual after `wait_s`, and the activity from `first_s`."""
+    """A period without requests, after activity that lasted from `first_s` to `last_s`.
+
+    Requests usually come every `usual_s`, and the gap is unusual once it has lasted `wait_s`.
+    """
 
     first_s: float
     last_s: float
@@ -50,7 +53,10 @@ class Gap(NamedTuple):
 
 
 def may_be_silence(cells: Array, gaps_s: Array, step_s: int) -> Array:
-    """Return a mask that includes the cells after which a steady service fell silent."""
+    """Return a mask of the cells that are followed by a possibly unusual gap in requests.
+
+    This is a cheap filter with false positives; `steady_gap` decides.
+    """
     starts_s, counts = cells["start_s"], np.append(0, cells["count"].cumsum())
     firsts = np.searchsorted(starts_s, starts_s - thresholds.BASELINE_STEPS * step_s)
     requests = counts[1:] - counts[firsts]
@@ -66,7 +72,10 @@ def may_be_silence(cells: Array, gaps_s: Array, step_s: int) -> Array:
 
 
 def may_be_missed_run(cells: Array, gaps_s: Array, step_s: int) -> Array:
-    """Return a mask that includes the cells after which a periodic job stopped."""
+    """Return a mask of the cells after which a periodic job may have missed its runs.
+
+    This is a cheap filter with false positives; `missed_runs` decides.
+    """
     is_run = np.append(True, gaps_s[:-1] > step_s)
     runs = np.cumsum(is_run) - 1
     intervals_s = np.append(
@@ -87,7 +96,11 @@ def _is_silent(lasts_s: Array, silences: Sequence[Change]) -> Array:
 
 
 def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
-    """Judge the gap after the requests of a service, ignoring its earlier silences."""
+    """Estimate how long a service may lack requests after its last one before that is unusual.
+
+    Earlier `silences` do not count as usual gaps. Return None if there is too little traffic to
+    tell.
+    """
     last_s = float(last_starts_s(cells).max())
     oldest_s = (last_s // step_s - thresholds.BASELINE_STEPS + 1) * step_s
     cells = cells[cells["start_s"] >= oldest_s]
@@ -133,7 +146,10 @@ def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | N
 
 
 def longest_usual_s(gaps_s: Array, usual_s: float) -> float:
-    """Return the longest gap, without one or two outages that were too early or short for an alarm."""
+    """Return the longest normal gap between requests.
+
+    One or two very long gaps are ignored, because they are probably undetected outages.
+    """
     is_outlier = gaps_s >= max(
         thresholds.MIN_GAP_S, thresholds.MIN_MISSED_SECONDS * usual_s
     )
@@ -142,7 +158,10 @@ def longest_usual_s(gaps_s: Array, usual_s: float) -> float:
 
 
 def _shortest_wait_s(usual_s: float, step_s: int) -> float:
-    """Return the length of an unusual gap. Shorter ones are for the next finer steps."""
+    """Return the shortest gap that is unusual for requests that come every `usual_s`.
+
+    A gap that detection with shorter time steps can find is left to it.
+    """
     if step_s == STEP_S:
         return max(thresholds.MIN_GAP_S, thresholds.MIN_MISSED_SECONDS * usual_s)
     finer_s = thresholds.RESOLUTIONS_S[thresholds.RESOLUTIONS_S.index(step_s) - 1]
@@ -150,7 +169,7 @@ def _shortest_wait_s(usual_s: float, step_s: int) -> float:
 
 
 def missed_runs(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
-    """Judge the gap after the runs of an operation."""
+    """Estimate when a periodic operation is overdue, or return None if it does not run regularly."""
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
     pauses_s = np.append(np.inf, cells["start_s"][1:] - lasts_s[:-1])
     is_run = pauses_s > step_s
@@ -179,7 +198,10 @@ def missed_runs(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | 
 
 
 def resumption(silence: Change, cells: Array) -> tuple[float, float]:
-    """Return when a track resumed and when that was certain, given its later cells."""
+    """Return when requests resumed after a silence, and when enough had arrived to confirm it.
+
+    Both times are infinite if they have not resumed.
+    """
     count = 1 if silence.track.series.operation else _RESUMED_REQUESTS
     at = np.repeat(np.arange(len(cells)), np.minimum(cells["count"], count))
     firsts, lasts = at[: max(0, len(at) - count + 1)], at[count - 1 :]

@@ -137,7 +137,10 @@ def _lengths_s(suspicion: Suspicion) -> tuple[float, float]:
 
 @requirement
 def _is_new_record(suspicion: Suspicion) -> bool:
-    """Compare rates too, because sampling removes requests but not their log records."""
+    """Return whether error log records are far more frequent per second than in the baseline.
+
+    Records per request would mislead, because sampling removes requests but not their log records.
+    """
     baseline, lengths_s = suspicion.baseline, _lengths_s(suspicion)
     counts = (
         suspicion.abnormal["count"].sum(),
@@ -173,9 +176,10 @@ def _is_lockout(suspicion: Suspicion) -> bool:
 
 @requirement
 def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> bool:
-    """Return whether the abnormal requests replace successful ones, unlike a crawler's.
+    """Return whether the rate of successful requests fell as that of abnormal ones rose.
 
-    With `series`, the successes of that operation must account for most of them.
+    A crawler's 404 responses, for example, come on top of the usual successes. With `series`, only
+    the successes of that operation count.
     """
     window, baseline = suspicion.window, suspicion.baseline
     lengths_s = _lengths_s(suspicion)
@@ -238,7 +242,7 @@ def _is_noticeable(suspicion: Suspicion) -> bool:
 
 @rule
 def _is_within_tail(suspicion: Suspicion) -> bool:
-    """Return whether durations that depend on their input, like a model's, may be usual."""
+    """Return whether slow requests fit the usual long tail of an operation, such as an LLM call."""
     slow, usual = suspicion.abnormal, suspicion.baseline
     times_s, weights = usual["time_s"], usual["weight"]
     median_s, high_s = quantile(times_s, weights), quantile(times_s, weights, 0.9)
@@ -257,9 +261,10 @@ def _is_within_tail(suspicion: Suspicion) -> bool:
 
 @rule
 def _is_concentrated(cells: Array, limit_s: float, step_s: int) -> bool:
-    """Return whether the times above a limit are absent from many steps, unlike a tail.
+    """Return whether durations above `limit_s` occur only during part of the baseline.
 
-    They then belong to an earlier slowdown, which came too soon for an alarm of its own.
+    A natural long tail appears in every busy step, so these indicate an earlier, undetected
+    slowdown.
     """
     _, steps = np.unique(cells["start_s"] // step_s, return_inverse=True)
     counts = np.bincount(steps, cells["count"])

@@ -35,7 +35,11 @@ from zerostate.trace_analysis.incidents.tracks import Effect, min_rise, scale_of
 def abnormal_of(
     cells: Array, level: int, limits: Mapping[int, int]
 ) -> tuple[Array, Array]:
-    """Return masks of the abnormal cells and of those that count, given limits by series."""
+    """Return masks of the abnormal histogram cells, and of the cells whose series is not ignored.
+
+    A cell is abnormal from the bucket `level` up, unless `limits` has another bucket for its
+    series.
+    """
     lowest = np.full(len(cells), level)
     for code, limit in limits.items():
         lowest[cells["series"] == code] = limit
@@ -49,7 +53,7 @@ def acceptance_s(change: Change, accepted: Mapping[str, Sequence[float]]) -> flo
 
 
 def with_acceptance(change: Change, accepted: Mapping[str, Sequence[float]]) -> Change:
-    """Close an accepted change, although the step of that decision has not been evaluated."""
+    """Close a change that an operator accepted as normal, without waiting for the next evaluation."""
     if not change.is_open or (at_s := acceptance_s(change, accepted)) == math.inf:
         return change
     progress = change.progress._replace(status=Status.ADOPTED)
@@ -65,7 +69,7 @@ def ended(
     period: Period,
     adopted_s: float = math.inf,
 ) -> Change:
-    """Close a change of missing requests, if its recovery or adoption falls into a period."""
+    """Close a change of missing requests if, by the period's end, it recovered or became normal."""
     known_s = min(proven_s, adopted_s, acceptance_s(change, period.accepted))
     if known_s >= period.until_s:
         return change
@@ -164,14 +168,20 @@ def open_change(
 
 
 def _lowest_relevant_level(scale: Scale, usual_level: float, abnormal: Array) -> int:
-    """Return the level below which a delay is both unnoticeable and small for this change."""
+    """Return the histogram bucket below which a delay is too small to belong to a slowdown.
+
+    Such a delay is unnoticeable, and less than a quarter of the slowdown's median delay.
+    """
     usual_s = float(scale.value(usual_level))
     added_s = quantile(abnormal["time_s"], abnormal["weight"]) - usual_s
     return int(scale.level(usual_s + min(thresholds.NOTICEABLE_S, added_s / 4)))
 
 
 def _frozen(cells: Array, named: list[int]) -> bytes:
-    """Merge a baseline into one step. Series become indexes into `named`, or -1."""
+    """Serialise a baseline as one histogram without times, to be stored with its change.
+
+    Series codes become indexes into `named`, or -1.
+    """
     indexes = np.full(len(cells), -1)
     for index, code in enumerate(named):
         indexes[cells["series"] == code] = index
@@ -180,7 +190,7 @@ def _frozen(cells: Array, named: list[int]) -> bytes:
 
 
 def _with_hits(progress: Progress, hits: Array) -> Progress:
-    """Extend a change to the abnormal cells `hits`."""
+    """Add newly observed abnormal cells to the end time and the counts of a change's progress."""
     weights, last_s = hits["weight"].astype(float), last_starts_s(hits)
     is_timed = (hits["is_timed"] > 0) & (hits["level"] < MAX_LEVEL)
     return progress._replace(
@@ -194,7 +204,10 @@ def _with_hits(progress: Progress, hits: Array) -> Progress:
 
 
 def _closing(change: Change, period: Period) -> tuple[float, Status]:
-    """Return when and how a change ends unless its own track recovers first."""
+    """Return the time and status with which an outside event ends a change, or an infinite time.
+
+    Either an operator accepts the change as normal, or a new address replaces the failing one.
+    """
     accepted_s, step_s = acceptance_s(change, period.accepted), change.step_s
     if accepted_s < math.inf:
         accepted_s = max(change.progress.at_s, (accepted_s // step_s + 1) * step_s)
@@ -204,7 +217,7 @@ def _closing(change: Change, period: Period) -> tuple[float, Status]:
 
 
 def follow(change: Change, cells: Array, period: Period) -> list[Change]:
-    """Apply the cells after the last checkpoint, until they show a recovery.
+    """Update an open change with new observations, and close it if they show a recovery.
 
     If rare failures become frequent, the change ends, and is returned with its successor.
     """
@@ -271,7 +284,11 @@ def follow(change: Change, cells: Array, period: Period) -> list[Change]:
 
 
 def _can_show_health(change: Change, cells: Array) -> Array:
-    """Return a mask without the rejected requests, if they replace failed ones."""
+    """Return a mask of the observations that can prove a recovery.
+
+    After failures, rejected requests (such as HTTP 401) cannot, unless rejections were the norm
+    before.
+    """
     baseline = np.frombuffer(change.baseline, CELL)
     rejected = baseline["weight"][has_flag(baseline, Flag.REQUEST_REJECTED)].sum()
     is_usual = rejected >= thresholds.CERTAIN_SHARE * baseline["weight"].sum()
@@ -281,7 +298,7 @@ def _can_show_health(change: Change, cells: Array) -> Array:
 
 
 def _worsening(change: Change, cells: Array, is_abnormal: Array) -> Array:
-    """Return the evidence of each cell that most requests fail, if at first few did."""
+    """Return each cell's log-likelihood ratio that occasional failures have become an outage."""
     worse = max(thresholds.CERTAIN_SHARE, thresholds.MIN_RISK_RATIO * change.share)
     if change.track.effect is not Effect.FAILING or worse >= 1 or not change.share:
         return np.zeros(len(cells))
@@ -294,7 +311,10 @@ def _worsening(change: Change, cells: Array, is_abnormal: Array) -> Array:
 
 
 def _successor(change: Change, cells: Array, is_abnormal: Array) -> Change:
-    """Return a change that starts with the cells of one step, and keeps the frozen baseline."""
+    """Return the new change that begins when occasional failures turn into frequent ones.
+
+    It starts at the first abnormal cell, and inherits the baseline of `change`.
+    """
     hits, step_s = cells[is_abnormal], change.step_s
     alarm_s = float(cells["start_s"][0] // step_s * step_s)
     first = Progress(alarm_s + step_s, 0, 0, float(last_starts_s(cells).max()))

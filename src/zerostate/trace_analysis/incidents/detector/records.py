@@ -98,7 +98,7 @@ class Reason(NamedTuple):
 
 class History(Protocol):
     def summary(self, step_s: int, first_s: float, end_s: float) -> Summary:
-        """Return at least the cells of a resolution that start in a range."""
+        """Return the histograms with steps of `step_s` for a time range, possibly with adjacent ones."""
 
 
 class Progress(NamedTuple):
@@ -191,12 +191,15 @@ class Change:
 
     @property
     def is_secondary(self) -> bool:
-        """Whether it shows only that requests suffer, as they do in most other changes."""
+        """Whether the change shows harm without locating it, such as slow requests or logged errors.
+
+        Such a change usually accompanies one that names the subsystem, such as slow database calls.
+        """
         signals = Signal.REQUEST, Signal.UNFINISHED, Signal.LOG
         return self.track.series.signal in signals or bool(self.track.symptom)
 
     def continued(self, later: list[Progress]) -> Self:
-        """Append the progress of further steps, keeping the last of each interval."""
+        """Return the change with `later` progress, retaining one checkpoint per `CHECKPOINT_STEPS`."""
         length_s = self.step_s * CHECKPOINT_STEPS
         kept = {
             math.ceil(each.at_s / length_s): each

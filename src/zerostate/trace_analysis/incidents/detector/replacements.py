@@ -40,7 +40,7 @@ def with_traced_calls(change: Change, cells: Array, summary: Summary) -> Change:
 
 
 def replacement_s(change: Change, period: Period) -> float:
-    """Return the end of the first step that shows a replacement, or infinity.
+    """Return when a failing address was evidently replaced by another one, or infinity.
 
     The callers must have stopped using the failed address, and one of the operations that
     used it must have received a response from the same service elsewhere.
@@ -87,5 +87,5 @@ def _attempts_and_responses(change: Change, summary: Summary) -> tuple[Array, Ar
 
 
 def _is_redirected(series: Series, change: Change) -> bool:
-    """Return whether a series is one of the change's traced calls, at any address."""
+    """Return whether a series has the caller and callee of the failed calls, ignoring the address."""
     return series._replace(address=change.track.series.subsystem) in change.traced_calls

@@ -29,13 +29,13 @@ class Archive(History, Protocol):
         """Return the time up to which the cells from `first_s` can be held in memory."""
 
     def require(self, step_s: int, first_s: float, end_s: float) -> bool:
-        """Return whether a range has its steps. If not, they are restored for a later round."""
+        """Return whether a range's step summaries are available; if not, schedule their rebuilding."""
 
     def can_replay(self, change: Change) -> bool:
         """Return whether the summaries from which a change was found still exist."""
 
     def obsolete_steps(self, step_s: int, first_s: float, end_s: float) -> list[int]:
-        """Return the steps of the minutes in a range that another version summarised."""
+        """Return the time steps in a range whose summaries another version of the code computed."""
 
 
 @dataclass
@@ -80,10 +80,11 @@ class Replay:
     def run(
         self, changes: Iterable[Change], position: Position, newest_s: float = -math.inf
     ) -> list[Change]:
-        """Return the changes up to now, and advance `position`.
+        """Detect changes up to now, re-evaluate periods whose data changed, and advance `position`.
 
-        During a backlog, `newest_s` is the end of the summaries. A replay may have to run
-        until then, so a stale period waits until it is as long as the time after it.
+        During a backlog, `newest_s` is the end of the summaries. A re-evaluation may have to run
+        until then, so it is deferred until the changed period is as long as the time between it and
+        `newest_s`.
         """
         earlier, result = list(changes), list[Change]()
         for step_s in RESOLUTIONS_S:
@@ -183,7 +184,10 @@ class Replay:
 
 
 def _stale_until_s(stale: Sequence[Interval], at_s: float, lookback_s: int) -> float:
-    """Return the end of the steps that depend on the stale periods that begin by `at_s`."""
+    """Return the time up to which detection must be repeated because of changed summaries.
+
+    That is `lookback_s` after the end of the `stale` periods that begin by ``at_s + lookback_s``.
+    """
     ends_s = (end_s for first_s, end_s in stale if first_s <= at_s + lookback_s)
     return max(ends_s) + lookback_s
 

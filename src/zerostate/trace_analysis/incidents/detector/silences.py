@@ -28,7 +28,7 @@ from zerostate.trace_analysis.incidents.tracks import Effect, Track
 
 
 def advance(changes: Sequence[Change], period: Period) -> list[Change]:
-    """Return the changes after a period, with the silences that it ends or reveals."""
+    """Return the changes, after closing the silences that end in a period and adding new ones."""
     result = [each for each in changes if not _is_silence(each)]
     own, finer = _by_track(changes), _by_track(period.finer)
     for track in dict.fromkeys([*own, *period.traffic.watched()]):
@@ -84,7 +84,10 @@ def _unusual_gap(
 
 
 def _is_renamed_by_upgrade(track: Track, gap: Gap, period: Period) -> bool:
-    """Return whether an operation ends in obsolete summaries, and a new one follows it.
+    """Return whether an operation only seems to stop because a ZeroState upgrade renamed it.
+
+    Its last request is then in another version's summaries, and a new operation appears right
+    after.
 
     An upgrade may split an operation, so no single successor need have its rate.
     """
@@ -101,7 +104,10 @@ def _is_renamed_by_upgrade(track: Track, gap: Gap, period: Period) -> bool:
 def _long_gaps(
     track: Track, cells: Array, period: Period
 ) -> Iterator[tuple[int, float, float, bool]]:
-    """Yield the cell before each gap, its two ends, and whether a quick test suspects it."""
+    """Yield each long gap in requests: the preceding cell's index, the start, the end and a flag.
+
+    The flag is set if a cheap test finds that the gap may be unusual.
+    """
     if not len(cells):
         return
     lasts_s = np.maximum.accumulate(last_starts_s(cells))

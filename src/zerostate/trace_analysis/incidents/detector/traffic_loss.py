@@ -43,7 +43,11 @@ _RESUMED_SHARE: Final = 0.6
 
 
 class _Blocks(NamedTuple):
-    """The limits of the blocks, their weighted and recorded requests, and their silent time."""
+    """Request counts in five-minute blocks.
+
+    `weights` are corrected for sampling and `counts` are not. `silent_s` is the time in known
+    silences.
+    """
 
     edges_s: Array
     weights: Array
@@ -52,7 +56,7 @@ class _Blocks(NamedTuple):
 
 
 def advance(changes: Sequence[Change], period: Period) -> list[Change]:
-    """Return the changes after a period, with the losses that it ends or reveals."""
+    """Return the changes, after closing the traffic drops that end in a period and adding new ones."""
     if period.step_s != _STEP_S:
         return list(changes)
     result = [each for each in changes if each.track.symptom != _NAME]
@@ -101,7 +105,7 @@ def _scan(
 def _loss(
     track: Track, cells: Array, blocks: _Blocks, at: int, losses: Sequence[Change]
 ) -> Change | None:
-    """Return the loss whose first low block has an index, if it is certain."""
+    """Return a change if traffic fell significantly from the five-minute block `at` on, or None."""
     edges_s, weights, recorded, silent_s = blocks
     own, earlier = (
         slice(at, at + _LOW_BLOCKS),

@@ -67,7 +67,7 @@ class Fault(NamedTuple):
     end_s: float
 
     def is_during(self, rows: Array) -> Array:
-        """Return a mask of the rows that start in its period, or within a step of it."""
+        """Return a mask of the rows that start during the fault, with a margin of `STEP_S`."""
         starts_s = rows["start_s"]
         return np.asarray(
             (starts_s >= self.start_s - STEP_S) & (starts_s <= self.end_s + STEP_S)
@@ -75,7 +75,7 @@ class Fault(NamedTuple):
 
 
 class Affected(NamedTuple):
-    """The user requests of an episode. The `operations` that are entries add up to them.
+    """The counts of the user requests that an episode affected, in total and by operation.
 
     Attributes:
         served: All that entered the same services during the episode.
@@ -113,7 +113,7 @@ class ImpactCounter:
                 self._owners[entries[self._owners[entries] < 0]] = number
 
     def affected(self, fault: Fault) -> Affected:
-        """Count the requests of any fault, also of a harmless one that the constructor did not get."""
+        """Count the requests that a fault affected. It need not be one of the constructor's `faults`."""
         users = self._users
         rows = self._rows
         is_own = np.isin(
@@ -160,7 +160,7 @@ class ImpactCounter:
         return float(self._rows["weight"][is_counted].sum(dtype=float))
 
     def _abnormal_requests(self, fault: Fault) -> Array:
-        """Return the keys of the requests that have its symptoms, or consume a delayed message."""
+        """Return the keys of the requests that show a fault's symptoms or consume a message it delayed."""
         receipts = self._timeline.rows.take(self._timeline.of_signal(Signal.RECEIPT))
         keys = [receipts["request"][:0]]
         for each in fault.symptoms:

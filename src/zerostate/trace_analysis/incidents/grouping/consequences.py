@@ -27,7 +27,7 @@ _LEAD_S: Final = 3
 
 
 def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Group]:
-    """Add each group to the one that explains it, and return those that none explains."""
+    """Nest each group of symptoms under the group that caused it, and return the root causes."""
     callers = defaultdict(set)
     for series in timeline.series:
         if series.signal is Signal.TRANSIT:
@@ -62,7 +62,10 @@ def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Gro
 
 
 def _uncertainty_s(group: Group) -> float:
-    """Return how long before its real start a silence may have had its last request."""
+    """Return the uncertainty of a silence's start, or 0 for other symptoms.
+
+    A silence is dated by the last request, which in a quiet service may be long before the outage.
+    """
     gaps_s = [each.change.usual_gap_s for each in group.symptoms if each.change]
     return MIN_GAP_RATIO * min(gaps_s) if group.is_silence else 0
 
@@ -71,7 +74,10 @@ def _uncertainty_s(group: Group) -> float:
 def _explains(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
-    """Return whether `group` follows from `cause`, given the services that wait for that."""
+    """Return whether the symptoms in `group` are a consequence of those in `cause`.
+
+    `waiting` has the services that `cause` affects, with their direct and indirect callers.
+    """
     first = group.symptoms[0]
     if group.is_silence:
         return _explains_silence(timeline, cause, group, waiting)
@@ -90,7 +96,10 @@ def _explains(
 
 @rule
 def _is_recovery(cause: Group, group: Group) -> bool:
-    """Return whether a subsystem was merely slow around a worse fault of its own."""
+    """Return whether `group` is only a slowdown that accompanies a worse fault of its subsystem.
+
+    For example, a database is slow for a moment after an outage.
+    """
     if cause.is_silence:
         return group.loss.is_delay and group.start_s > cause.start_s + ONSET_S
     follows_failures = not (cause.loss.is_delay or group.is_beside(cause))
@@ -153,7 +162,10 @@ def _is_side_effect(
 def _explains_peer(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
-    """Peers fail independently, but an outage can fail a requester or leave its tasks waiting."""
+    """Return whether `cause` explains symptoms in the task network.
+
+    Peers fail independently, but an outage can fail a requester or leave its tasks waiting.
+    """
     if cause.loss.is_delay or cause.is_silence:
         return False
     if group.symptoms[0].series.signal is not Signal.CALL:
@@ -189,7 +201,7 @@ def _explains_backlog(
 def _explains_silence(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
-    """Whatever stopped the requests of a service says more than their absence."""
+    """Return whether the fault `cause` explains why the service of `group` has no requests."""
     if cause.is_silence:
         return _stopped_together(cause, group)
     has_ended = not any(each.is_open for each in cause.symptoms)
@@ -227,7 +239,7 @@ def _connected(timeline: Timeline, names: set[str]) -> set[str]:
 
 @rule
 def _stopped_together(cause: Group, group: Group) -> bool:
-    """Return whether two services fell silent at once; the busier one stands for both."""
+    """Return whether two services stopped at about the same time, and `cause` is the busier one."""
     gaps_s = [
         (min(s.change.usual_gap_s for s in each.symptoms if s.change), each.server)
         for each in (cause, group)

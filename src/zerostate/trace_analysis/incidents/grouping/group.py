@@ -27,7 +27,11 @@ _CALL_OVERHEAD_RATIO: Final = 5
 
 @dataclass
 class Group:
-    """The symptoms of one fault, the numbers of their periods, and the groups that they explain."""
+    """The symptoms of one fault, each with the subsystem that is blamed for it.
+
+    `periods` identifies their periods of harm, and `explained` has the groups that are its
+    consequences.
+    """
 
     blames: list[Blame]
     periods: set[int]
@@ -72,7 +76,11 @@ class Group:
 
     @cached_property
     def main(self) -> Blame:
-        """The blame that describes the group: the largest route of its largest loss."""
+        """The symptom that represents the group, with its cause.
+
+        It is that of the worst affected route, on the subsystem with the most lost time or
+        failures.
+        """
         pools = defaultdict(list)
         for each in self.blames:
             series = each.symptom.series
@@ -112,14 +120,14 @@ class Group:
         return all(each.effect is Effect.SILENT for each in self.symptoms)
 
     def is_beside(self, other: "Group") -> bool:
-        """Return whether it affects other operations of the same services, from another time on."""
+        """Return whether this fault starts amid `other`, in different operations of the same services."""
         own, others = ({e.series[1:3] for e in each.symptoms} for each in (self, other))
         is_same_service = {name for name, _ in own} == {name for name, _ in others}
         is_amid = other.start_s + AFTERMATH_S < self.start_s < other.end_s - QUIET_S
         return is_same_service and is_amid and own.isdisjoint(others)
 
     def is_within(self, cause: "Group") -> bool:
-        """Return whether it lasts no longer than a cause and the recovery from that."""
+        """Return whether these symptoms lie within the period of `cause` plus a time for recovery."""
         return (
             self.start_s >= cause.start_s - ONSET_S
             and self.end_s <= cause.end_s + recovery_s(cause.loss.delay_s)
@@ -133,7 +141,10 @@ class Group:
 
 
 def _weight(loss: Loss) -> float:
-    """Further calls also take the caller's own time, such as that of its ORM."""
+    """Return the impact by which a loss is ranked, increased if it comes from additional calls.
+
+    An N+1 query, for example, also costs time in the caller's ORM.
+    """
     is_loop = loss.is_delay and makes_more_calls(loss.main.rows, loss.main.baseline)
     return loss.impact * (_CALL_OVERHEAD_RATIO if is_loop else 1)
 

@@ -1,4 +1,4 @@
-"""The explanation of periods: each is split by its causes, and joined with those that share one."""
+"""The grouping of symptoms into faults, by their periods of harm and their causes."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -40,7 +40,7 @@ from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES
 def groups_of(
     timeline: Timeline, symptoms: Sequence[Symptom], meters: Meters
 ) -> list[Group]:
-    """Return the groups that no other one explains, given the symptoms of one environment."""
+    """Group an environment's symptoms by fault, with consequences nested under their root causes."""
     ordered = sorted(symptoms, key=lambda each: (each.start_s, each.code, each.effect))
     periods = {
         loss: number
@@ -73,7 +73,10 @@ def _is_fluctuation(loss: Loss, blame: Blame) -> bool:
 
 
 def _of_symptom(blame: Blame, symptom: Symptom) -> Blame:
-    """The misses of a cache are counted for one operation, and prove nothing for the others."""
+    """Return a copy of a blame for another symptom with the same cause.
+
+    Evidence of cache misses is dropped, because it was counted for one operation only.
+    """
     is_other = (
         blame.mechanism is Mechanism.CACHE_MISSES and blame.symptom is not symptom
     )
@@ -83,7 +86,10 @@ def _of_symptom(blame: Blame, symptom: Symptom) -> Blame:
 def _by_cause(
     timeline: Timeline, blames: Mapping[Loss, Blame], periods: Mapping[Loss, int]
 ) -> list[Group]:
-    """Join each loss to the worst group that shows the same fault, or start one with it."""
+    """Group the losses (added time or failures) that have the same cause and show the same fault.
+
+    A loss that fits several groups joins the most severe one.
+    """
     by_server = defaultdict[str, list[Group]](list)
     singles = [_group_of(loss, blame, periods[loss]) for loss, blame in blames.items()]
     for new in sorted(
@@ -103,7 +109,7 @@ def _by_cause(
 
 @rule
 def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
-    """Return whether a smaller group with the same cause also has the same reason."""
+    """Return whether two groups of symptoms that blame the same subsystem are one fault."""
     first, second = sorted((group, new), key=lambda each: each.start_s)
     is_one_period = not group.periods.isdisjoint(new.periods)
     is_alike = (

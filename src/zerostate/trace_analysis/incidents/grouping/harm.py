@@ -43,7 +43,7 @@ request was late. ``error`` is the code of a failure's message, or else 0."""
 
 @dataclass(frozen=True, eq=False)
 class Harm:
-    """The requests of the operations that have symptoms, by start, with the healthy ones."""
+    """The healthy and abnormal requests of the affected operations, with each one's delay or error."""
 
     requests: Array
 
@@ -124,7 +124,7 @@ class Harm:
 
     @cached_property
     def is_minor(self) -> bool:
-        """Whether nothing failed, and any harmed requests are the tail of a mild slowdown."""
+        """Whether nothing failed, and noticeably slow requests are only outliers of a mild slowdown."""
         requests = self.requests
         harmed = requests[requests["is_harmed"]]
         if self.error or len(harmed) < MIN_AFFECTED:

@@ -41,7 +41,10 @@ _MIN_FADING_RATIO: Final = 1.5
 def excuse_of(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> str:
-    """Return why the symptoms of one cause are no incident, given those of every cause, or ''."""
+    """Return ``minor`` or ``warm_up`` if the symptoms `own` deserve no incident, or else ''.
+
+    `groups` has the symptoms of all faults, for comparison.
+    """
     if _are_strays(timeline, own, groups) or _are_bystanders(timeline, own):
         return "minor"
     return "warm_up" if _is_warm_up(timeline, own) else ""
@@ -49,7 +52,10 @@ def excuse_of(
 
 @rule
 def _are_bystanders(timeline: Timeline, own: Sequence[Symptom]) -> bool:
-    """Return whether minor delays raised no alarm themselves, and spared most requests."""
+    """Return whether minor delays were found only because something else raised an alarm.
+
+    They must also be unnoticeable, or leave a good part of their operations' requests unaffected.
+    """
     loss = Loss(own)
     changes = [each.change for each in own if each.change]
     if not loss.is_minor or any(
@@ -74,7 +80,7 @@ def _are_few(symptoms: Sequence[Symptom]) -> bool:
 def _are_strays(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> bool:
-    """Return whether there are only a few requests, and no more of their changes will follow."""
+    """Return whether symptoms consist of one or two isolated requests, and start no larger fault."""
 
     def is_minor(symptom: Symptom) -> bool:
         change = symptom.change
@@ -143,9 +149,10 @@ def _ranks(timeline: Timeline, symptom: Symptom, births_s: Array) -> Array:
 
 
 def _births_s(timeline: Timeline) -> Array:
-    """Return the first request of each origin that joined its service, or else -inf.
+    """Return the time of each newly started process's first request, and -inf for older processes.
 
-    The last element stands for the origin -1.
+    The array is indexed by origin code. An extra last element serves the code -1, an unknown
+    process.
     """
     births_s = np.full(len(timeline.origins) + 1, -np.inf)
     for service in timeline.services:
@@ -158,6 +165,6 @@ def _births_s(timeline: Timeline) -> Array:
 
 
 def _ages_s(rows: Array, births_s: Array) -> Array:
-    """Return the age of the younger of the processes on both sides of each row."""
+    """Return, for each observation, the age of the calling or the called process, whichever is less."""
     born_s = np.maximum(births_s[rows["origin"]], births_s[rows["callee"]])
     return np.asarray(rows["start_s"] - born_s)

@@ -44,7 +44,7 @@ from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
 def cut_into_periods(
     timeline: Timeline, symptoms: Sequence[Symptom]
 ) -> Iterator[list[Symptom]]:
-    """Yield the symptoms of each period, reduced to its requests."""
+    """Split symptoms into periods of similar harm, and yield the part that falls into each period."""
     delays, failures = list[Symptom](), list[Symptom]()
     for each in symptoms:
         if is_of_network(timeline, each):
@@ -80,7 +80,7 @@ def _periods(
 
 
 def _runs(harm: Harm, is_hit: Array) -> list[slice]:
-    """Return the stretches from a hit to a hit that no pause interrupts, in order."""
+    """Split the requests marked by `is_hit` at healthy pauses, and return a slice for each burst."""
     found, pending = [], [np.flatnonzero(is_hit)]
     while pending:
         hits = pending.pop()
@@ -92,7 +92,7 @@ def _runs(harm: Harm, is_hit: Array) -> list[slice]:
 
 
 def _hits_before_pause(requests: Array, hits: Array) -> int:
-    """Return the number of hits before the clearest pause, or 0 if there is none.
+    """Return how many affected requests (`hits`) precede the clearest pause in a fault, or 0.
 
     Only healthy requests of the same operations prove a pause, and time alone does not.
     """
@@ -114,7 +114,10 @@ def _hits_before_pause(requests: Array, hits: Array) -> int:
 
 
 def _chances(requests: Array, hits: Array) -> Array:
-    """Return for each request the share of hits that its operation had while they lasted."""
+    """Return each request's probability of being affected, given the affected indexes `hits`.
+
+    It is the affected share of its operation's requests, between the first and the last hit.
+    """
     operations = requests["operation"]
     size = int(operations.max()) + 1
     served = np.bincount(operations[hits[0] : hits[-1] + 1], minlength=size)
@@ -123,7 +126,10 @@ def _chances(requests: Array, hits: Array) -> Array:
 
 
 class _Edge(NamedTuple):
-    """The boundary between a peak and milder harm. `hits` are the indexes of the peak's worst."""
+    """A candidate boundary between severely affected requests (`peak`) and milder ones (`valley`).
+
+    `hits` are the indexes of the worst requests in the peak.
+    """
 
     evidence: float
     at: int
@@ -133,7 +139,7 @@ class _Edge(NamedTuple):
 
 
 def _levels(harm: Harm) -> list[Harm]:
-    """Cut a stretch wherever its harm abruptly becomes several times larger or smaller."""
+    """Split a sequence of requests wherever the error changes or the delay abruptly rises or falls."""
     for _, at, peak, valley, hits in sorted(
         _edges(harm), key=lambda e: e[:2], reverse=True
     ):
@@ -144,7 +150,7 @@ def _levels(harm: Harm) -> list[Harm]:
 
 
 def _worst_requests(harm: Harm) -> Iterator[Array]:
-    """Yield a mask for each error, or for each delay from the longest down by halves."""
+    """Yield masks of the requests with each frequent error, or with delays above each power of two."""
     requests = harm.requests
     if harm.error:
         frequent = np.flatnonzero(np.bincount(harm.abnormal["error"]) >= MIN_AFFECTED)
@@ -175,7 +181,7 @@ def _edges(harm: Harm) -> Iterator[_Edge]:
 
 
 def _densest(harm: Harm, is_hit: Array, run: slice) -> slice:
-    """Trim the ends of a run in which hits are less than half as frequent as on average."""
+    """Trim the ends of a slice where affected requests are less than half as frequent as on average."""
     chances = _chances(harm.requests[run], np.flatnonzero(is_hit[run]))
     sums = np.append(0, np.cumsum(is_hit[run] - chances / 2))
     end = int((sums - np.minimum.accumulate(sums)).argmax())
@@ -190,7 +196,11 @@ def _densest(harm: Harm, is_hit: Array, run: slice) -> slice:
 def _is_step(
     peak: Harm, valley: Harm, peak_chances: Array, valley_chances: Array
 ) -> bool:
-    """Return whether adjacent stretches differ too much and too abruptly for one period."""
+    """Return whether severe harm (`peak`) and adjacent milder harm (`valley`) are separate periods.
+
+    They are if the difference is large and abrupt, and the milder part is not just an onset or a
+    recovery.
+    """
     if not len(valley.abnormal) or not _is_worse(peak, valley):
         return False
     first_s, last_s = valley.abnormal["start_s"][[0, -1]]
@@ -230,7 +240,7 @@ def recovery_s(delay_s: float) -> float:
 
 
 def _is_worse(one: Harm, other: Harm) -> bool:
-    """Return whether harm is of a higher level. More requests with one error are not."""
+    """Return whether `one` has a clearly longer delay than `other`, or a different error."""
     if one.error:
         return one.error != other.error
     if (
@@ -246,9 +256,10 @@ def _is_worse(one: Harm, other: Harm) -> bool:
 
 
 def _layered(stretches: Sequence[Harm]) -> dict[Harm, Array]:
-    """Return the first stretch of each period, with the keys of all its abnormal requests.
+    """Assign the abnormal requests of consecutive stretches to periods of harm, which may overlap.
 
-    A mild delay goes on beneath a worse one, and keeps the requests that lose no more.
+    If a 5 s stall interrupts a lasting delay of 200 ms, the requests that still lose 200 ms stay in
+    the first period. The result maps each period's first stretch to the keys of its requests.
     """
     parts: dict[Harm, list[Array]] = {}
     lasting: list[Harm] = []

@@ -43,7 +43,7 @@ class Interval(NamedTuple):
 
 
 class Forecast(NamedTuple):
-    """The latest end of a pause, and the earlier pauses from which that follows."""
+    """The time by which a pause in traffic should end, and the earlier pauses that predict it."""
 
     until_s: float
     precedents: Sequence[Interval]
@@ -52,7 +52,7 @@ class Forecast(NamedTuple):
 
 @dataclass(frozen=True)
 class Activity:
-    """The runs of a service or an environment, oldest first. The last has just stopped."""
+    """The periods in which a service or an environment had traffic, up to the present pause."""
 
     runs: Sequence[Interval]
 
@@ -91,7 +91,7 @@ class Activity:
 
     @cached_property
     def has_short_runs(self) -> bool:
-        """Whether the last run was short, and short runs make up most of the activity."""
+        """Whether the last period of traffic, and most of the activity, came in runs under `LONG_S`."""
         long_s = sum(each.length_s for each in self.runs if each.length_s >= LONG_S)
         return self.runs[-1].length_s < LONG_S and 2 * long_s <= self.active_s
 
@@ -103,7 +103,7 @@ class Activity:
         return self.has_short_runs and paused_s > _MIN_PAUSED_SHARE * length_s
 
     def forecasts(self) -> list[Forecast]:
-        """Return how long the present pause may last, for each kind of precedent."""
+        """Predict the end of the present pause, from earlier pauses in general and at this time of day."""
         found = self._like_any_pause(), self._like_earlier_days()
         return [each for each in found if each]
 
@@ -165,7 +165,10 @@ class Activity:
         return MIN_GAP_RATIO * max([wait_s, *nearby_s])
 
     def days_off_s(self, time_s: float) -> float:
-        """Return the length of the weekend days from a date on, unless they have had runs."""
+        """Return the duration of the consecutive weekend days from the date of `time_s` on.
+
+        A Saturday or Sunday on which the service has been active before counts as a working day.
+        """
         # In another time zone, the edges of a weekend belong to working days.
         days_off = _WEEKEND - {
             _weekday(each.start_s + LONG_S)

@@ -66,7 +66,10 @@ def _was_incident(situation: Situation, days: int) -> bool:
 def _length_s(
     situation: Situation, at_s: float, lowest: float, usual_share: float
 ) -> float:
-    """Return how long the high levels lasted from a time of an earlier day."""
+    """Return how long a similar anomaly lasted on an earlier day, counted from `at_s`.
+
+    Observations are abnormal from the histogram bucket `lowest` up.
+    """
     length_s = situation.now_s - situation.change.start_s
     cells = situation.observations(at_s - _SLACK_S, at_s + 2 * length_s + 6 * _SLACK_S)
     is_high = cells["level"] >= lowest

@@ -36,7 +36,7 @@ def excused(
     incidents: Iterable[Incident],
     episodes: Iterable[Episode],
 ) -> list[tuple[Change, Hold]]:
-    """Return the holds of the explained changes that belong to none of the incidents."""
+    """Return a hold for each change whose spans were examined and did not justify an incident."""
     reported = {change.key for each in incidents for change in each.changes}
     rules = {key: e.excuse for e in episodes for key in e.changes if e.excuse}
     found = []

@@ -1,4 +1,4 @@
-"""The limit of holds: none applies to a change that does more harm than its rule explains."""
+"""The limits of holds: a change is reported if it is worse than its harmless explanation allows."""
 
 import math
 from enum import IntEnum
@@ -27,7 +27,7 @@ class Stop(IntEnum):
 
 
 class Excuse(NamedTuple):
-    """A hold, and the most harm that its rule explains.
+    """A hold that defers an incident, with the limits of harm beyond which it no longer applies.
 
     Attributes:
         time_s: The median duration of the abnormal observations.
@@ -42,7 +42,7 @@ class Excuse(NamedTuple):
 
 
 def limited(situation: Situation, excuse: Excuse) -> Hold | None:
-    """Return the hold of an excuse, unless the change does more harm than that explains."""
+    """Return the proposed hold, or None if the change exceeds the limits of harm in `excuse`."""
     if situation.change.track.effect is Effect.SILENT:
         is_explained = _stop(situation) <= excuse.stop
     else:
@@ -62,7 +62,10 @@ def _stop(situation: Situation) -> Stop:
 
 
 def _worst_s(situation: Situation) -> float:
-    """Return the highest median of the slow requests in five steps, so that none is diluted."""
+    """Return the highest median duration of the slow requests, overall or in any block of five steps.
+
+    The blocks prevent a long, mild slowdown from hiding a short, severe one.
+    """
     cells = situation.abnormal
     blocks = cells["start_s"] // (MIN_BASELINE_STEPS * situation.step_s)
     parts = np.split(cells, np.flatnonzero(np.diff(blocks)) + 1)

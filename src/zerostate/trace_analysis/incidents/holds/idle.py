@@ -62,7 +62,7 @@ def judge(situation: Situation) -> Excuse | None:
 
 
 def _went_on(situation: Situation, group: set[Series]) -> bool:
-    """Return whether a group kept half of its rate during a brief silence that has ended.
+    """Return whether other traffic (`group`) kept half its rate while a service was briefly silent.
 
     A quiet service may have had no request in the wait for the alarm, merely by chance.
     """
@@ -82,7 +82,11 @@ def _went_on(situation: Situation, group: set[Series]) -> bool:
 def _return_s(
     situation: Situation, groups: Collection[set[Series]], step_s: int, last_s: float
 ) -> float:
-    """Return when one of the groups had been back at half its rate for long enough, or 0."""
+    """Return when other traffic, which stopped together with a silent service, resumed, or 0.
+
+    One of the `groups` of series must be back in two consecutive intervals, normally at half its
+    usual rate.
+    """
     change, around = situation.change, situation.surroundings
     half_s = math.ceil(max(change.wait_s, thresholds.BASELINE_S) / 2 / step_s) * step_s
     first_s = (change.start_s // step_s + 1) * step_s

@@ -69,7 +69,7 @@ def judge(situation: Situation) -> Iterator[Excuse]:
 
 
 def _without_users(situation: Situation) -> Iterator[Excuse]:
-    """Yield the excuses of a server that is still running."""
+    """Yield holds for a server that has no requests but is still running, so may just lack users."""
     start_s, activity = situation.change.start_s, situation.activity
     if situation.serves_probes:
         yield Excuse(Hold(_RULE, _RUNNING(), start_s + LULL_S))
@@ -87,7 +87,11 @@ def _without_users(situation: Situation) -> Iterator[Excuse]:
 
 
 def _as_forecast(situation: Situation, forecast: Forecast) -> Hold | None:
-    """Return the hold of a forecast, which is weaker if its precedents may be outages."""
+    """Return a hold that lasts until a pause is predicted to end.
+
+    If the earlier pauses may have been outages, return None or a hold that only defers the
+    notification.
+    """
     change, precedents = situation.change, forecast.precedents
     until_s = forecast.until_s
     is_doubted = any(e.start_s > change.start_s - PAST_S for e in situation.outages)

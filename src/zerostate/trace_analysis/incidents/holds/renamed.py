@@ -61,7 +61,10 @@ def _is_new(
 
 
 def _may_succeed(traffic: Traffic, other: Track, track: Track) -> bool:
-    """Return whether a track is another operation of a service, or shares operations with it."""
+    """Return whether `other` could be the new name of the silent operation or service `track`.
+
+    It must be another operation of the same service, or share an operation name with it.
+    """
     new, old = other.series, track.series
     is_alike = bool(new.operation) == bool(old.operation)
     if new == old or new.environment != old.environment or not is_alike:

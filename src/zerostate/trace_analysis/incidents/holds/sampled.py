@@ -41,7 +41,10 @@ def judge(situation: Situation) -> Excuse | None:
 
 @rule
 def judge_job(situation: Situation) -> Excuse | None:
-    """Hold the gap after a stray run, which ended a gap that was no outage."""
+    """Hold the missed runs of a job whose traces are probably dropped by sampling.
+
+    This applies if its previous gap was no outage, and only one or two runs have been seen since.
+    """
     change, earlier = situation.change, situation.earlier[-1:]
     if (
         not (change.track.series.operation and earlier)

@@ -93,7 +93,7 @@ class Situation:
 
     @cached_property
     def step_s(self) -> int:
-        """The finest resolution, from minutes on, at which the change has few steps."""
+        """The shortest step, of a minute or more, that covers the change in a limited number of steps."""
         length_s = self.now_s - self.change.start_s
         return next(
             each
@@ -104,7 +104,7 @@ class Situation:
 
     @cached_property
     def abnormal(self) -> Array:
-        """The abnormal observations so far, unless requests are missing."""
+        """The abnormal observations since the change began. Not meaningful for missing requests."""
         change = self.change
         cells = self.observations(change.start_s, self.now_s)
         lowest = min([change.level, *(level for _, level in change.limits)])
@@ -140,7 +140,7 @@ class Situation:
         return Activity.of(starts_s, ends_s, min_pause_s, brief)
 
     def _busy(self, cells: Array) -> Array:
-        """Drop the steps whose rate is closer to the present one than to the usual one."""
+        """Drop the time steps whose request rate is closer to the present, reduced rate than to normal."""
         change = self.change
         _, steps = np.unique(cells["start_s"] // PAST_STEP_S, return_inverse=True)
         weights = np.bincount(steps, cells["weight"])[steps]
@@ -198,7 +198,10 @@ class Situation:
     def requests(
         self, first_s: float, end_s: float, series: Container[Series] | None = None
     ) -> Array:
-        """Return the cells of the track, or of series, that start in a range, in `PAST_STEP_S`."""
+        """Return the request counts in a time range, in steps of `PAST_STEP_S`.
+
+        They are those of `series`, by default of the service or operation that has changed.
+        """
         days = range(int(first_s // DAY_S), int(end_s // DAY_S) + 1)
         parts = (self.traffic(PAST_STEP_S, n * DAY_S, (n + 1) * DAY_S) for n in days)
         cells = concatenate(

@@ -57,7 +57,10 @@ _MAX_SMALL_S: Final = 60
 
 @rule
 def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
-    """Judge an incident, given the earlier ones of its environment."""
+    """Return a hold that defers the notification of a brief or minor slowdown, or None.
+
+    The `earlier` incidents of its environment show how long such slowdowns usually last.
+    """
     if not _is_mild(incident):
         return None
     if incident.is_minor:
@@ -117,7 +120,7 @@ def _scattered(incident: Incident) -> Hold | None:
 
 
 def prolonged(hold: Hold, incident: Incident, now_s: float) -> Hold:
-    """Extend the hold of a stall that has ended in time, until requests confirm that end."""
+    """Extend the hold of a brief slowdown that seems over, until later requests confirm its end."""
     if (
         hold.rule in (_RULE, _MINOR_RULE)
         and hold.until_s < now_s <= incident.ongoing_until_s

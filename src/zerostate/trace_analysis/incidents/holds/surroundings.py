@@ -23,7 +23,7 @@ _EDGES: Final = (Signal.TRANSIT, Signal.RECEIPT)
 
 @final
 class Surroundings:
-    """The series of a change's environment that were active before it.
+    """The traffic in a service's environment around the time at which its requests went missing.
 
     Attributes:
         first_s: The first request of its baseline.
@@ -98,7 +98,7 @@ class Surroundings:
         }
 
     def rates(self, series: Container[Series], *, of_successes: bool = False) -> Array:
-        """Return the rate of series before the change, and in each half of its wait."""
+        """Return three request rates: before the change, and in each half of the time until its alarm."""
         change, step_s = self._change, self._change.step_s
         # Only entire steps, and each half of the wait, because requests in flight outlast
         # a general stop.
@@ -113,7 +113,7 @@ class Surroundings:
     def continues(
         self, series: Container[Series], *, of_successes: bool = False
     ) -> bool:
-        """Return whether series keep half of their rate during the wait."""
+        """Return whether `series` keep half their usual rate between a silence's start and its alarm."""
         usual, *halves = self.rates(series, of_successes=of_successes)
         # In one half, a few random arrivals may fall short by a standard deviation.
         deviation = math.sqrt(usual / self._change.wait_s)

@@ -31,7 +31,10 @@ _MAX_AGE_S: Final = 300
 
 
 def latest_period(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, int]]:
-    """Return the last entire minutes of a long cluster, and the changes that they show."""
+    """Return the recently active changes among related ones, and the range of their last minutes.
+
+    The list is empty if the changes are too short to need a second diagnosis.
+    """
     timed = [
         each
         for each in cluster
@@ -53,7 +56,7 @@ def latest_period(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, i
 def without_later_faults(
     latest: Sequence[Episode], cluster: Sequence[Change], explained: Sequence[Episode]
 ) -> list[Episode]:
-    """Drop the episodes of a cluster's last minutes that a later slowdown has caused."""
+    """Drop the `latest` episodes of long changes if they only repeat a later, known slowdown."""
     return [
         each
         for each in latest
@@ -76,7 +79,7 @@ def up_to_date(
     changes: Mapping[str, Change],
     witnessed_s: Mapping[str, float],
 ) -> Iterator[Episode]:
-    """Yield the episodes of a cluster, given those of its latest period.
+    """Yield the episodes of related changes, corrected by the diagnosis of their last minutes.
 
     A change gets an episode of its own if it has outlasted its cause, or if it was harmless
     only at first.

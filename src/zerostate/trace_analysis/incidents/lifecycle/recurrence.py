@@ -86,7 +86,7 @@ def assemble(
 
 
 def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
-    """Return episodes by start. A period that several changes have revealed counts once."""
+    """Return the episodes in order of start, merging duplicates that different changes led to."""
     found: list[Episode] = []
     positions: dict[object, int] = {}
     for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
@@ -108,7 +108,7 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
 
 
 def _is_reported(latest: Episode, episodes: Iterable[Episode]) -> bool:
-    """Return whether the harm in the last minutes of a minor change has an episode of its own."""
+    """Return whether one of `episodes` already reports the noticeable harm that `latest` shows."""
     return not latest.is_minor and any(
         (each.environment, each.subsystem, each.effect)
         == (latest.environment, latest.subsystem, latest.effect)
@@ -130,7 +130,10 @@ def _are_twins(first: Episode, second: Episode) -> bool:
 def _as_recorded(
     first: Episode, episode: Episode, extents_s: Mapping[tuple[str, float], float]
 ) -> bool | None:
-    """Return whether an earlier release joined two of its episodes, or None if that is unknown."""
+    """Return whether an earlier ZeroState release put both episodes in one incident, or None.
+
+    None means that no stored record decides it.
+    """
     mark = short_hash(first.environment, first.subsystem)
     if first.is_period or episode.is_period or (mark, first.start_s) not in extents_s:
         return None
@@ -140,7 +143,7 @@ def _as_recorded(
 
 @rule
 def _continues(last: Episode, end_s: float, later: Incident) -> bool:
-    """Return whether a single episode continues a fault, given its last episode and its end."""
+    """Return whether `later` continues the incident that ended at `end_s` with the episode `last`."""
     episode, pause_s = later.main, later.start_s - end_s
     gap_s = min(
         (e.usual_gap_s for e in later.changes if e.track.effect is not Effect.SILENT),
@@ -170,7 +173,10 @@ def _is_milder_sequel(last: Episode, episode: Episode) -> bool:
 
 
 def _has_subject_of(episode: Episode, other: Episode) -> bool:
-    """Compare the text, because that is all that earlier versions have stored."""
+    """Return whether two episodes have the same subject, such as one version of a service.
+
+    The text is compared, because earlier releases stored nothing else.
+    """
     return str(episode.subject) == str(other.subject)
 
 
@@ -224,7 +230,7 @@ def _is_beside(last: Episode, episode: Episode) -> bool:
 
 
 def _leads_to(last: Episode, episode: Episode) -> bool:
-    """Return whether a recent episode is severe enough to have another effect as its sequel."""
+    """Return whether `last` can have turned into `episode`, as a long stall turns into failures."""
     if episode.start_s - last.start_s > _MAX_ESCALATION_S or Effect.LOGGING in (
         episode.effect,
         last.effect,

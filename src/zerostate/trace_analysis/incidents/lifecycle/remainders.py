@@ -1,4 +1,7 @@
-"""What secondary changes add to incidents: their recovery, and the parts that none accounts for."""
+"""The matching of secondary changes, such as slow requests or logged errors, with incidents.
+
+They can confirm an incident's recovery. Any part that no incident explains is examined separately.
+"""
 
 from bisect import bisect_right
 from collections import defaultdict
@@ -42,7 +45,7 @@ class _Cover(NamedTuple):
     is_minor: bool
 
     def coincides(self, change: Change) -> bool:
-        """Return whether a change that describes itself starts and ends with this period."""
+        """Return whether a change, such as a drop in traffic, starts and ends with this period."""
         slack_s = thresholds.RECURRENCE_S
         if self.is_minor or abs(self.start_s - change.start_s) > slack_s:
             return False
@@ -80,7 +83,7 @@ def _added_s(change: Change) -> float:
 
 
 def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
-    """Yield the services that an incident names, with what it accounts for in each."""
+    """Yield each service involved in an incident, with the period and harm that it explains there."""
     main = incident.main
     is_silent = main.effect is Effect.SILENT
     end_s = np.inf if incident.is_open and is_silent else incident.end_s
@@ -119,7 +122,7 @@ def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
 
 
 def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
-    """Mark an open incident whose failed requests have recovered, given those changes.
+    """Set `is_bypassed` on an open incident if `changes` show that its requests succeed again.
 
     Failed calls are tracked by address. If an untraced dependency moves, as when a database
     fails over, that address is not called again, so its track never shows the recovery.
@@ -146,7 +149,7 @@ def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
 
 
 def harmless_incidents(episodes: Iterable[Episode]) -> Iterator[Incident]:
-    """Yield the excused slowdowns, which account for the slow requests of their callers too."""
+    """Yield harmless slowdowns as minor incidents, so their slow callers are not reported either."""
     for each in episodes:
         if each.is_period and (
             each.excuse == "warm_up" or (each.excuse and each.is_minor)
@@ -193,7 +196,7 @@ def unexplained(
 def _outages_of_callees(
     change: Change, incidents: Iterable[Incident], history: History
 ) -> Iterator[tuple[float, float]]:
-    """Yield the outages of its service's callees with which a change of logged errors began."""
+    """Yield the periods of the callees' outages that began when a service started logging errors."""
     own = change.track.series
     for each in incidents:
         if abs(each.start_s - change.start_s) <= thresholds.ONSET_S and (

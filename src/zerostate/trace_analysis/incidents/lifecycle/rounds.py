@@ -161,7 +161,10 @@ class Round:
     def _owners(
         self, incidents: Sequence[Incident], keys: Sequence[str]
     ) -> dict[int, str]:
-        """Return the record that each incident continues, by index, and merge the others."""
+        """Map the index of each incident to the id of its stored record.
+
+        If several records match one incident, they are merged.
+        """
         live = [each for each in self._old.values() if each.state is not Kind.MERGED]
         ids = {alias: each.id for each in live for alias in each.aliases}
         ids |= {each.id: each.id for each in live}
@@ -267,7 +270,7 @@ class Round:
         )
 
     def _relieved(self, record: Record, now: Severity) -> Record:
-        """Lower the reported severity after a lasting relief, so that a relapse is news."""
+        """Lower the recorded severity after a lasting improvement, so that a relapse is notified."""
         if not _worsening(now, record.reported):
             return replace(record, relieved_s=0)
         since_s = record.relieved_s or self._now_s
@@ -337,7 +340,7 @@ def _worsening(reported: Severity, now: Severity) -> Kind | None:
 
 
 def _has_same_failures(record: Record, incident: Incident) -> bool:
-    """Return whether a slowdown is now titled by failures that were reported already."""
+    """Return whether a slowdown was reclassified as failing with hardly any new failures."""
     reported, failed = record.reported_failures, incident.requests[1]
     is_same = 0 < reported <= failed < reported + MIN_AFFECTED
     is_retitled = incident.main.effect in FAILURES and not record.reported.is_failing
@@ -382,7 +385,7 @@ def _overlaps(record: Record, incident: Incident) -> bool:
 
 
 def _starts_with(record: Record, incident: Incident) -> bool:
-    """Return whether an incident has the subsystem and the start that a record last had."""
+    """Return whether an incident matches the subsystem and the start time in a stored record."""
     mark = short_hash(incident.main.environment, incident.main.subsystem)
     return abs(incident.start_s - record.start_s) <= ONSET_S and mark in record.marks
 
@@ -394,18 +397,25 @@ def _starts_later(incident: Incident, record: Record) -> bool:
 def _is_namesake(
     record: Record, incident: Incident, incidents: Sequence[Incident]
 ) -> bool:
-    """Return whether an incident only derives the id of a record that another one continues."""
+    """Return whether an incident's id merely collides with a record that belongs to another one."""
     has_other_start = abs(incident.start_s - record.start_s) > ONSET_S
     return has_other_start and any(_starts_with(record, each) for each in incidents)
 
 
 def _seniority(record: Record) -> tuple[bool, bool, float, str]:
-    """Of two records of one incident, that which receivers know survives."""
+    """Return the sort key that decides which of two merged records survives.
+
+    Open records come first, then those that were announced before, then the oldest.
+    """
     return not record.is_open, not record.state, record.start_s, record.id
 
 
 def _successor(record: Record, incidents: Sequence[Incident]) -> int | None:
-    """Return the index of the incident that has a record's start, or else most of its marks."""
+    """Return the index of the incident that best continues a record whose id no longer matches.
+
+    The same subsystem and start are preferred, then the most shared tracks. Return None without a
+    match.
+    """
 
     def candidates() -> Iterator[tuple[bool, int, float, int]]:
         for at, incident in enumerate(incidents):

@@ -94,7 +94,7 @@ def is_running(rows: Array) -> Array:
 
 @dataclass(frozen=True, slots=True)
 class Charges:
-    """Rows of `CHARGE`, and the lists that they index."""
+    """A table of what each request spent on each subsystem, with lookup lists for its integer codes."""
 
     rows: Array
     series: Sequence[Series]
@@ -105,7 +105,7 @@ class Charges:
         return replace(self, rows=self.rows[selected])
 
     def has_signal(self, signal: Signal) -> Array:
-        """Return a mask of the rows."""
+        """Return a mask of the rows that measure `signal`, such as calls or queue waits."""
         matches = np.array([each.signal is signal for each in self.series], bool)
         return np.asarray(matches[self.rows["series"]])
 

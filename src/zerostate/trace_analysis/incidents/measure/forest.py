@@ -45,7 +45,7 @@ _EXCEPTION: Final = re.compile(r"(?:\w+\.)*[A-Z]\w*: ")
 
 
 def charges_of(spans: Spans) -> Charges:
-    """Charge the requests of any number of traces."""
+    """Attribute the time and the failure of each request to the subsystems that it used."""
     return _Forest(spans).charges()
 
 
@@ -140,7 +140,11 @@ class _Forest:
         return Charges(rows, list(self.series), list(self.labels), self.spans.origins)
 
     def _uncovered_s(self, covers: Array, owners: Array, start_s: Array) -> Array:
-        """Return the time of each span that none of the spans it owns covers."""
+        """Return each span's duration minus the time in which its subordinate spans ran.
+
+        `covers` is a mask of the subordinate spans, and `owners` has the span to which each
+        belongs.
+        """
         owner = owners[covers]
         length_s = self.time_s[owner]
         begin_s = start_s[covers] - self.start_s[owner]
@@ -186,7 +190,7 @@ class _Forest:
         return rows
 
     def _with_ancestors(self, is_marked: Array) -> Array:
-        """Extend a mask of spans to those that wait for them."""
+        """Extend a mask of spans to their ancestors, stopping at message consumers."""
         is_marked, at = is_marked.copy(), np.flatnonzero(is_marked)
         for _ in range(_MAX_DEPTH):
             at = self.parent[at[self.kind[at] != Kind.CONSUMER]]
@@ -232,7 +236,7 @@ class _Forest:
         return failures
 
     def _calls(self, self_s: Array) -> tuple[Array, Array]:
-        """Return the rows of calls, and a mask of the requests that a call may have failed."""
+        """Return the charges for outgoing calls, and a mask of the requests with a relevant failed call."""
         failed, count = self.rows["failed"], len(self.rows)
         is_propagated = self._pass_on_failures()
         at = np.flatnonzero(self.is_call & ~self.are_copies())
@@ -276,7 +280,7 @@ class _Forest:
         return rows, has_failed_call
 
     def _are_repaired(self, calls: Array, steps: Array) -> Array:
-        """Return whether the last attempt of each call's step followed it and succeeded."""
+        """Return a mask of the calls that were repeated later, with a successful last attempt."""
         # Rows are in time order.
         lasts = np.zeros(len(calls), int)
         lasts[steps] = calls
@@ -331,7 +335,7 @@ class _Forest:
         return np.asarray(np.maximum(total_s / np.maximum(covered_s, 1e-9), 1))
 
     def are_copies(self) -> Array:
-        """Return a mask of the `duplicate_calls`."""
+        """Return a mask of the query spans that duplicate another instrumentation's span."""
         at = np.flatnonzero((self.spans.column("is_query") > 0) & self.has_parent)
         shapes, shape = self.spans.shapes, self.rows["shape"][at]
         scopes = encode((each.scope for each in shapes), {})[shape]
@@ -364,7 +368,7 @@ class _Forest:
         return sent[~self.rows["failed"][at]], received
 
     def _rows(self, at: Array, signal: Signal) -> Array:
-        """Return a row for each of the spans `at`, without a time or a failure."""
+        """Create a `CHARGE` row for each span index in `at`; the caller fills in time and failure."""
         spans, request = self.rows, self.request[at]
         rows = np.zeros(len(at), CHARGE)
         for name in ("trace_high", "trace_low", "start_s"):

@@ -31,7 +31,9 @@ _BUSY_RATIO: Final = 4
 def with_queue_cells(
     minutes: Mapping[int, Summary], now_s: float
 ) -> dict[int, Summary]:
-    """Return the minutes that have messages, with the cells of queues that follow from them.
+    """Match sent messages with their consumers, and add the queue waits to each minute's summary.
+
+    Only minutes with messages are returned.
 
     An unconsumed message has `MAX_LEVEL` and no time if it may never have had a traced
     consumer: it cannot open a change, but keeps one open. Cells of `Signal.RECEIPT` count
@@ -96,7 +98,7 @@ def _with_unconsumed(
     consumers: Array,
     strays: tuple[Array, Array],
 ) -> Array:
-    """Give a wait to the messages of one queue that are overdue.
+    """Set the waiting time of a queue's unconsumed messages, if their consumer is overdue.
 
     Args:
         cells: The messages, in the order of sending.

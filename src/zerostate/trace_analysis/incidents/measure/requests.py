@@ -73,10 +73,10 @@ class RequestColumns:
 
     @cached_property
     def is_excused(self) -> Array:
-        """A mask of the spans whose errors harm nobody.
+        """A mask of the spans whose errors are harmless cancellations.
 
-        These are withdrawn requests, the calls to them, and the calls that a request
-        cancelled at once without failing.
+        These are requests whose caller left early, the calls to them, and the calls that a request
+        cancelled immediately without failing.
         """
         is_excused = np.array(self.is_withdrawn)
         if not self._has_departures:
@@ -134,7 +134,10 @@ class RequestColumns:
         return spans._replace(rows=rows, shapes=shapes)
 
     def _with_lasting_withdrawals(self, spans: Spans) -> Spans:
-        """Give a rejection to long runs of withdrawn requests, so that incidents see them. Modifies the rows."""
+        """Mark requests as rejected if callers cancelled many in a row, so that detection sees them.
+
+        The rows are modified in place.
+        """
         names = encode((each.name for each in spans.shapes), {})
         at = np.flatnonzero(self.is_entry & self._is_server)
         _, operations = combine(self._service[at], names[spans.rows["shape"][at]])
@@ -198,7 +201,7 @@ class RequestColumns:
         )
 
     def _is_nested(self) -> Array:
-        """Return a mask of the spans in an operation that is inside another of its request."""
+        """Return a mask of the spans in a nested operation, such as a GraphQL query run by another."""
         if not self._is_operation.any():
             return np.zeros(len(self._index), bool)
         operations = self._nearest(self._is_operation | self.is_entry)
@@ -206,7 +209,10 @@ class RequestColumns:
         return np.asarray(~self.is_entry[operations] & self._is_operation[outer])
 
     def _outermost_operations(self) -> tuple[Array, Array]:
-        """Return those below entry spans, and whether each is the only one of a server span."""
+        """Return the indexes of the outermost operations, such as GraphQL queries, inside requests.
+
+        The second array indicates whether each is the only operation of a server span.
+        """
         at = np.flatnonzero(self._is_operation & ~self.is_entry & ~self._is_nested())
         entries = self._nearest(self.is_entry)[at] if len(at) else at
         return at, self._is_server[entries] & (self._count(entries)[entries] == 1)
@@ -291,7 +297,7 @@ class RequestColumns:
         return work
 
     def _decide(self) -> None:
-        """Apply the evidence of each outcome, the strongest last."""
+        """Set each request's outcome and the span that decides it. Later rules override earlier ones."""
         failed = self._spans.rows["failed"]
         is_rejected = self._spans.column("rejection", bool)
         responds = self._is_server | self._is_operation
@@ -310,7 +316,7 @@ class RequestColumns:
         self._fail_requests(self.is_abandoned & is_rejected[self.entries])
 
     def _fail_requests(self, is_decisive: Array) -> None:
-        """Fail each request with the earliest of its decisive spans."""
+        """Mark the requests that contain an `is_decisive` span as failed, because of the earliest one."""
         at = np.flatnonzero(is_decisive)
         entries, firsts = np.unique(self.entries[at], return_index=True)
         self.outcome[entries] = Outcome.FAILED

@@ -117,7 +117,7 @@ class Origin(NamedTuple):
 
 
 def _first_line(message: str) -> str:
-    """Shorten an error in the middle, because wrapped errors end with their cause."""
+    """Return an error's first line, shortened in the middle because its end often has the cause."""
     line, half = message.lstrip().partition("\n")[0], MAX_TEXT_CHARS // 2
     if len(line) > MAX_TEXT_CHARS:
         line = without_secrets(line)
@@ -311,7 +311,7 @@ class SpanRecord(NamedTuple):
 
 
 class Spans(NamedTuple):
-    """Rows of `SPAN` in time order, and the lists that they index.
+    """A table of spans in time order, with lookup lists for its integer codes.
 
     Attributes:
         parents: The index of each span's parent, or its own if there is none.
@@ -385,14 +385,14 @@ class Spans(NamedTuple):
         return cls(rows, np.where(is_cyclic, index, parents), shapes, origins, links)
 
     def column(self, field: str, dtype: type = int) -> Array:
-        """Return a field of the shape of each span."""
+        """Return an array with one field of `Shape`, such as ``kind``, for every span."""
         values: Array = np.fromiter(
             map(attrgetter(field), self.shapes), dtype, len(self.shapes)
         )
         return np.asarray(values[self.rows["shape"]])
 
     def span_ids(self, at: Array) -> Array:
-        """Return the ids that some spans were sent with."""
+        """Return the original span ids of the rows at the indexes `at`."""
         rows = self.rows.take(at)
         is_shared = rows["key"] ^ rows["parent"] == _SERVER_SALT
         sent = np.where(is_shared, rows["parent"], rows["key"])
@@ -431,7 +431,7 @@ class Spans(NamedTuple):
 
 
 def seconds_of(times_ns: Array) -> Array:
-    """Convert times to floats. None is rounded up to the next second, which may begin a step."""
+    """Convert nanoseconds to seconds, never rounding up into the next second and its time step."""
     latest_s = np.nextafter(times_ns // NS_PER_S + 1.0, 0)
     return np.asarray(np.minimum(times_ns / NS_PER_S, latest_s))
 
@@ -445,7 +445,10 @@ def id_numbers(ids: Sequence[bytes], size_bytes: int) -> Array:
 def span_keys(
     trace_high: Array, trace_low: Array, span_ids: Array | np.uint64
 ) -> Array:
-    """Return numbers that identify spans across traces. Given keys, return the span ids."""
+    """Combine trace ids and span ids into 64-bit keys that identify spans across traces.
+
+    The function is its own inverse: passing keys as `span_ids` returns the span ids.
+    """
     mixed = trace_high * np.uint64(0x9E3779B97F4A7C15) + trace_low
     mixed = (mixed ^ mixed >> np.uint64(31)) * np.uint64(0xBF58476D1CE4E5B9)
     return np.asarray(mixed ^ span_ids)

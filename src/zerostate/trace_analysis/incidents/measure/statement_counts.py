@@ -49,7 +49,7 @@ class Packed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class StatementCounts:
-    """Rows of `_ROW`, and the names that they index.
+    """A table of calls, errors and time per database statement, with the names that its codes mean.
 
     Attributes:
         inexact_s: The times that lack some spans or rows.
@@ -63,7 +63,10 @@ class StatementCounts:
 
     @classmethod
     def of(cls, spans: Spans, step_s: int, is_counted: Array) -> Self:
-        """Count the spans of a mask. The others only complete their traces."""
+        """Count the queries among the spans that `is_counted` selects, in steps of `step_s`.
+
+        The other spans serve only to find the request of each query.
+        """
         steps_s = (spans.rows["start_s"] // step_s).astype(np.int64) * step_s
         starts_s, sizes = np.unique(steps_s, return_counts=True)
         read_spans = dict(zip(starts_s.tolist(), sizes.tolist(), strict=True))
@@ -132,7 +135,11 @@ class StatementCounts:
         )
 
     def summed(self, at_s: int, stored_spans: int = 0) -> Self:
-        """Add up all times as one, which is inexact unless `stored_spans` were read."""
+        """Merge all time steps into one at `at_s`.
+
+        The result is marked inexact if fewer than `stored_spans` spans were read, or rows had to be
+        dropped.
+        """
         rows = sum_by(self.rows, *_NAMES)
         is_inexact = (
             bool(self.inexact_s) or sum(self.read_spans.values()) < stored_spans
@@ -161,7 +168,7 @@ class StatementCounts:
         return cls(columns.T.ravel().view(_ROW), packed.names, packed.inexact_s)
 
     def _with_rows(self, rows: Array) -> Self:
-        """Take over new rows, and drop the other names, which may be deleted text."""
+        """Return a copy with `rows`, without unused names, which may come from deleted spans."""
         is_used = np.zeros(len(self.names), bool)
         for name in _NAMES:
             is_used[rows[name]] = True

@@ -33,7 +33,7 @@ def rate_evidence(counts: tuple[float, float], lengths: tuple[float, float]) -> 
 
 
 class Shares(NamedTuple):
-    """Abnormal and all observations of samples, as recorded and by sampling weight."""
+    """The numbers of abnormal (`hits`) and of all observations, raw and corrected for sampling."""
 
     hits: Array
     size: Array

@@ -1,4 +1,4 @@
-"""Charges by series and time, completed with the facts that span several traces."""
+"""An index of what requests spent on each subsystem, with messages matched to their consumers."""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
@@ -40,7 +40,11 @@ def _named_callees(charges: Charges) -> list[Origin]:
 
 
 def _display_names(charges: Charges, origins: Sequence[Origin]) -> dict[str, str]:
-    """Name each service. A peer that takes the name of another cannot pass for it."""
+    """Map each service's stored name to its display name.
+
+    If a peer's name is not unique, it is qualified with the peer's id, which prevents
+    impersonation.
+    """
     names = service_names((each.name, each.namespace) for each in origins)
     shown = {each.service: names[each.name, each.namespace] for each in origins}
     counts = Counter(shown.values())
@@ -72,7 +76,7 @@ def _with_database(wait: Series, calls: Collection[Series]) -> Series:
 
 @final
 class Timeline:
-    """Rows of `CHARGE`, sorted by series and start, with the display names of services.
+    """A table of what each request spent on each subsystem, sorted by series and start time.
 
     A call without a server span belongs to the service that otherwise responds at its
     address. Its time is unknown, like the wait of a message whose consumer was not recorded.
@@ -84,7 +88,10 @@ class Timeline:
     """
 
     def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
-        """`is_continuous` means that the rows cover a period, at whose end spans are missing."""
+        """Sort and index the charges.
+
+        `is_continuous` is true if they cover a period of time, and false for a selection of traces.
+        """
         self.is_continuous = is_continuous
         named = [*charges.origins, *_named_callees(charges)]
         shown = _display_names(charges, named)
@@ -177,7 +184,10 @@ class Timeline:
         return by_start(concatenate([self.rows[:0], *parts]))
 
     def own(self, code: int) -> int:
-        """Return the series that has a row for each request of the operation of a series."""
+        """Return the code of the `Signal.OWN` series of the same operation as the series `code`.
+
+        That series has exactly one row for each request of the operation.
+        """
         environment, service, operation, *_ = self.series[code]
         own = Series(environment, service, operation, Signal.OWN, service, service)
         return self.codes.get(own, code)
@@ -226,5 +236,5 @@ class Timeline:
 
 
 def field_of(timeline: Timeline, field: str, origins: Array) -> Array:
-    """Return a field of each of the origins, or an empty string for -1."""
+    """Look up a field, such as ``host``, for each process code in `origins`; -1 gives ''."""
     return np.array([*(getattr(each, field) for each in timeline.origins), ""])[origins]

@@ -21,7 +21,9 @@ _MIN_CALLED_SHARE: Final = 0.5
 
 @final
 class UserRequests:
-    """Arrays with an element for each request of a timeline.
+    """The mapping from each service's requests to the user requests that caused them.
+
+    Each array has one element per request of the timeline.
 
     Attributes:
         rows: Its row of `Signal.OWN`.
@@ -49,7 +51,7 @@ class UserRequests:
         return np.asarray(at[at >= 0])
 
     def with_callers(self, at: Array) -> Array:
-        """Return a mask of some requests, and of all that wait for them."""
+        """Return a mask of the requests at the indexes `at`, and of their direct and indirect callers."""
         is_marked = np.zeros(len(self.rows), bool)
         while len(at := at[~is_marked[at]]):
             is_marked[at] = True
@@ -58,9 +60,9 @@ class UserRequests:
 
     @cached_property
     def failures(self) -> tuple[Array, Array]:
-        """The failed user requests whose failure has an origin, and the row of that origin.
+        """The indexes of failed user requests, and for each the row at which its failure originated.
 
-        It is the last failure that no caller handled, since the request survived earlier ones.
+        That is the last failure that no caller handled. Requests without such a row are omitted.
         """
         rows = self._timeline.rows[self._timeline.rows["failed"]]
         at = find(self.rows["request"], rows["request"])
@@ -123,9 +125,11 @@ class UserRequests:
     def _entry_points(
         self, at: Array, services: Array, is_cut: Array, is_inner: Array
     ) -> tuple[Array, Array]:
-        """For each request, return the nearest and the last at the entry service of its trace.
+        """Return two candidate entry points for each request in `at`, to replace a missing caller.
 
-        That is the service of its root, or else of its earliest request, preferably no inner one.
+        They are the nearest preceding and the last request that the trace's entry service served.
+        That is the service of the root span, or else of the earliest request that could come from a
+        user.
         """
         rows = self.rows.take(at)
         starts_s = rows["request_start_s"]

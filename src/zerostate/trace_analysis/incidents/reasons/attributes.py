@@ -86,7 +86,7 @@ class Key(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """A value in a row of a sample. `step` is the name of its span, if it is a span's."""
+    """One attribute value of the sampled request `row`. For a span attribute, `step` names the span."""
 
     row: int
     step: str
@@ -95,14 +95,14 @@ class Entry(NamedTuple):
 
 
 class Column(NamedTuple):
-    """The values of a key, and one of the processes that recorded it."""
+    """The values of one attribute in the sampled requests, and a process that recorded it."""
 
     entries: set[Entry]
     origin: Origin
 
 
 class Candidate(NamedTuple):
-    """A condition, with masks of a sample.
+    """An attribute condition that may explain a fault, with masks of the requests that match it.
 
     Attributes:
         has_step: Whether a request has the key on a span like those that have the value.
@@ -222,7 +222,7 @@ def _is_version(key: Key) -> bool:
 
 
 def is_result(case: Case, key: Key) -> bool:
-    """Return whether the failures of a case would change an attribute themselves."""
+    """Return whether an attribute describes a request's outcome, and so cannot explain its failure."""
     is_span = key.scope == "span"
     return (
         case.is_failure and is_span and bool(re.search(conventions.RESULTS, key.name))
@@ -266,7 +266,11 @@ def _rank(case: Case, candidate: Candidate) -> tuple[int, bool]:
 
 
 def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
-    """Yield the value of each key that is most typical of the affected requests, and large sizes."""
+    """Yield attribute conditions that may distinguish the affected requests from the others.
+
+    Each tests for an attribute's most typical values (``tenant = a``) or a large number (``items ≥
+    50``).
+    """
     is_affected = sample.requests.is_affected
 
     def mask(entries: Collection[Entry]) -> Array:
@@ -325,7 +329,10 @@ def _is_identifier(name: str, values: Collection[object]) -> bool:
 def _large(
     entries: Collection[Entry], is_affected: Array, has_key: Array
 ) -> tuple[float, Array] | None:
-    """Return the size that best separates affected requests, if theirs are far larger."""
+    """Return a threshold on a numeric attribute, and a mask of the requests that reach it.
+
+    The result is None unless the affected requests have far larger values than the others.
+    """
     sizes: Array = np.full(len(has_key), np.nan)
     for row, _, value, _ in entries:
         if isinstance(value, int | float) and not isinstance(value, bool):
@@ -370,7 +377,7 @@ def _columns(case: Case, sample: Sample) -> dict[Key, Column]:
 
 
 def _flag(attributes: Mapping[str, object]) -> tuple[str, str, object] | None:
-    """Return the flag that an event evaluates, the attribute of its result, and that."""
+    """Return the flag name, result attribute and result of a feature flag evaluation, or None."""
     flag = conventions.first_text(attributes, conventions.FLAG_KEY)
     key = next((each for each in conventions.FLAG_RESULT if each in attributes), "")
     result = plain_value(attributes.get(key))

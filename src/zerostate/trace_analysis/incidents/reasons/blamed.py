@@ -1,4 +1,4 @@
-"""The evidence by which the search chose a version, a place or a cache."""
+"""Reasons that report why a version, instance, host, zone, cache or name resolution was blamed."""
 
 from collections.abc import Iterator
 
@@ -67,7 +67,7 @@ def blamed_value(case: Case) -> Iterator[Reason]:
 
 
 def _of_all(case: Case, field: str) -> Confinement:
-    """Count the requests of all symptoms, which span several services."""
+    """Count how many affected and other requests had the blamed value of `field`, such as a host."""
     timeline, values = case.timeline, case.blame.values
     hits = size = other_hits = others = 0
     for each in case.distinct:

@@ -98,7 +98,7 @@ class LogChange(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Case:
-    """The symptoms of one subsystem. `spans` and `logs` are read for its `traces` and `origins`.
+    """The data in which the reasons for a fault are sought: symptoms, metrics, spans and logs.
 
     Attributes:
         blame: The symptom that stands for the others, with its cause.
@@ -131,13 +131,13 @@ class Case:
 
     @cached_property
     def distinct(self) -> list[Symptom]:
-        """The symptoms without repetitions, which arise if a series and its pool both change."""
+        """The symptoms without duplicates: the largest one for each series and effect."""
         by_size = sorted(self.symptoms, key=lambda each: len(each.rows))
         return list({(each.code, each.effect): each for each in by_size}.values())
 
     @cached_property
     def alike(self) -> list[Symptom]:
-        """The symptoms that are failures if the main one is, or else slowdowns."""
+        """The symptoms of the same kind as the main symptom: either all failures or all slowdowns."""
         return [
             each
             for each in self.symptoms
@@ -161,7 +161,11 @@ class Case:
 
     @cached_property
     def served_by(self) -> Array:
-        """For each affected request, the origin of the blamed service's side, or else -1."""
+        """The code of the blamed service's process for each affected request, or -1 if unknown.
+
+        If all are unknown, the codes are those of its requests around the fault, preferably in
+        processes that stopped.
+        """
         server, parts = self.blame.server, [np.empty(0, int)]
         for each in self.symptoms:
             is_callee = each.series.service != server == each.series.server
@@ -217,7 +221,7 @@ class Case:
         return np.array([bool(each) for each in self.spans_of(sample.rows)], bool)
 
     def is_sampled(self, is_counted: Array) -> bool:
-        """Return whether only some of such requests of the `sample` were recorded and read."""
+        """Return whether the requests that `is_counted` selects represent more than were actually read."""
         rows, requests = self.sample
         is_partial = (rows["weight"] > 1) | (requests.weights > 1)
         is_partial |= ~self.is_read(self.sample)

@@ -79,7 +79,7 @@ def _has_address(text: str, server: str) -> bool:
 
 
 def _is_named(texts: Counter[str], server: str) -> bool:
-    """Return whether most texts have the address, because many faults share a root exception."""
+    """Return whether more than half of the error messages contain a server's host and port."""
     hits = sum(count for text, count in texts.items() if _has_address(text, server))
     return 2 * hits > texts.total()
 
@@ -95,7 +95,10 @@ def _exceptions_of_spans(case: Case) -> list[Sequence[str]]:
 
 
 def _chains(error: str, exceptions: Sequence[Sequence[str]]) -> Counter[str]:
-    """Count a root exception by its wrappers. That of a socket rarely has an address."""
+    """Count the exception chains whose root is `error`, each joined into one string.
+
+    The wrapping exceptions are included because a socket error itself rarely names the address.
+    """
     texts = Counter[str]()
     for each, count in Counter(map(tuple, exceptions)).items():
         if exception_text(each) == error:

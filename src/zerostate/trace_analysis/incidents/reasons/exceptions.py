@@ -90,7 +90,10 @@ def _of_spans(case: Case) -> Reason | None:
 
 
 def _of_logs(case: Case) -> Reason | None:
-    """Frameworks that turn an exception into a response often only log it."""
+    """Return the failed requests' root exception according to their log records, or None.
+
+    Frameworks that turn an exception into a response often only log it.
+    """
     failed = {low for each in case.alike for low in each.rows["trace_low"].tolist()}
     status = label_of(case.timeline.labels, case.main.rows).error
     # Without a trace id, a record is weaker evidence than any message of the spans.
@@ -128,7 +131,10 @@ def _of_logs(case: Case) -> Reason | None:
 
 
 def _is_ambiguous(fields: Sequence[str]) -> bool:
-    """Return whether records with the same outer type and template may have another root cause."""
+    """Return whether log records that look like this exception could have different root causes.
+
+    That is so if it wraps another exception, or its message has numbers, which templates omit.
+    """
     root = root_cause(*fields)
     return bool(root.wrappers) or any(map(str.isdigit, root.message))
 

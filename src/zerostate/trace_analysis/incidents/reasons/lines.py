@@ -68,7 +68,7 @@ def _profiles(case: Case, rows: Array) -> list[Profile | None]:
 
 
 def _profile(spans: Sequence[SpanDetail], request: int) -> Profile | None:
-    """Return the samples of a request, which include those of its descendants."""
+    """Return the call stack samples of a request's span, which include those of its descendants."""
     events = (event for span in spans if span.key == request for event in span.events)
     profiles = (values for name, values in events if name == PROFILE_EVENT)
     return decode_profile(next(profiles, {}))

@@ -41,13 +41,13 @@ _CLOCK_SKEW_S: Final = 2
 
 
 def search_words(template: str, body: str = "") -> list[str]:
-    """Return the words of a template, except for those that the `body` of a record escapes."""
+    """Return search terms from a log template, omitting words that are not literally in `body`."""
     words = _WORD.findall(template)
     return [each for each in words if not body or each in body][:_MAX_WORDS]
 
 
 def is_new_action(change: LogChange) -> bool:
-    """Return whether records report a reload or the like, and none that was read is earlier."""
+    """Return whether a new log message outside any trace reports an operator action, like a reload."""
     return not (change.usual or any(change.traces)) and bool(
         re.search(conventions.OPERATOR_ACTIONS, change.example)
     )
@@ -80,7 +80,7 @@ def operator_action(case: Case) -> Iterator[Reason]:
 def logged_exception(
     change: Change, exceptions: Sequence[Sequence[str]], name: str
 ) -> Iterator[Reason]:
-    """Yield the root exception of the first records of a change of `Signal.LOG`.
+    """Yield the root exception that most of the first records in a burst of error logs share.
 
     `name` is that of its service without the namespace, by which logs are searched.
     """

@@ -64,7 +64,10 @@ def saturated_resources(case: Case) -> Iterator[Reason]:
 
 
 def _only_instance(case: Case, origins: Array) -> str:
-    """Name the instance of the origins if it is one of several, and not yet named."""
+    """Return the name of the only affected instance of a service that has several.
+
+    The result is '' otherwise, or if a version, instance or host is already blamed.
+    """
     served = case.timeline.served({case.blame.server}, *case.periods.during_s)
     own, serving = (
         {case.timeline.origins[code].instance for code in np.unique(each).tolist()}

@@ -59,7 +59,7 @@ def unfinished_path(case: Case) -> Iterator[Reason]:
 
 
 def _paths(case: Case, rows: Array, *, is_lost: bool = False) -> Counter[str]:
-    """Count the paths without their ids. It is empty where the span's name has a route."""
+    """Count requests by URL path, with ids masked. Spans that are named after a route count as ''."""
     paths = Counter[str]()
     for key, spans in zip(rows["request"].tolist(), case.spans_of(rows), strict=True):
         requests = [each for each in spans if each.is_request]

@@ -28,7 +28,7 @@ _MIN_LOAD_RATIO: Final = 1.5
 
 
 class Sample(NamedTuple):
-    """Rows of `CHARGE` by start, one for each trace."""
+    """The requests that are examined as evidence, one per trace, in time order."""
 
     rows: Array
     requests: Requests
@@ -101,9 +101,10 @@ def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
 
 
 def longest_sample(timeline: Timeline, service: str, periods: Periods) -> Sample:
-    """Return the longest requests, weighted by their share of the time, and earlier ones.
+    """Sample a service's longest requests during a fault, and earlier requests for comparison.
 
-    The sample is empty unless so few requests could have kept the service busy.
+    Weights are shares of the total request time. The sample is empty unless the longest requests
+    alone could have kept the service busy.
     """
     now, before = (timeline.served({service}, *each) for each in periods)
     now = now[~(now["is_open_ended"] | now["is_orphan"]) & (now["weight"] == 1)]

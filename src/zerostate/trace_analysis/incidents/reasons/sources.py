@@ -73,7 +73,7 @@ def reasons_of(case: Case) -> list[Reason]:
 
 
 def _with_period(case: Case, reason: Reason) -> Reason:
-    """Give a query the time of the fault. A chart also needs that around it."""
+    """Set the time range of a reason's query to that of the fault, with wider margins for metrics."""
     start_s, end_s = case.periods.during_s
     period_s = start_s - ONSET_S, end_s + 1
     if reason.query.signal == "metrics":

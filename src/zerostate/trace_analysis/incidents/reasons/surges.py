@@ -94,7 +94,7 @@ def expensive_route(case: Case) -> Iterator[Reason]:
 
 @rule
 def expensive_client(case: Case) -> Iterator[Reason]:
-    """Yield a new value whose requests took most of the time, although they may be few."""
+    """Yield a new attribute value, such as a tenant, whose requests took most of a service's time."""
     if case.is_failure and case.blame.server != case.service:
         return  # Requests that wait for a broken dependency are its victims.
     requests, found = case.longest.requests, []

@@ -1,4 +1,4 @@
-"""The evidence that a caller is at fault for what its calls lost."""
+"""The rules that blame the calling service, rather than the callee, for slow or failed calls."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -63,7 +63,7 @@ def _has_slow_calls(loss: Loss) -> bool:
 
 @rule
 def lack_of_descriptors(scene: Scene, loss: Loss) -> Blame | None:
-    """Calls failed before they left the caller, which could open no socket."""
+    """Blame the caller if its calls failed because it had run out of file descriptors."""
     symptom = loss.core.main
     # A callee that responded may have sent the text of its own error.
     is_unanswered = (
@@ -76,7 +76,7 @@ def lack_of_descriptors(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def starvation(scene: Scene, loss: Loss) -> Blame | None:
-    """A service was slow itself while one route kept it busy."""
+    """Blame a slow service's load if a surge of requests to one route kept it busy."""
     service, core = loss.series.service, loss.core
     is_slow_itself = any(e.series.server == service for e in scene.concurrent(loss))
     if not (loss.is_delay and is_slow_itself):
@@ -87,7 +87,7 @@ def starvation(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def saturation(scene: Scene, loss: Loss) -> Blame | None:
-    """The caller lacked CPU time, so it read its responses late."""
+    """Blame the caller for slow calls if it lacked CPU time, and so read the responses late."""
     if not _has_slow_calls(loss):
         return None
     symptom = loss.core.main
@@ -102,7 +102,7 @@ def saturation(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def network_delay(scene: Scene, loss: Loss) -> Blame | None:
-    """The caller's packets are late in both directions."""
+    """Blame the caller's network if its incoming and outgoing calls are delayed alike."""
     is_delayed = _has_slow_calls(loss) and _is_caller_delayed(
         scene.timeline, loss.core.main, scene.symptoms_beside(loss)
     )
@@ -111,7 +111,7 @@ def network_delay(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
-    """Requests wait for connections, although the queries are as usual."""
+    """Blame the caller's pool if requests wait for connections, although queries are as usual."""
     has_slow_queries = any(
         each.series.server == loss.series.server and each.series.signal is Signal.CALL
         for each in scene.concurrent(loss)
@@ -124,7 +124,7 @@ def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def more_calls(_scene: Scene, loss: Loss) -> Blame | None:
-    """Each request makes more calls, which are not retries."""
+    """Blame the caller if each request makes more calls than before, and they are not retries."""
     rows, baseline = loss.core.main.rows, loss.core.main.baseline
     if loss.series.signal is Signal.CONNECTION or not makes_more_calls(rows, baseline):
         return None
@@ -132,7 +132,7 @@ def more_calls(_scene: Scene, loss: Loss) -> Blame | None:
 
 
 def stalls(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
-    """Most parts of the same requests became slow together: the callees and the own code."""
+    """Blame a service if most parts of its requests, such as calls to different callees, slow down."""
     delays = [
         e for e in scene.losses if e.effect is Effect.SLOW and e.series.signal in _PARTS
     ]
@@ -180,7 +180,9 @@ def _is_stalled(scene: Scene, loss: Loss) -> bool:
 
 
 class _Slowdown(NamedTuple):
-    """The median time that a part of the requests lost: in all, per usual time and per call.
+    """The median delay of one part of a service's requests, such as its calls to one database.
+
+    It is given in seconds, as a ratio to the usual time, and in seconds per call.
 
     Attributes:
         is_shifted: Whether most observations exceed the usual median, and not by chance.
@@ -192,7 +194,10 @@ class _Slowdown(NamedTuple):
     is_shifted: bool
 
     def is_like(self, other: "_Slowdown") -> bool:
-        """A lack of CPU time multiplies all durations, or adds a wait to each call."""
+        """Return whether this part slowed down by a factor or a wait per call comparable to `other`.
+
+        Both patterns result from a lack of CPU time in the caller.
+        """
         # The wait that multiplies the time of a query is a fraction of that of a remote call.
         is_slower = self.ratio >= 1 or (
             1 + self.ratio >= MIN_REQUEST_SLOWDOWN and self.is_shifted
@@ -207,7 +212,7 @@ class _Slowdown(NamedTuple):
 
 
 def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
-    """Compare each part of a service's requests during a loss with the time before it."""
+    """Return how much a service's own code and each of its callees slowed down during a loss."""
     timeline, parts = scene.timeline, defaultdict(list)
     usual_counts = Counter[str]()
     operations = {each.series.operation for each in loss.symptoms}
@@ -241,7 +246,7 @@ def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
 
 
 def _is_shifted(added_s: Array, usual_count: int) -> bool:
-    """Apply the median test, because the median of a few varied calls often moves by chance."""
+    """Return whether significantly more than half of the durations exceed the usual median."""
     slower, count = int(np.count_nonzero(added_s > 0)), len(added_s)
     return bool(
         slower >= _MOST_SHARE * count
@@ -250,7 +255,7 @@ def _is_shifted(added_s: Array, usual_count: int) -> bool:
 
 
 def _waits_for_pool(timeline: Timeline, loss: Loss) -> bool:
-    """Return whether other requests could have held the connections. Else opening one is slow."""
+    """Return whether waits for a connection indicate a full pool, rather than slow connecting."""
     rows = loss.rows
     if not loss.is_delay:
         return median(rows["time_s"]) >= _MIN_POOL_WAIT_S

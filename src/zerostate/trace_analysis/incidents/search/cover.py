@@ -1,9 +1,9 @@
-"""The search for the fewest causes that cover the impact.
+"""The greedy search for the fewest causes that explain all losses (added time and failures).
 
-Each loss has suspects, which the evidence confines to little healthy work. The largest loss
-takes the suspect that covers most of the concurrent impact on its subsystem, and of several
-such the most specific. The search then repeats on the remainder. A database that is slow for
-two callers therefore outweighs the release of one, but not a release of both.
+Each loss has several suspects. Starting with the largest loss, the search picks the suspect that
+explains most of the concurrent impact on the same subsystem, and in a tie the most specific. If a
+database is slow for two callers, it is blamed rather than a release of one of them, unless both
+callers had a release.
 """
 
 from collections.abc import Mapping, Sequence
@@ -29,7 +29,7 @@ def search(
     meters: Meters,
     baseline: Timeline | None = None,
 ) -> dict[Loss, Blame]:
-    """Return the blame of each loss of an environment."""
+    """Return the most likely cause of each loss (added time or failures) in an environment."""
     scene = Scene(timeline, losses, meters, baseline)
     suspects = {loss: _by_cause(loss, own) for loss, own in suspects_of(scene).items()}
     blames: dict[Loss, Blame] = {}
@@ -53,13 +53,16 @@ def search(
 
 @rule
 def _choose(_loss: Loss, covered_impacts: dict[_Cause, float]) -> _Cause:
-    """Return the first of the causes that cover most. The loss identifies the decision."""
+    """Return the cause that explains the most impact; the first wins a tie.
+
+    `_loss` only labels the entry in the decision log.
+    """
     return max(covered_impacts, key=covered_impacts.__getitem__)
 
 
 @rule
 def _is_side_effect(loss: Loss, other: Loss) -> bool:
-    """Return whether both the requests and each of their calls lost far less than in another."""
+    """Return whether the delay of `loss` is far below that of `other`, per request and per call."""
     delay_s, other_s = (
         each.delay_s / max(1, median(each.rows["calls"])) for each in (loss, other)
     )
@@ -67,7 +70,7 @@ def _is_side_effect(loss: Loss, other: Loss) -> bool:
 
 
 def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
-    """Key the suspects of a loss such that those of several losses can be compared."""
+    """Index a loss's suspects by subsystem and mechanism, to match them with those of other losses."""
     suspects: _Suspects = {}
     charged = loss.series.server
     for blame in blames:
@@ -83,10 +86,9 @@ def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
 
 
 def _covered_impact(suspects: Mapping[Loss, _Suspects], cause: _Cause) -> float:
-    """Return the impact of the users of a subsystem for which a cause is suspected.
+    """Return the total impact on the calling services for which `cause` is a suspect.
 
-    The delays and the failures of one user count together, although only one of them may
-    have enough requests for the evidence.
+    A service's delays and failures both count, even if only one of them has evidence for the cause.
     """
     users = {loss.series.service for loss, own in suspects.items() if cause in own}
     return sum(loss.impact for loss in suspects if loss.series.service in users)

@@ -48,7 +48,7 @@ def slow_relay(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
-    """The names of several hosts cannot be resolved. A single name may just be wrong."""
+    """Blame DNS if several host names cannot be resolved. A single name may just be wrong."""
 
     def is_unresolved(symptom: Symptom) -> bool:
         return fails_with(scene.timeline, symptom, conventions.NAME_RESOLUTION_ERRORS)
@@ -63,7 +63,7 @@ def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
 
 @rule
 def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
-    """Requests that read a cache now query a database as well, which they seldom did."""
+    """Blame a cache for database delays if far more of its lookups are now followed by a query."""
     calls = [
         each
         for each in scene.losses

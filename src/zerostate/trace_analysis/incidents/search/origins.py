@@ -23,7 +23,10 @@ _MIN_VERSION_EVIDENCE: Final = 5.0
 def confined(
     timeline: Timeline, loss: Loss, side: str, field: str
 ) -> Confinement | None:
-    """Search the values of a field of the ``origin`` or ``callee`` of a loss's rows."""
+    """Return evidence that a loss affects only some values of `field`, such as one host, or None.
+
+    `side` selects the calling process (``origin``) or the called one (``callee``).
+    """
     known = field_of(timeline, field, np.append(np.arange(len(timeline.origins)), -1))
     names, codes = np.unique(known, return_inverse=True)
     if not codes[loss.rows[side]].any():

@@ -37,7 +37,10 @@ _MIN_SHARE: Final = 0.7
 
 
 class _Side(NamedTuple):
-    """The ``origin`` or ``callee`` of a loss, and the proof that only some places have it."""
+    """The calling (``origin``) or called (``callee``) side of slow or failed requests.
+
+    `proof` is the evidence, if any, that only some of its hosts or zones are affected.
+    """
 
     loss: Loss
     name: str
@@ -67,7 +70,7 @@ def place_of_caller(scene: Scene, loss: Loss) -> Blame | None:
 
 
 def _slowest(scene: Scene, loss: Loss) -> Loss | None:
-    """Return the requests of all operations that slowed down far more than the faster third.
+    """Return a service's requests that slowed down far more than its least affected third.
 
     If the load of a whole fleet rises, every instance has abnormal requests, so the past
     cannot single one out. The result is None unless these requests have most of the loss.
@@ -96,7 +99,7 @@ def _slowest(scene: Scene, loss: Loss) -> Loss | None:
 
 
 def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:
-    """Find the fewest instances, hosts or zones of one side to which a loss is confined."""
+    """Blame the fewest instances, hosts or zones of the caller or callee that account for a loss."""
     service = loss.series.service if side == "origin" else loss.series.server
     found = [
         Blame(loss.main, service, mechanism, proof.values, proof)
@@ -110,7 +113,7 @@ def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:
 
 @rule
 def shared_places(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
-    """Several services suffer on the same hosts, or in one zone."""
+    """Blame hosts or a zone if several services are slow or failing there at the same time."""
     timeline = scene.timeline
     remainder = [
         each
@@ -165,7 +168,10 @@ def _sides(timeline: Timeline, loss: Loss, field: str) -> Iterator[_Side]:
 def _place(
     scene: Scene, field: Mechanism, leader: _Side, sides: Sequence[_Side]
 ) -> _Place | None:
-    """Return the place of a loss, if two services are healthy elsewhere or its metrics prove it."""
+    """Return the hosts or zones that `leader` shares with other affected services, or None.
+
+    Two services must be affected only there, or the host's metrics must show saturation.
+    """
     timeline, meters = scene.timeline, scene.meters
 
     def values_of(side: _Side) -> Array:

@@ -25,7 +25,7 @@ _IMMEDIATE_S: Final = 3
 
 @rule
 def release(scene: Scene, loss: Loss) -> Blame | None:
-    """The loss is confined to a new version, and is no side effect of a larger one."""
+    """Blame a new version if only its requests are affected, and no larger fault explains that."""
     core, service = loss.core, loss.series.service
     if any(
         each.series.service == service and core.is_far_milder(each.core)

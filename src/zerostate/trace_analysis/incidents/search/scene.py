@@ -15,9 +15,10 @@ from zerostate.trace_analysis.incidents.thresholds import STEP_S
 
 @final
 class Scene:
-    """The losses are ordered by impact, largest first.
+    """The input of the search for causes: an environment's losses, requests and metrics.
 
-    Sources of suspects read the `Loss.core` of each, because minor delays decide no cause.
+    The losses (added time or failures) are ordered by impact, largest first. Rules read the
+    `Loss.core` of each, because minor delays decide no cause.
     """
 
     def __init__(
@@ -27,7 +28,7 @@ class Scene:
         meters: Meters,
         baseline: Timeline | None,
     ) -> None:
-        """`baseline` is the other set of traces in a comparison."""
+        """Order the losses. `baseline` has the healthy traces if two sets of traces are compared."""
         self._baseline = baseline
         self.timeline: Final = timeline
         self.meters: Final = meters
@@ -35,7 +36,7 @@ class Scene:
         self._concurrent: dict[Loss, list[Loss]] = {}
 
     def concurrent(self, loss: Loss) -> list[Loss]:
-        """Return the losses that start with one, itself included."""
+        """Return the losses that begin at about the same time as `loss`, including itself."""
         if loss not in self._concurrent:
             self._concurrent[loss] = [
                 each
@@ -47,7 +48,7 @@ class Scene:
         return self._concurrent[loss]
 
     def before(self, code: int, loss: Loss) -> Array:
-        """Return the rows of a series with which those of a loss are compared."""
+        """Return the baseline of the series `code`: its rows before a loss, or in the healthy traces."""
         if self._baseline:
             return self._baseline.of(code)
         return self.timeline.during(code, -np.inf, loss.start_s - STEP_S)

@@ -28,7 +28,7 @@ class _Source(NamedTuple):
 
 
 def _each(find: Callable[[Scene, Loss], Blame | None]) -> _Finder:
-    """Apply a test to each loss. Backlogs and missing requests have no calls to test."""
+    """Turn a rule for one loss into a rule for all, skipping queue backlogs and silences."""
     return lambda scene: (
         (loss, blame)
         for loss in scene.losses
