@@ -1,7 +1,7 @@
-"""The display names in incidents and holds that come from summaries or logs.
+"""The conversion of stored service names to display names, in incidents and holds.
 
-These contain stored names. They are converted only for a response, because ids, revisions
-and acceptances are derived from the stored form.
+Results that come from summaries or logs have stored names. They are converted only for an API
+response, because ids, revisions and acceptances are derived from the stored form.
 """
 
 from collections.abc import Callable

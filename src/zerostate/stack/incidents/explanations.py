@@ -242,8 +242,9 @@ class StoredExplanations:
     async def forget_logs(self) -> None:
         """Drop the reasons that may quote deleted log records.
 
-        A window may have gained as many records as it lost, so an unchanged count is
-        trusted only if the spans that could restore the reasons have expired.
+        An unchanged number of records does not prove that none was deleted, since others may have
+        arrived. Such reasons are retained only if that number is unchanged and their spans have
+        expired, so that they could not be recomputed.
         """
         kept = dict(self._explained)
         for key, each in self._explained.items():

@@ -86,7 +86,7 @@ class Summariser:
         self._database.update_records("position", {}, {"": self.position})
 
     def follow(self, feed: FeedState) -> None:
-        """Mark the minutes that have changed, and those whose requests have new spans. Blocks."""
+        """Schedule new summaries for the minutes whose telemetry has changed according to `feed`. Blocks."""
         minutes, cursor, is_first = (
             self.archive.minutes,
             self.cursor,
@@ -254,7 +254,7 @@ class Summariser:
         return {number: found.get(number, Summary()) for number in batch}
 
     def _store(self, batch: Sequence[int], charges: Charges, now_s: float) -> None:
-        """Store the summaries of a batch, and mark the later minutes that it outdates."""
+        """Store the summaries of some minutes, and invalidate later minutes that their requests reach."""
         summaries = self._summaries(batch, charges)
         reaches_s = _reaches_s(charges, batch)
         old = {number: self.archive.minutes.get(number, Minute()) for number in batch}

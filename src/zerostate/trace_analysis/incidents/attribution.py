@@ -131,9 +131,10 @@ def attribute(
 
 
 def cause_shown_by(reasons: Sequence[Reason], found: Attribution) -> Cause | None:
-    """Return the other subsystem that the reasons of a cause show to be at fault, if any.
+    """Return a different culprit if the reasons name one, such as a database in an error message.
 
-    Two distant ranges often differ in version, so a release is blamed only for invalid calls.
+    A release is blamed only for invalid calls, because two distant time ranges often differ in
+    version anyway.
     """
     case = found.case
     if not (
@@ -169,7 +170,7 @@ def _entry_times_s(timeline: Timeline) -> tuple[Array, Array]:
 
 
 class _Test(NamedTuple):
-    """The abnormal rows of a series.
+    """The comparison of one series in the selected traces with the same series in the baseline.
 
     Attributes:
         counts: The abnormal and all observations of the selection, then of the baseline.

@@ -42,7 +42,9 @@ class Requests(NamedTuple):
 
 
 class Confinement(NamedTuple):
-    """The affected requests and the others that have a value, and the totals of both.
+    """The evidence that a fault is confined to requests with an attribute value, such as one host.
+
+    `hits` of `size` affected requests have the value, against `other_hits` of `others`.
 
     Attributes:
         is_new: Whether the value first appeared with the fault.

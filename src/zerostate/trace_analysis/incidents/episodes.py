@@ -166,7 +166,10 @@ class Episode:
 def explain_symptoms(
     timeline: Timeline, found: Sequence[Symptom], meters: Meters, known_s: float
 ) -> list[tuple[Episode, Case | None]]:
-    """Return the episodes of a timeline that is complete up to `known_s`, without reasons yet."""
+    """Group symptoms into episodes, each with the data in which its reasons can then be sought.
+
+    The spans in `timeline` are complete up to `known_s`.
+    """
     groups = groups_of(timeline, found, meters)
     explanations = [explain(timeline, group) for group in groups]
     faults = [

@@ -80,7 +80,7 @@ class Loss:
 
     @property
     def impact(self) -> float:
-        """The sum of `Symptom.impact`, for symptoms of one effect."""
+        """The total harm in seconds: the added time, plus a fixed cost for each failure."""
         if self.is_delay:
             return self.lost_s
         return self.lost_s + float(failure_costs_s(self.rows) @ self.rows["weight"])

@@ -82,7 +82,7 @@ class Incident:
 
     @property
     def derived_id(self) -> str:
-        """The id that it gets if it is new."""
+        """The id for a new incident: the time of its first alarm, and a hash of environment and subsystem."""
         first = self.episodes[0]
         return (
             f"{int(first.alarm_s):08x}{short_hash(first.environment, first.subsystem)}"
@@ -406,7 +406,7 @@ class Incident:
 
     @cached_property
     def reasons(self) -> list[Reason]:
-        """The reasons of the main episode, then those that only a later stage of it shows."""
+        """The reasons of the main episode, followed by reasons of other kinds from the other episodes."""
         found: dict[str, Reason] = {}
         is_revised = self.development and self.is_open
         for episode in (self.main, *(() if is_revised else self._present)):
@@ -433,5 +433,5 @@ def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
 
 
 def _is_sole(change: Change, changes: Sequence[Change]) -> bool:
-    """Return whether no other change of the incident has been seen to end after this one."""
+    """Return whether every other change of the incident is still open, or ended before this one."""
     return all(each.is_open or reach_s(each) < reach_s(change) for each in changes)

@@ -117,7 +117,7 @@ class _Histograms:
         return np.vstack([np.zeros(width), tails.cumsum(0)])
 
     def _windows(self, first_step: int) -> tuple[Array, Array]:
-        """Return the first and last rows of the windows that have a baseline."""
+        """Return the first and last table rows of each time window with enough earlier data to test it."""
         rows = np.flatnonzero(self._steps >= first_step)
         lasts = np.repeat(rows, len(thresholds.WINDOW_STEPS))
         firsts = lasts + 1 - np.tile(thresholds.WINDOW_STEPS, len(rows))
@@ -180,10 +180,11 @@ class _Histograms:
         )
 
     def surprise(self, firsts: Array, columns: Array, scale: Scale) -> Array:
-        """Return the further evidence from values far above the baseline's maximum.
+        """Return extra log-likelihood for values that are far above the baseline's maximum.
 
-        Callers that wait send no further requests, so a stall has few observations. Even
-        with a Pareto tail, one that is k times the maximum is k times as rare.
+        A stall has few observations, because waiting callers send no further requests. To detect it
+        anyway, a value of k times the maximum counts as k times as rare, which is cautious even for
+        a heavy tail.
         """
         values = scale.value(self.levels)
         is_reached = self._counts[firsts] > self._counts[self.baselines[firsts]]

@@ -187,7 +187,7 @@ class _Detector:
     def _scan(
         self, track: Track, changes: list[Change], outer: Sequence[Change] = ()
     ) -> list[Change]:
-        """Follow the open change of a track, and find those that come after it."""
+        """Update a track's open change with this period's data, and detect any changes after it ends."""
         cells = self._cells(track)
         while True:
             if changes and changes[-1].is_open:

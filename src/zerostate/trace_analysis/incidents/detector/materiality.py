@@ -40,7 +40,7 @@ _JUMP_RATIO: Final = 2
 
 
 class Suspicion(NamedTuple):
-    """An alarm of a track, with the cells of its window, the abnormal ones and its baseline.
+    """A statistically significant anomaly, with the histograms that show whether it matters.
 
     Attributes:
         is_aftermath: Whether its track has just recovered from a change.

@@ -102,7 +102,10 @@ def open_change(
     def locate(
         is_during: Array, is_before: Array
     ) -> tuple[float, float, tuple[float, float]]:
-        """Return the most likely start, the share of abnormal cells, and their odds."""
+        """Return the change's most likely start, its share of abnormal observations, and its odds.
+
+        The odds are the log-likelihood ratios of an abnormal and of a normal observation.
+        """
         weights = cells["weight"].astype(float) * is_known / unit
         usual = (weights[is_before & is_abnormal].sum() + 0.5) / (
             weights[is_before].sum() + 1

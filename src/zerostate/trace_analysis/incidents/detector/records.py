@@ -86,7 +86,7 @@ class Reason(NamedTuple):
         return str(self.proof)
 
     def value(self, name: str) -> str:
-        """Return a value of the claim, or an empty string."""
+        """Return a named field of the reason's statement, such as ``error``, or '' if it has none."""
         return (
             "" if isinstance(self.claim, str) else str(self.claim.values.get(name, ""))
         )

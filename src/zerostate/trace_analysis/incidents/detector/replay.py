@@ -122,7 +122,7 @@ class Replay:
         stale: Sequence[Interval],
         until_s: float,
     ) -> tuple[list[Change], float] | None:
-        """Evaluate from the first stale period until the result agrees with `old` again.
+        """Repeat detection from the first period with changed data, until it agrees with `old` again.
 
         Return None if summaries have to be restored first.
         """
@@ -173,7 +173,7 @@ class Replay:
         return [*new, *fixed], math.inf
 
     def _can_find_again(self, change: Change) -> bool:
-        """Return whether the start of a change has summaries that detection still uses."""
+        """Return whether repeated detection could rediscover a change, because its summaries are usable."""
         step_s = change.step_s
         first_s = change.start_s // step_s * step_s
         if change.track.effect in OUTCOMES and self._archive.obsolete_steps(

@@ -274,7 +274,7 @@ class ImpactCounter:
         return np.asarray(is_own[rows["series"]])
 
     def _is_older(self, fault: Fault) -> Array:
-        """Return a mask of the `UserRequests.failures` whose series was failing before a fault."""
+        """Return a mask of the failed user requests whose source of failure predates the fault."""
         _, origins = self._users.failures
         lead_s = fault.start_s - origins["start_s"]
         is_before = (lead_s > ONSET_S) & (

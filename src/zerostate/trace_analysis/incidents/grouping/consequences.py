@@ -110,7 +110,7 @@ def _is_recovery(cause: Group, group: Group) -> bool:
 def _is_side_effect(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
-    """Return whether `cause` reaches `group` by a call path or a shared process."""
+    """Return whether `group` is a side effect of `cause`, spread by calls or by a shared process."""
     loss, lag_s = group.loss, group.start_s - cause.start_s
     is_smaller = loss.impact <= cause.loss.impact
     # The calls that a faulty service makes also affect the other users of their callee.

@@ -47,7 +47,7 @@ class Group:
 
     @property
     def name(self) -> str:
-        """The server, with the name of its database if only one of them suffers."""
+        """The name of the blamed server, including the database name if only one database is affected."""
         series = self.main.symptom.series
         is_only = all(
             each.series.subsystem == series.subsystem for each in self.symptoms

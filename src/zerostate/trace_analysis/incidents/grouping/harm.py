@@ -113,7 +113,10 @@ class Harm:
 
     @property
     def per_request(self) -> float:
-        """The failures, or else the seconds lost, per request. An outlier counts as typical."""
+        """The share of requests that failed or, for a slowdown, the mean delay per request in seconds.
+
+        Delays are capped at the typical one, so that outliers do not dominate.
+        """
         requests = self.requests
         sizes = (
             requests["is_abnormal"]

@@ -46,10 +46,11 @@ _EARLIER: Final = define(
 def holds_of(
     situation: Situation, stored: Sequence[Hold], problems: Problems
 ) -> list[Hold]:
-    """Return the holds of a change, up to the first rule whose hold never lapses.
+    """Evaluate the rules that may find a change harmless, and return their holds.
 
-    The `stored` holds of retired rules remain, so that an upgrade causes no notification. So
-    do those of an overload, which the telemetry does not show.
+    Evaluation stops after a hold that never lapses. Two kinds of `stored` holds are retained: those
+    of removed rules, so that an upgrade causes no notification, and those for an overload of the
+    stack, which cannot be recomputed from telemetry.
     """
     change = situation.change
     if change.witness:
@@ -85,7 +86,7 @@ def _as_judged(situation: Situation) -> list[Hold]:
 
 
 def applicable(holds: Sequence[Hold], start_s: float, lasted_s: float) -> Hold | None:
-    """Return the hold of a change that is known to have lasted until a time, if it has one."""
+    """Return the strongest hold that still applies to a change that has lasted until `lasted_s`."""
     valid = (each for each in holds if each.is_final or lasted_s <= each.until_s)
     hold = min(valid, key=lambda e: (e.is_listed, not e.is_final), default=None)
     if hold and hold.is_final:

@@ -85,9 +85,10 @@ or is an orphan, and ``is_open_ended`` if it waits for a stream or a model.
 
 
 def is_running(rows: Array) -> Array:
-    """Return a mask of the requests that only their heartbeats show.
+    """Return a mask of the unfinished requests, which are known only from heartbeats.
 
-    Their ``caller`` is the span that called them, until a timeline finds its request.
+    Their ``caller`` holds the key of the calling span, until `Timeline` replaces it with that
+    span's request.
     """
     return np.asarray(rows["is_orphan"] & rows["is_open_ended"])
 

@@ -407,9 +407,10 @@ class Spans(NamedTuple):
         return np.asarray((starts_s >= first_s) & (starts_s < end_s))
 
     def detached(self, margin_s: float, max_time_s: float) -> Self:
-        """Cut spans off a parent that is very long, or not within a margin of them.
+        """Turn spans into roots if their parent is very long, or more than `margin_s` away in time.
 
-        The remaining relations are the same in every read that covers that margin.
+        The tree then does not depend on which time range was read, as long as it includes that
+        margin.
         """
         starts_s, times_s = self.rows["start_s"], self.rows["time_s"]
         delays_s = starts_s - starts_s[self.parents]

@@ -87,10 +87,10 @@ class UserRequests:
         return np.where(waits, callers, self._index)
 
     def _bridge_lost_spans(self) -> Array:
-        """Attach the work whose caller is missing to the entry point of its trace.
+        """Attach requests whose calling span was lost to the entry point of their trace.
 
-        Returns:
-            A mask of such work that cannot be an entry point itself.
+        Return a mask of those that cannot be user requests themselves, such as requests to an
+        operation that is usually called by another service.
         """
         rows = self.rows
         has_caller = self.callers != self._index

@@ -21,7 +21,7 @@ _Finder = Callable[[Scene], Iterable[tuple[Loss, Blame]]]
 
 
 class _Source(NamedTuple):
-    """A kind of evidence. If it `is_conclusive`, a loss that has it needs no further suspects."""
+    """A rule that proposes causes. If it is conclusive and matches, later rules add no suspects."""
 
     find: _Finder
     is_conclusive: bool = False
