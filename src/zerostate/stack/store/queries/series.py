@@ -11,6 +11,14 @@ from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.aggregates.span_metrics import RANK_TOLERANCE
+from zerostate.stack.store.context.result_memory import (
+    MAX_RESULT_BYTES,
+    ResultTooLargeError,
+    attempt,
+    limited,
+    max_reservations,
+    reserve,
+)
 from zerostate.stack.store.evaluation import sorted_series
 from zerostate.stack.store.evaluation.links import resolve_links
 from zerostate.stack.store.evaluation.metrics import SeriesByLabels, evaluate_metrics
@@ -61,9 +69,11 @@ from zerostate.stack.traceql.syntax import (
     Compare,
     Field,
     Filter,
+    MetricsFilter,
     MetricsFunction,
     Scope,
     Series,
+    Top,
     Type,
     is_span_level,
 )
@@ -83,6 +93,14 @@ _AGGREGATES: Final[dict[str, type[exp.AggFunc]]] = {
     "min_over_time": exp.Min,
     "sum_over_time": exp.Sum,
 }
+_POINT_BYTES: Final = 200
+_SERIES_BYTES: Final = 800
+_STEP_BYTES: Final = 16
+"""The memory for a row of a result, for each series, and for each step of a series."""
+
+_MIN_CANDIDATES: Final = 10_000
+"""The most frequent groups that ``topk`` receives. It breaks ties among them by label."""
+
 _VALUE: Final = exp.column("value")
 
 
@@ -90,7 +108,14 @@ def find_series(snapshot: BackendSnapshot, query: SeriesQuery) -> SeriesPage:
     evaluator = _SeriesEvaluator(
         snapshot.with_deadline(monotonic() + query.timeout_s), query
     )
-    series = evaluate_metrics(query.metrics, query, evaluator.evaluate)
+    try:
+        with limited(MAX_RESULT_BYTES), attempt(keep=False):
+            series = evaluate_metrics(query.metrics, query, evaluator.evaluate)
+    except ResultTooLargeError as error:
+        raise ResultTooLargeError(
+            "the series exceed the memory for results; group by an attribute with fewer "
+            "values, or use a longer step"
+        ) from error
     return SeriesPage(
         sorted_series(series),
         evaluator.is_partial,
@@ -118,6 +143,8 @@ class _SeriesEvaluator:
             series = Series(spans, measure)
             for first, end in _windows(query.step_count, measure):
                 for step, labels, value in self._points(series, first, end):
+                    if labels not in points:
+                        reserve(_SERIES_BYTES + query.step_count * _STEP_BYTES)
                     points[labels][step] = value
                 first_complete = first
         except QueryDeadlineError:
@@ -251,13 +278,30 @@ def _function_points(
     if query.extrapolate:
         statement = statement.select(exp.Max(this=WEIGHT.copy()))
     statement = statement.group_by(*group_by_ordinals(len(groups)))
-    for start_ns, *values in spans.rows(statement, columns):
+    rows = spans.rows(_bounded(statement, query), columns)
+    reserve(len(rows) * _POINT_BYTES)
+    for start_ns, *values in rows:
         step = (start_ns - query.start_ns) // query.step_ns
         labels = tuple((str(field), pop_label(field, values)) for field in measure.by)
         if query.extrapolate and values.pop() != 1:
             estimated.add((step, labels))
         for extra_labels, value in _values(measure, values, step_width_s(query, step)):
             yield step, labels + extra_labels, value
+
+
+def _bounded(statement: exp.Select, query: SeriesQuery) -> exp.Select:
+    """Limit the groups to those that ``topk`` may select, or to one more than fit in memory."""
+    limit = (max_reservations(_POINT_BYTES) or 0) + 1
+    match query.metrics:
+        case MetricsFilter(
+            Series(measure=MetricsFunction("rate" | "count_over_time")),
+            Top(count, is_bottom=False),
+        ) if query.step_count == 1:
+            most_frequent = exp.Ordered(this=span_count(query), desc=True)
+            ties = statement.args["group"].expressions[1:]
+            statement = statement.order_by(most_frequent, *ties)
+            limit = min(limit, max(count, _MIN_CANDIDATES))
+    return statement.limit(limit)
 
 
 def _weighted_quantiles(

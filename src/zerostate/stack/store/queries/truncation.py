@@ -19,7 +19,10 @@ MAX_SPANS: Final = 10_000
 _SHRINK: Final = 4
 """Factor by which that number decreases until the page fits."""
 
-_EARLIEST: Final = select("span_id").from_(SPANS).order_by("start_ns", "span_id")
+_RANK: Final = (
+    "row_number() OVER (PARTITION BY trace_id ORDER BY start_ns, span_id) AS span_rank"
+)
+_RANKED: Final = select("span_id", _RANK).from_(SPANS)
 
 
 def find_page(snapshot: BackendSnapshot, query: TraceQuery) -> TracePage:
@@ -55,11 +58,14 @@ def _load(
     """Load the earliest `max_spans` spans of each trace."""
     counts = {trace.trace_id: summary_of(trace).span_count for trace in summaries}
     traces = snapshot.traces([key for key in counts if counts[key] <= max_spans])
-    for key, count in counts.items():
-        if count > max_spans:
-            rows = snapshot.of_traces([key]).rows(_EARLIEST.limit(max_spans))
-            span_ids = {span_id for (span_id,) in rows}
-            for trace in snapshot.traces([key], span_ids=span_ids).values():
-                omitted = max(0, count - len(trace.spans))
-                traces[key] = replace(trace, omitted_spans=omitted)
+    large = [key for key in counts if counts[key] > max_spans]
+    earliest = _RANKED.qualify(f"span_rank <= {max_spans}")
+    # A read costs about as much for many traces as for one.
+    size = MAX_SPANS // max_spans
+    for first in range(0, len(large), size):
+        keys = large[first : first + size]
+        span_ids = {span_id for span_id, _ in snapshot.of_traces(keys).rows(earliest)}
+        for key, trace in snapshot.traces(keys, span_ids=span_ids).items():
+            omitted = max(0, counts[key] - len(trace.spans))
+            traces[key] = replace(trace, omitted_spans=omitted)
     return tuple(traces[key] for key in counts if key in traces)
