@@ -1,6 +1,7 @@
 """The memory limit of a stack: its option, and the bounds on it."""
 
 import logging
+from mmap import PAGESIZE
 from typing import Final
 
 from zerostate._base.platform.memory import total_bytes
@@ -36,13 +37,14 @@ def parse_memory_limit(text: str) -> int | None:
 def effective_limit_bytes(chosen_bytes: int | None, default_bytes: int) -> int:
     """Return the limit within the memory of the container or host, and warn if it is unusable."""
     available_bytes = total_bytes()
-    if chosen_bytes and chosen_bytes > available_bytes:
+    # The kernel rounds a container's limit down to whole pages.
+    if chosen_bytes and chosen_bytes >= available_bytes + PAGESIZE:
         _log.warning(
             "--memory-limit exceeds the %d MB of this container or host, which apply instead",
             available_bytes // _MB,
         )
     limit_bytes = min(chosen_bytes or default_bytes, available_bytes)
-    if limit_bytes < MIN_BYTES:
+    if limit_bytes + PAGESIZE <= MIN_BYTES:
         _log.warning(
             "%s allows %d MB of memory, but the stack needs at least %d MB; it may exceed "
             "the limit, and a container is then killed",

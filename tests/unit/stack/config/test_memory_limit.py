@@ -63,3 +63,10 @@ def test_limit_below_the_minimum_is_reported(cgroups, caplog):
 
     assert effective_limit_bytes(None, 600 * MB) == 300 * MB
     assert "allows 200 MB of memory, but the stack needs at least 300 MB" in caplog.text
+
+
+def test_limit_that_the_kernel_has_rounded_gives_no_warning(cgroups, caplog):
+    cgroups({"own": "0::/", "memory.max": 299_999_232})
+
+    assert effective_limit_bytes(300 * MB, 600 * MB) == 300 * MB
+    assert not caplog.records
