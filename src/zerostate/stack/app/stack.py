@@ -220,6 +220,7 @@ class _Stack:
             analyses.scheduler.is_lagging,
             analyses.data.sources.rejections_s,
         )
+        writer.on_stall = overload.note_rejection
         ingest.admit = overload.admit
         silences = Silences(
             triage, running.clock, lambda: analyses.data.presence.services

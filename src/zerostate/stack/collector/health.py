@@ -11,6 +11,7 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import Accepted, ProtobufWriter
+from zerostate.stack.store.contract import WriteStalledError
 from zerostate.units import NS_PER_S
 
 MIN_FREE_BYTES: Final = 1024 * 1024
@@ -23,6 +24,10 @@ FAILURE_TTL_S: Final = 60
 
 The failure must expire, because a load balancer stops sending writes to an unhealthy stack.
 """
+
+MAX_STALL_S: Final = 30
+"""Writes that stall for longer show a fault. Shorter stalls are overload, which a restart
+would make worse."""
 
 _Result = TypeVar("_Result")
 
@@ -43,6 +48,8 @@ class WatchedWriter:
         self._clock = clock or SystemClock()
         self._failure = ""
         self._failed_ns = 0
+        self._stalled_ns: int | None = None
+        self.on_stall: Callable[[], None] = lambda: None
 
     async def write(self, batch: TraceBatch) -> None:
         await self._record_outcome(self._writer.write(batch))
@@ -54,11 +61,20 @@ class WatchedWriter:
         try:
             result = await writing
         except StoreUnavailableError as error:
-            self._failure = str(error)
-            self._failed_ns = self._clock.monotonic_ns()
+            self._record_failure(error)
             raise
-        self._failure = ""
+        self._failure, self._stalled_ns = "", None
         return result
+
+    def _record_failure(self, error: StoreUnavailableError) -> None:
+        now_ns = self._clock.monotonic_ns()
+        if isinstance(error, WriteStalledError):
+            self.on_stall()
+            if self._stalled_ns is None:
+                self._stalled_ns = now_ns
+            if now_ns - self._stalled_ns < MAX_STALL_S * NS_PER_S:
+                return
+        self._failure, self._failed_ns = str(error), now_ns
 
     def problem(self) -> str:
         """Return the reason why spans cannot be stored, or an empty string."""

@@ -96,7 +96,7 @@ class Overload:
             and self._small_credit.take(size_bytes, rate * _SMALL_RATIO, now_s)
         )
         if not is_admitted:
-            self._note_rejection()
+            self.note_rejection()
             return False
         self._admitted_bytes += size_bytes
         return True
@@ -116,7 +116,7 @@ class Overload:
     def warnings(self) -> dict[str, str]:
         return {"overload": _WARNING} if self._is_rejecting() else {}
 
-    def _note_rejection(self) -> None:
+    def note_rejection(self) -> None:
         at_s = self._clock.wall_ns() / NS_PER_S
         if self._is_rejecting():
             self._periods_s[-1] = self._periods_s[-1][0], at_s

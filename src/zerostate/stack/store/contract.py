@@ -9,6 +9,7 @@ from typing import Protocol, runtime_checkable
 
 import pyarrow as pa
 
+from zerostate.errors import StoreUnavailableError
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
@@ -208,3 +209,7 @@ class Reader(Protocol):
         its client's id is that client span's child (`separate_shared_ids`). Above a
         million spans, MAY count only the calls that `call_metrics` counts.
         """
+
+
+class WriteStalledError(StoreUnavailableError):
+    """Writes arrive faster than the store can process them."""

@@ -8,7 +8,8 @@ from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import WatchedWriter, health_route, readiness_route
-from zerostate.stack.collector.health import FAILURE_TTL_S, MIN_FREE_BYTES
+from zerostate.stack.collector.health import FAILURE_TTL_S, MAX_STALL_S, MIN_FREE_BYTES
+from zerostate.stack.store.contract import WriteStalledError
 from zerostate.testing.clocks import FakeClock
 
 _BATCH = batch(of_service("a", span(1, 1)))
@@ -20,8 +21,11 @@ class _Disk:
     def __init__(self):
         self.free_bytes = MIN_FREE_BYTES
         self.broken = False
+        self.is_stalled = False
 
     async def write(self, batch):
+        if self.is_stalled:
+            raise WriteStalledError("write stalled")
         if self.broken:
             raise StoreUnavailableError("cannot write the log: Input/output error")
 
@@ -95,3 +99,23 @@ def test_failed_write_expires_without_further_writes(disk, writer, clock):
         _write(writer)
     clock.advance(FAILURE_TTL_S + 1)
     assert _get_health(writer) == (200, None)
+
+
+def test_only_a_lasting_stall_fails_the_health_check(disk, clock, writer):
+    stalls = []
+    writer.on_stall = lambda: stalls.append(1)
+
+    def health_after_stall():
+        disk.is_stalled = True
+        with pytest.raises(WriteStalledError):
+            _write(writer)
+        disk.is_stalled = False
+        return _get_health(writer)
+
+    assert health_after_stall() == (200, None)
+    _write(writer)
+    clock.advance(MAX_STALL_S)
+    assert health_after_stall() == (200, None)
+    clock.advance(MAX_STALL_S)
+    assert health_after_stall() == (503, "write stalled")
+    assert len(stalls) == 3

@@ -17,6 +17,7 @@ from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import validate_requests
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.capabilities.journal import Journal
+from zerostate.stack.store.contract import WriteStalledError
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -367,8 +368,8 @@ class SegmentStore:
             is_large = memtable.body_bytes > MEMORY.scaled(_LARGE_MEMTABLE_BYTES)
             limit = 2 if is_large or MEMORY.spare_bytes() < 0 else _MAX_MEMTABLES
             if not self.segment_set.wait_for_capacity(limit, wait_s):
-                raise disk_error or StoreUnavailableError(
-                    "write stalled: the disk cannot keep up"
+                raise disk_error or WriteStalledError(
+                    "write stalled: the processor or the disk cannot keep up"
                 )
             return self._rotate()
         return memtable
