@@ -14,9 +14,9 @@ from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.units import NS_PER_S
 
-MIN_BYTES_PER_S: Final = 3 * 10**6
-"""About 3,000 wide spans. This rate is always admitted, so that a fault of the evaluation or
-a large query cannot stop ordinary traffic. It is a third as high with the minimum of memory."""
+MIN_BYTES_PER_S: Final = 4 * 10**6
+"""About 4,000 wide spans. This rate is always admitted, so that a fault of the evaluation or
+a large query cannot stop ordinary traffic. It is a quarter as high with the minimum of memory."""
 
 INTERVAL_S: Final = 5
 _DECREASE_RATIO: Final = 0.7
@@ -24,6 +24,9 @@ _INCREASE_RATIO: Final = 1.08
 """The change of the limit in each interval with and without overload."""
 
 _BURST_S: Final = 2
+_ORDINARY_BURST_S: Final = 10
+"""Senders that were held up for this long may catch up on the minimum rate at once."""
+
 _SMALL_REQUEST_BYTES: Final = 64_000
 _SMALL_RATIO: Final = 0.1
 """Small requests may exceed the limit by this share, so that quiet services get through."""
@@ -50,11 +53,18 @@ class _Credit:
         self._bytes = math.inf
         self._updated_s = -math.inf
 
-    def take(self, size_bytes: int, bytes_per_s: float, now_s: float) -> bool:
+    def take(
+        self,
+        size_bytes: int,
+        bytes_per_s: float,
+        now_s: float,
+        min_burst_bytes: int = 0,
+    ) -> bool:
         if bytes_per_s == math.inf:
             return True
         earned_bytes = (now_s - self._updated_s) * bytes_per_s
-        self._bytes = min(self._bytes + earned_bytes, bytes_per_s * _BURST_S)
+        burst_bytes = max(bytes_per_s * _BURST_S, min_burst_bytes)
+        self._bytes = min(self._bytes + earned_bytes, burst_bytes)
         self._updated_s = now_s
         if self._bytes <= 0:
             return False
@@ -76,7 +86,7 @@ class Overload:
         self._periods_s = periods_s
         self._clock = clock
         self._is_lagging = is_lagging
-        self._min_bytes_per_s = MEMORY.scaled(MIN_BYTES_PER_S, MIN_BYTES_PER_S // 3)
+        self._min_bytes_per_s = MEMORY.scaled(MIN_BYTES_PER_S, MIN_BYTES_PER_S // 4)
         self._bytes_per_s = math.inf
         self._credit, self._small_credit = _Credit(), _Credit()
         self._admitted_bytes = 0
@@ -89,9 +99,10 @@ class Overload:
     def admit(self, size_bytes: int) -> bool:
         """Return whether to accept an export request."""
         now_s, rate = self._now_s(), self._bytes_per_s
+        burst_bytes = self._min_bytes_per_s * _ORDINARY_BURST_S
         if MEMORY.is_exhausted:
-            rate = self._min_bytes_per_s
-        is_admitted = self._credit.take(size_bytes, rate, now_s) or (
+            rate, burst_bytes = self._min_bytes_per_s, 0
+        is_admitted = self._credit.take(size_bytes, rate, now_s, burst_bytes) or (
             size_bytes <= _SMALL_REQUEST_BYTES
             and self._small_credit.take(size_bytes, rate * _SMALL_RATIO, now_s)
         )

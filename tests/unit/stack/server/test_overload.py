@@ -39,11 +39,11 @@ def test_limit_falls_while_evaluation_lags_and_then_disappears():
 
     stack.is_lagging = True
     assert 10 < stack.offer(30, 3) < 20
-    assert stack.offer(30, 20) == pytest.approx(3, abs=0.2)
+    assert stack.offer(30, 20) == pytest.approx(4, abs=0.2)
     assert "overloaded" in stack.overload.warnings()["overload"]
 
     stack.is_lagging = False
-    assert 4 < stack.offer(30, 10) < 10
+    assert 5 < stack.offer(30, 10) < 10
     assert stack.offer(30, 40) == 30
     assert not stack.overload.warnings()
     assert stack.offer(200, 1) == 200
@@ -61,10 +61,20 @@ def test_ordinary_traffic_is_never_rejected(monkeypatch):
     assert not stack.periods_s
 
 
+def test_ordinary_senders_may_catch_up_after_a_pause():
+    stack = _Stack()
+    stack.is_lagging = True
+    stack.offer(3, 5)
+
+    stack.clock.advance(10)
+
+    assert all(stack.overload.admit(MB) for _ in range(30))
+
+
 def test_lack_of_memory_limits_exports_at_once_but_admits_small_ones(monkeypatch):
     stack = _Stack()
     monkeypatch.setattr(MEMORY, "is_exhausted", True)
-    assert stack.offer(30, 1) < 5
+    assert stack.offer(30, 1) == 5.6
 
     stack.overload.admit(MB)
     assert not stack.overload.admit(MB)

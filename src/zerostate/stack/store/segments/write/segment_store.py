@@ -61,7 +61,7 @@ _MAX_MEMTABLES: Final = 4
 _LARGE_MEMTABLE_BYTES: Final = 32 * 1024 * 1024
 """Request size of a full memtable above which the maximum is two instead."""
 
-_STALL_TIMEOUT_S: Final = 2.0
+_STALL_TIMEOUT_S: Final = 5.0
 """How long a stalled write waits for a seal before it is rejected."""
 
 _MAX_MAINTENANCE_TURNS: Final = 32
