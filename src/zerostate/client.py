@@ -9,7 +9,6 @@ import logging
 import os
 import threading
 import time
-from collections import deque
 from collections.abc import (
     Callable,
     Coroutine,
@@ -17,24 +16,28 @@ from collections.abc import (
     Iterator,
     Mapping,
     Sequence,
+    Sized,
 )
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final, Literal, Self, TypedDict, TypeVar, Unpack, final
 
 from typing_extensions import override
 
 from zerostate._base.platform.peers import require_linux
-from zerostate.errors import OutputError, TaskFailedError, ZeroStateError
+from zerostate.errors import TaskFailedError
 from zerostate.execution.bundle import unpack
 from zerostate.jobs.directories import expand_directories
+from zerostate.jobs.job_directory import SavedOutput
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
 from zerostate.jobs.options import TaskOptions
 from zerostate.jobs.program import Program
-from zerostate.jobs.reports import OUTPUT_NAME
+from zerostate.jobs.read_ahead import Input, ReadAhead, first_inputs
+from zerostate.jobs.reports import archived_output
 from zerostate.jobs.runner import Attempt, JobRunner, Part, connect, new_job_id
-from zerostate.jobs.span import JobSpan
+from zerostate.jobs.streamed_job import Outcome, StreamedJob, input_of, part_of
 from zerostate.telemetry import TraceCarrier
 
 __all__ = ["Client", "Options", "TaskFuture", "TaskResult"]
@@ -159,9 +162,10 @@ class Client:
         self._lock: Final = threading.Lock()
         self._is_shut_down = False
         self._parts: Final[dict[TaskFuture, Part]] = {}
-        # Both are used only on the event loop.
-        self._tasks: Final[dict[TaskFuture, asyncio.Task[Attempt]]] = {}
-        self._spans: Final[set[asyncio.Task[None]]] = set()
+        self._earlier_suspects: Final = set[str]()
+        # Both are changed only on the event loop.
+        self._tasks: Final[dict[TaskFuture, asyncio.Task[Outcome]]] = {}
+        self._jobs: Final[dict[asyncio.Task[None], ReadAhead[TaskResult]]] = {}
         # Done callbacks run here, so that they cannot block the event loop.
         self._resolver: Final = concurrent.futures.ThreadPoolExecutor(1)
         self._loop: Final = asyncio.new_event_loop()
@@ -191,7 +195,7 @@ class Client:
     @property
     def suspects(self) -> frozenset[str]:
         """The executors that failed a spot check. Their unconfirmed results may be wrong."""
-        return frozenset(self._runner.mismatches)
+        return frozenset({*self._runner.mismatches, *self._earlier_suspects})
 
     def submit(
         self,
@@ -214,7 +218,14 @@ class Client:
         """
         program = _load(module, options)
         ids = {"job_id": self._job_id, "trace_headers": TraceCarrier.inject().headers()}
-        return self._schedule([_part(program, ids, task_input, "")], None)[0]
+        part = part_of(program, ids, input_of(task_input, ""))
+
+        async def start() -> TaskFuture:
+            future = self._future_of(asyncio.create_task(self._runner.run(part)))
+            self._parts[future] = part
+            return future
+
+        return self._call_unless_shut_down(start)
 
     def map(
         self,
@@ -223,6 +234,7 @@ class Client:
         /,
         *,
         timeout: float | None = None,
+        output_dir: _Path | None = None,
         **options: Unpack[Options],
     ) -> Iterator[TaskResult]:
         """Schedule one task per input, and return an iterator over the results in order.
@@ -231,27 +243,51 @@ class Client:
         raises the first failure, or `TimeoutError` once `timeout` seconds have passed
         since the call, and then cancels the remaining tasks. See `submit` for the
         other arguments.
+
+        Inputs other than a list or a tuple are read as the results are consumed. With
+        `output_dir`, the outputs are saved there, and the job resumes as ``task map`` does.
         """
         until_s = None if timeout is None else time.monotonic() + timeout
-        program, ids = _load(module, options), {"job_id": new_job_id()}
-        parts = [_part(program, ids, item, str(n)) for n, item in enumerate(inputs)]
         params = {
-            **ids,
             "name": Path(module).name,
-            "inputs": len(parts),
+            "inputs": len(inputs) if isinstance(inputs, Sized) else None,
             "trace_headers": TraceCarrier.inject().headers(),
         }
-        futures = self._schedule(parts, JobSpan(self._node, params))
-        return _results(deque(futures), until_s)
+        job = StreamedJob(self._node, self._runner, _load(module, options), params)
+        unread: Iterator[Input] = (
+            input_of(source, str(number)) for number, source in enumerate(inputs)
+        )
+        is_whole = isinstance(inputs, list | tuple) and output_dir is None
+        try:
+            if output_dir is not None:
+                unread = job.resume(unread, Path(output_dir).absolute())
+            # If these inputs are invalid, no task starts.
+            first = list(unread) if is_whole else first_inputs(unread)
+            # An exhausted iterator frees its list, which `chain` would keep.
+            start = partial(self._start_job, job, chain(iter(first), unread))
+            stream = self._call_unless_shut_down(start)
+        except BaseException:
+            job.close()
+            raise
+        if is_whole:
+            stream.drain(waits=False)
+        stream.fill()
+        results = stream.results(until_s)
+        return results if output_dir is None else _until_closed(results, job)
 
     def cancel(self, *futures: TaskFuture) -> bool:
         """Cancel `futures`, or all unfinished tasks; return whether all were cancelled."""
+        if not futures:
+            for stream in tuple(self._jobs.values()):
+                stream.end(concurrent.futures.CancelledError())
         # Newest first, so that a queued task does not take the worker of a cancelled one.
         selected = reversed(futures or tuple(self._tasks))
         return all([future.cancel() for future in selected])  # noqa: C419  # no short circuit
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002  # as in concurrent.futures
         """Reject further tasks, and release the client's threads when all have finished.
+
+        Unless they are cancelled, the jobs of `map` first read their remaining inputs.
 
         Args:
             wait: Block until then.
@@ -263,6 +299,12 @@ class Client:
             self.cancel()
         if not was_shut_down:
             self._loop.call_soon_threadsafe(self._closing.set)
+        try:
+            for stream in tuple(self._jobs.values()):
+                stream.drain(waits=wait)
+        except BaseException:
+            self.cancel()
+            raise
         if wait:
             self._thread.join()
 
@@ -294,53 +336,46 @@ class Client:
     def _call(self, work: Coroutine[object, object, _Result]) -> _Result:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    def _schedule(self, parts: list[Part], span: JobSpan | None) -> list[TaskFuture]:
-        futures = [TaskFuture(self._stop, self._wait_reason) for _ in parts]
-
-        async def start() -> None:
-            for part, future in zip(parts, futures, strict=True):
-                part.span, self._parts[future] = span, part
-                task = self._tasks[future] = asyncio.create_task(self._run(part))
-                task.add_done_callback(partial(self._on_done, future))
-            if span is not None:
-                self._trace_job(span, [self._tasks[future] for future in futures])
-
+    def _call_unless_shut_down(
+        self, work: Callable[[], Coroutine[object, object, _Result]]
+    ) -> _Result:
         with self._lock:
             if self._is_shut_down:
                 raise RuntimeError("cannot schedule new tasks after shutdown")
-            self._call(start())
-        return futures
+            return self._call(work())
 
-    async def _run(self, part: Part) -> Attempt:
-        attempt = await self._runner.run(part)
-        if attempt.failure is not None and part.span is not None:
-            part.span.count_failure()
-        return attempt
+    async def _start_job(
+        self, job: StreamedJob, inputs: Iterator[Input]
+    ) -> ReadAhead[TaskResult]:
+        async def start(task_input: Input) -> TaskFuture:
+            return self._future_of(job.start(task_input))
 
-    def _trace_job(self, span: JobSpan, tasks: list[asyncio.Task[Attempt]]) -> None:
-        async def end() -> None:
-            results = await asyncio.gather(*tasks, return_exceptions=True)
-            attempts = [result for result in results if isinstance(result, Attempt)]
-            completed = sum(attempt.failure is None for attempt in attempts)
-            cost = sum(attempt.price for attempt in attempts)
-            failed = len(attempts) - completed
-            totals = {"completed": completed, "failed": failed, "cost": cost}
-            errors = (e.code for e in results if isinstance(e, ZeroStateError))
-            unchecked = (attempt.unchecked_executor or "" for attempt in attempts)
-            suspects = [each for each in unchecked if each in self._runner.mismatches]
-            await span.end(totals, next(errors, ""), suspects)
+        await job.settle_earlier_runs()
+        self._earlier_suspects.update(job.earlier_suspects)
+        # This task keeps the event loop running until the last input has been read.
+        running = asyncio.create_task(job.run())
+        running.add_done_callback(self._jobs.pop)
+        self._jobs[running] = ReadAhead(
+            inputs,
+            lambda task_input: self._call(start(task_input)),
+            lambda: self._loop.call_soon_threadsafe(job.has_all_inputs.set),
+        )
+        return self._jobs[running]
 
-        ending = asyncio.create_task(end())
-        self._spans.add(ending)
-        ending.add_done_callback(self._spans.discard)
+    def _future_of(self, task: asyncio.Task[Outcome]) -> TaskFuture:
+        future = TaskFuture(self._stop, self._wait_reason)
+        self._tasks[future] = task
+        task.add_done_callback(partial(self._on_done, future))
+        return future
 
-    def _on_done(self, future: TaskFuture, task: asyncio.Task[Attempt]) -> None:
-        del self._tasks[future], self._parts[future]
+    def _on_done(self, future: TaskFuture, task: asyncio.Task[Outcome]) -> None:
+        del self._tasks[future]
+        self._parts.pop(future, None)
         if not task.cancelled():
             self._resolver.submit(_resolve, future, task.result)
 
     def _stop(self, future: TaskFuture) -> bool:
-        async def stop(task: asyncio.Task[Attempt]) -> bool:
+        async def stop(task: asyncio.Task[Outcome]) -> bool:
             task.cancel()
             await asyncio.wait([task])
             return task.cancelled()
@@ -380,27 +415,14 @@ def _load(module: _Path, options: Options) -> Program:
     return Program.load(task, options.get("manifest"))
 
 
-def _part(
-    program: Program, ids: Mapping[str, object], task_input: bytes | _Path, label: str
-) -> Part:
-    source: bytes | Path
-    params = {**program.params, "label": label}
-    if isinstance(task_input, bytes | bytearray | memoryview):
-        source = bytes(task_input)
-    else:
-        source = Path(task_input).absolute()
-        params = program.params_for(source.name)
-    return Part(
-        key=new_job_id(),
-        params={**params, **ids},
-        input=source,
-        manifest=program.manifest,
-    )
-
-
-def _resolve(future: TaskFuture, attempt: Callable[[], Attempt]) -> None:
+def _resolve(future: TaskFuture, outcome_of: Callable[[], Outcome]) -> None:
     try:
-        result = _result_of(attempt())
+        outcome = outcome_of()
+        result = (
+            _result_of(outcome)
+            if isinstance(outcome, Attempt)
+            else _saved_result(outcome)
+        )
     except Exception as exc:  # noqa: BLE001  # raised again by Future.result
         future.set_exception(exc)
     else:
@@ -417,11 +439,7 @@ def _result_of(attempt: Attempt) -> TaskResult:
             str(task.get("stderr_preview") or ""),
         )
         raise error
-    path = Path(str(task.get("kept_in"))) / OUTPUT_NAME
-    try:
-        output, files = path.read_bytes(), {}
-    except OSError as exc:
-        raise OutputError(f"{path}: {exc.strerror}") from exc
+    output, files = archived_output(task), {}
     if task.get("files") is not None:
         bundle = unpack(output)
         output = bytes(bundle.stream)
@@ -435,12 +453,24 @@ def _result_of(attempt: Attempt) -> TaskResult:
     return result
 
 
-def _results(futures: deque[TaskFuture], until_s: float | None) -> Iterator[TaskResult]:
+def _saved_result(saved: SavedOutput) -> TaskResult:
+    headers = {name: str(value) for name, value in saved.trace_headers.items()}
+    return TaskResult(
+        *saved.read(),
+        task_id=saved.task_id,
+        trace_id=TraceCarrier.from_headers(headers).trace_id,
+        executor=saved.executor,
+        price=saved.price,
+        spot_check=saved.spot_check,
+        spot_check_cost=saved.spot_check_cost,
+    )
+
+
+def _until_closed(
+    results: Iterator[TaskResult], job: StreamedJob
+) -> Iterator[TaskResult]:
+    """Yield results, and then wait until another run can open the job's directory."""
     try:
-        while futures:
-            remaining_s = None if until_s is None else until_s - time.monotonic()
-            futures[0].exception(remaining_s)
-            yield futures.popleft().result()
+        yield from results
     finally:
-        for future in reversed(futures):
-            future.cancel()
+        job.is_closed.wait()

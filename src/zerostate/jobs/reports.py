@@ -1,7 +1,10 @@
 """Fields of the report that a node returns for a task."""
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final, NamedTuple
+
+from zerostate.errors import OutputError
 
 OUTPUT_NAME: Final = "output"
 """Name of the output in the directory that a report's ``kept_in`` names."""
@@ -13,6 +16,18 @@ def object_field(response: Response, name: str) -> Response | None:
     """Return the JSON object under `name`, or None if it is absent or not an object."""
     value = response.get(name)
     return value if isinstance(value, dict) else None
+
+
+def archived_output(task: Response) -> bytes:
+    """Read a task's output from the node's archive, or raise `OutputError`."""
+    kept_in = task.get("kept_in")
+    if not isinstance(kept_in, str):
+        raise OutputError("the node did not store the output; see its log")
+    source = Path(kept_in) / OUTPUT_NAME
+    try:
+        return source.read_bytes()
+    except OSError as exc:
+        raise OutputError(f"{source}: {exc.strerror}") from exc
 
 
 class _Mismatch(NamedTuple):

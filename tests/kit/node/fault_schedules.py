@@ -13,8 +13,8 @@ from kit.guild.world import TrioClock
 from kit.node.fault_peers import TRAPS, Peer
 from kit.node.task_world import TASKS
 from zerostate.cli.task import map_run
-from zerostate.cli.task.job_directory import label_inputs, open_job_directory
 from zerostate.errors import PeerUnreachableError, ZeroStateError
+from zerostate.jobs.job_directory import label_inputs, open_job_directory
 from zerostate.jobs.options import TaskOptions
 from zerostate.jobs.program import Program
 from zerostate.jobs.runner import JobRunner

@@ -9,9 +9,9 @@ import pytest
 
 from kit.node.task_world import TASKS
 from zerostate.cli.task import map_run
-from zerostate.cli.task.job_directory import JOURNAL_NAME
 from zerostate.errors import ProcessError
 from zerostate.jobs.control import ControlError
+from zerostate.jobs.job_directory import JOURNAL_NAME
 from zerostate.jobs.options import TaskOptions
 
 PRICE = 100

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from zerostate.cli.output import print_bytes
-from zerostate.errors import ConfigError, InputFileError, OutputError
-from zerostate.jobs.reports import OUTPUT_NAME
+from zerostate.errors import ConfigError, InputFileError
+from zerostate.jobs.reports import archived_output
 
 # Heavy modules are imported lazily to keep --help fast.
 # ruff: noqa: PLC0415
@@ -133,15 +133,7 @@ def copy_archived_output(
     from zerostate.execution.bundle import unpack
     from zerostate.node.outputs import save_output
 
-    kept_in = task.get("kept_in")
-    if not isinstance(kept_in, str):
-        raise OutputError("the node did not store the output; see its log")
-    source = Path(kept_in) / OUTPUT_NAME
-    has_files = task.get("files") is not None
-    try:
-        data = source.read_bytes()
-    except OSError as exc:
-        raise OutputError(f"{source}: {exc.strerror}") from exc
+    data, has_files = archived_output(task), task.get("files") is not None
     if output == STANDARD:
         print_bytes(bytes(unpack(data).stream) if has_files else data)
         output = None

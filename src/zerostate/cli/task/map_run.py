@@ -1,13 +1,11 @@
 """Execution of ``task map``: one task per input, with progress and a summary."""
 
 import asyncio
-import hashlib
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Final, final
 
@@ -28,13 +26,6 @@ from zerostate.cli.output import (
     print_text,
 )
 from zerostate.cli.responses import parse_optional
-from zerostate.cli.task.job_cost import confirm_payments, cost_text
-from zerostate.cli.task.job_directory import (
-    JobDirectory,
-    fingerprint_of_outputs,
-    label_inputs,
-    open_job_directory,
-)
 from zerostate.cli.task.job_failures import (
     FIRST_INPUTS,
     FailedInput,
@@ -44,11 +35,18 @@ from zerostate.cli.task.job_failures import (
 from zerostate.cli.task.termination import run_until_stopped
 from zerostate.errors import InputFileError, PriceError, ZeroStateError
 from zerostate.jobs.control import ControlClient
+from zerostate.jobs.job_directory import (
+    JobDirectory,
+    fingerprint_of_outputs,
+    label_inputs,
+    open_job_directory,
+)
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
 from zerostate.jobs.options import TaskOptions
 from zerostate.jobs.program import Program
 from zerostate.jobs.reports import object_field
-from zerostate.jobs.runner import JobRunner, Part, connect
+from zerostate.jobs.resumption import ResumableJob, confirm_payments
+from zerostate.jobs.runner import JobRunner, connect
 from zerostate.jobs.span import JobSpan
 from zerostate.telemetry.environment import carrier_from_environment
 
@@ -108,7 +106,7 @@ def run_map(
                 parse_optional(list[str], info.get("suspects")) or ()
             )
             if redo_suspect:
-                job.redone_labels = directory.suspect_outputs()
+                job.resumable.redone_labels = directory.suspect_outputs()
             job.error = run_until_stopped(job.run(inputs)) or job.error
             asyncio.run(confirm_payments(client, directory))
     summary = job.summary(len(inputs))
@@ -144,7 +142,6 @@ class _Job:
     Attributes:
         error: The failure that stopped the run early.
         first_labels: The inputs that stop a job without outputs if they all fail alike.
-        redone_labels: The inputs that run again although they have an output.
     """
 
     def __init__(
@@ -156,11 +153,11 @@ class _Job:
         span_params: Response,
     ) -> None:
         self._runner: Final = runner
-        self._program: Final = program
         self._directory: Final = directory
         parent = directory.trace_headers or carrier_from_environment().headers()
         ids = {"job_id": directory.job_id, "trace_headers": parent}
         self._span: Final = JobSpan(client, {**span_params, **ids}, self._on_start)
+        self.resumable: Final = ResumableJob(runner, program, directory, self._span)
         self._active: Final[set[asyncio.Task[None]]] = set()
         self._failures: Final = JobFailures()
         self._executors: Final = Counter[str]()
@@ -170,7 +167,6 @@ class _Job:
         self._is_recorded = True
         self.completed = 0
         self.first_labels: Sequence[str] = ()
-        self.redone_labels: Container[str] = ()
         self.error: Failure | None = None
 
     async def run(self, inputs: Mapping[str, Path]) -> None:
@@ -197,46 +193,15 @@ class _Job:
             await self._span.end(totals, error_code, suspects)
 
     async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
-        """Settle the tasks that a killed run left behind, except those that this run continues.
-
-        An input that has changed, or is no longer selected, may still have been paid for.
-
-        Returns:
-            The inputs whose tasks this run continues.
-        """
-        continued: dict[str, Path] = {}
-        for task_id, (label, _) in self._directory.unsettled.items():
-            part = None
-            if path := inputs.get(label):
-                with suppress(InputFileError):
-                    part = self._part(label, path, _sha256(path))
-            if part is not None and part.task_id == task_id:
-                continued[label] = inputs[label]
-                continue
-            try:
-                price = await self._runner.settle(task_id)
-                self._directory.record_settlement(task_id, price)
-            except ZeroStateError as exc:
-                self._stop(failure_of(exc))
-                break
-        return continued
+        try:
+            return await self.resumable.settle_earlier_runs(inputs)
+        except ZeroStateError as exc:
+            self._stop(failure_of(exc))
+            return {}
 
     async def _process(self, label: str, path: Path) -> None:
         try:
-            input_sha256 = _sha256(path)
-            record = partial(self._directory.record, label, input_sha256)
-            part = self._part(label, path, input_sha256)
-            if part is None:
-                self._resumed += 1
-                self.completed += 1
-                return
-            part.on_retry = record
-            attempt = await self._runner.run(part)
-            if _has_changed(path, input_sha256):
-                # The node may have read either version, so the next run must repeat it.
-                record = partial(self._directory.record, label, "")
-                print_notes([f"warning: {label} changed while it was being processed"])
-            record(attempt)
+            processed = await self.resumable.process(label, path)
         except InputFileError as exc:
             self._fail(FailedInput(label, None, failure_of(exc), ""))
         except PriceError as exc:
@@ -244,43 +209,22 @@ class _Job:
         except ZeroStateError as exc:
             self._stop(failure_of(exc))
         else:
+            if processed is None:
+                self._resumed += 1
+                self.completed += 1
+                return
+            attempt = processed.attempt
+            if processed.has_changed:
+                print_notes([f"warning: {label} changed while it was being processed"])
             if attempt.failure is None:
                 self.completed += 1
                 self._executors[str(attempt.task.get("executor"))] += 1
-            elif part.is_hopeless or self.error is not None:
+            elif processed.is_hopeless or self.error is not None:
                 self._stop(attempt.failure)
             else:
                 task_id = attempt.task_id if attempt.report else None
                 stderr = str(attempt.task.get("stderr_preview") or "")
                 self._fail(FailedInput(label, task_id, attempt.failure, stderr))
-
-    def _part(self, label: str, path: Path, input_sha256: str) -> Part | None:
-        """Return the work for an input, or None if its output is up to date."""
-        directory, number = self._directory, 1
-        latest = directory.latest(label)
-        if latest is not None:
-            is_done = (
-                latest.output_bytes is not None and label not in self.redone_labels
-            )
-            is_current = is_done and latest.input_sha256 == input_sha256
-            if is_current and directory.has_output(latest):
-                return None
-            # A deleted output is copied from the node again, if it still has it.
-            number = latest.attempt + (not is_current)
-        part = Part(
-            key=f"{directory.job_id} {input_sha256} {label!a}",
-            params={**self._program.params_for(label), "job_id": directory.job_id},
-            input=path,
-            manifest=self._program.manifest,
-            span=self._span,
-            number=number,
-            counted=directory.prices,
-            # Not for all inputs: retries also avoid an executor until it completes a task.
-            failed_on=sorted(directory.suspects) if label in self.redone_labels else [],
-            on_reserve=partial(directory.record_reservation, label),
-        )
-        _, part.committed = directory.unsettled.get(part.task_id, (label, 0))
-        return part
 
     def _fail(self, failed: FailedInput) -> None:
         print_notes(self._failures.add(failed))
@@ -359,7 +303,7 @@ class _Job:
             "failed": len(self._failures),
             "retried": self._runner.retried,
         }
-        total_cost = cost_text(self._runner.cost, sum(self._directory.unpaid.values()))
+        total_cost = _cost_text(self._runner.cost, sum(self._directory.unpaid.values()))
         notes = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
         yield (
             f"{self.completed} of {total} outputs in {output_dir}"
@@ -416,16 +360,10 @@ def _progress_display(total: int) -> Iterator[tuple[Callable[[int, str], None], 
         yield show, REFRESH_S
 
 
-def _has_changed(path: Path, sha256: str) -> bool:
-    try:
-        return _sha256(path) != sha256
-    except InputFileError:
-        return False  # deleted after it was read
-
-
-def _sha256(path: Path) -> str:
-    try:
-        with path.open("rb") as file:
-            return hashlib.file_digest(file, "sha256").hexdigest()
-    except OSError as exc:
-        raise InputFileError(f"input {path}: {exc.strerror}") from exc
+def _cost_text(cost: int, unpaid: int) -> str:
+    paid = f"total cost {cost - unpaid:,}"
+    if not unpaid:
+        return paid
+    return (
+        f"{paid}, and {unpaid:,} more is owed until its executor confirms the payment"
+    )

@@ -1,4 +1,4 @@
-"""The inputs of ``task map``, and its output directory with the journal for resumption."""
+"""The input files of a job, and its output directory with the journal for resumption."""
 
 import fcntl
 import json
@@ -10,16 +10,16 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import BinaryIO, Final, final
 
-from zerostate.cli.task.files import copy_archived_output
 from zerostate.errors import ConfigError, InputFileError, OutputError
-from zerostate.jobs.reports import unconfirmed_payments
+from zerostate.jobs.reports import archived_output, unconfirmed_payments
 from zerostate.jobs.runner import Attempt, new_job_id
+from zerostate.node.outputs import save_output
 
 JOURNAL_NAME: Final = ".zerostate-job"
 """JSON Lines file with a header, the input root and the trace context.
 
 Each attempt adds its reservation before it is submitted, and its outcome when it ends.
-The outcome is followed by its executor, unless a spot check confirmed the output.
+Separate lines have its executor, and the verdict of its spot check.
 Another header starts the job of a changed program.
 """
 
@@ -96,13 +96,43 @@ class Entry:
 
 
 @final
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SavedOutput:
+    """The result that an earlier run has saved for an input."""
+
+    path: Path
+    has_files: bool
+    task_id: str
+    price: int
+    trace_headers: Mapping[str, object]
+    executor: str
+    """Empty if the journal is from a release that did not record it."""
+    spot_check: str | None
+    spot_check_cost: int
+
+    def read(self) -> tuple[bytes, dict[str, bytes]]:
+        """Return the standard output and the files by name, or raise `OutputError`."""
+        root = _files_directory(self.path)
+        paths = sorted(root.rglob("*")) if self.has_files else []
+        try:
+            files = {
+                str(path.relative_to(root)): path.read_bytes()
+                for path in paths
+                if path.is_file()
+            }
+            return self.path.read_bytes(), files
+        except OSError as exc:
+            raise OutputError(f"{exc.filename}: {exc.strerror}") from exc
+
+
+@final
 class JobDirectory:
     """A locked output directory. Use `open_job_directory`.
 
     Entries are not synced to disk, because the node returns the same outcome again.
 
     Attributes:
-        prices: Price of each paid task of earlier runs, by id.
+        prices: Price of each paid task, by id.
         unsettled: Label and reservation of the other tasks of earlier runs, by id.
         trace_headers: Context of the first run's span, if there was one.
         suspects: The executors that have failed a spot check.
@@ -116,6 +146,7 @@ class JobDirectory:
         self._input_root: str | None = None
         self._has_files = False
         self._unchecked: Final[dict[str, str]] = {}
+        self._checks: Final[dict[str, tuple[str, str | None, int]]] = {}
         self.suspects: Final[set[str]] = set()
         self.unpaid: Final[dict[str, int]] = {}
         self.job_id = ""
@@ -176,6 +207,13 @@ class JobDirectory:
                 self._input_root = root
             case {"label": str(label), "unchecked": str(executor)}:
                 self._unchecked[label] = executor
+            case {
+                "checked": str(task_id),
+                "executor": str(executor),
+                "verdict": str(verdict),
+                "cost": int(cost),
+            }:
+                self._checks[task_id] = executor, verdict, cost
             case {"unpaid": dict(prices)}:
                 self.unpaid.update(prices)
             case {"paid": str(task_id)}:
@@ -207,6 +245,9 @@ class JobDirectory:
             ConfigError: An input is outside that root, or two outputs would collide.
             OutputError: The journal is not writable.
         """
+        self._has_files = has_files
+        if not inputs:
+            return {}
         base = self._directory.resolve()
         label, path = next(iter(inputs.items()))
         root = path.parents[len(Path(label).parts) - 1]
@@ -223,7 +264,6 @@ class JobDirectory:
             root = earlier
         if has_files:
             _check_collisions({*self._latest, *inputs})
-        self._has_files = has_files
         # Relative, so that the inputs and outputs can be moved together.
         relative = os.path.relpath(root.resolve(), base)
         if relative != self._input_root:
@@ -237,6 +277,22 @@ class JobDirectory:
     def has_output(self, entry: Entry) -> bool:
         path = self._directory / entry.label
         return path.is_file() and path.stat().st_size == entry.output_bytes
+
+    def saved_output(self, label: str) -> SavedOutput:
+        """Return the result of an input for which `has_output` is true."""
+        entry = self._latest[label]
+        unchecked = self._unchecked.get(label, ""), None, 0
+        executor, verdict, check_cost = self._checks.get(entry.task_id, unchecked)
+        return SavedOutput(
+            path=self._directory / label,
+            has_files=self._has_files,
+            task_id=entry.task_id,
+            price=entry.price,
+            trace_headers=self.trace_headers or {},
+            executor=executor,
+            spot_check=verdict,
+            spot_check_cost=check_cost,
+        )
 
     def suspect_outputs(self) -> dict[str, str]:
         """Return the executor of each unchecked output of `suspects`, by label."""
@@ -266,6 +322,7 @@ class JobDirectory:
     def record_settlement(self, task_id: str, price: int) -> None:
         """Record the price of an `unsettled` task whose output is not needed."""
         self._add_price(task_id, price)
+        del self.unsettled[task_id]
         self._log({"task_id": task_id, "settled": price})
 
     def record(self, label: str, input_sha256: str, attempt: Attempt) -> None:
@@ -290,9 +347,18 @@ class JobDirectory:
             raise OutputError(f"{exc.filename or path}: {exc.strerror}") from exc
 
     def _append_outcome(self, entry: Entry, attempt: Attempt) -> None:
+        self._add_price(entry.task_id, entry.price)
         check = attempt.spot_check
         if check is not None:
             self.record_suspects(executor for executor, _ in check.mismatches)
+            self._append(
+                {
+                    "checked": entry.task_id,
+                    "executor": attempt.task.get("executor"),
+                    "verdict": check.verdict,
+                    "cost": check.cost,
+                }
+            )
         if prices := unconfirmed_payments(attempt.task_id, attempt.report):
             self.unpaid.update(prices)
             self._append({"unpaid": prices})
@@ -308,7 +374,12 @@ class JobDirectory:
         path.parent.mkdir(parents=True, exist_ok=True)
         draft = self._directory / _DRAFT_NAME
         directory = _files_directory(path) if attempt.task.get("files") else None
-        copy_archived_output(attempt.task, output=draft, directory=directory)
+        save_output(
+            archived_output(attempt.task),
+            has_files=attempt.task.get("files") is not None,
+            path=draft,
+            directory=directory,
+        )
         return draft.replace(path).stat().st_size
 
     def _log(self, document: Mapping[str, object]) -> None:

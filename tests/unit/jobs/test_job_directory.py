@@ -2,8 +2,8 @@
 
 import pytest
 
-from zerostate.cli.task.job_directory import label_inputs, open_job_directory
 from zerostate.errors import ConfigError, InputFileError
+from zerostate.jobs.job_directory import label_inputs, open_job_directory
 
 
 @pytest.fixture

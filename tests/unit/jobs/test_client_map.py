@@ -1,0 +1,235 @@
+"""`Client.map` streams its inputs, and shares its journal with ``task map``."""
+
+import asyncio
+import itertools
+import json
+import threading
+from concurrent.futures import CancelledError
+from pathlib import Path
+
+import pytest
+
+from kit.node.task_world import TASKS
+from zerostate import client as client_module
+from zerostate.cli.task import map_run
+from zerostate.client import Client
+from zerostate.errors import ConfigError, ProcessError
+from zerostate.jobs import read_ahead
+from zerostate.jobs.control import ControlError
+from zerostate.jobs.options import TaskOptions
+
+MODULE = TASKS / "word_count.wasm"
+TRACE_ID = "ab" * 16
+PRICE = 100
+AHEAD = 4
+
+
+class UpperCaseNode:
+    """Completes each task at once, and pays once per task id."""
+
+    def __init__(self):
+        self.reports, self.totals = {}, []
+        self.extra = {}
+        self.is_response_lost = False
+
+    async def call(self, method, params, *, timeout_s, on_progress=None):
+        if method == "job_run":
+            self._ended = asyncio.Event()
+            headers = {"traceparent": f"00-{TRACE_ID}-{'1' * 16}-01"}
+            on_progress("job.started", "", {"trace_headers": headers})
+            await self._ended.wait()
+        elif method == "job_end":
+            self.totals.append(params)
+            self._ended.set()
+        elif method == "job_submit":
+            return self._submit(params, on_progress)
+        elif method == "task_cancel":
+            raise ControlError("task_ended", "already completed", {})
+        elif method == "task_result":
+            return self.reports.get(params["task_id"], {})
+        return {}
+
+    def _submit(self, params, on_progress):
+        task_id = params["task_id"]
+        on_progress("task.submitted", "", {"is_new": task_id not in self.reports})
+        Path(task_id).mkdir(exist_ok=True)
+        Path(task_id, "output").write_bytes(
+            Path(params["input_path"]).read_bytes().upper()
+        )
+        self.reports[task_id] = {
+            "task": {"kept_in": task_id, "executor": "bob"},
+            "trace_id": TRACE_ID,
+            "receipt": {"verified": True, "price": PRICE},
+            **self.extra,
+        }
+        if self.is_response_lost:
+            raise ProcessError("no response")
+        return self.reports[task_id]
+
+
+@pytest.fixture(autouse=True)
+def node(tmp_path, monkeypatch):
+    node = UpperCaseNode()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(read_ahead, "MAX_INPUTS", AHEAD)
+    for module in (map_run, client_module):
+        monkeypatch.setattr(module, "connect", lambda _path: node)
+    for name in "abc":
+        Path(name).write_text(name)
+    return node
+
+
+def _inputs(count):
+    return (b"x%d" % number for number in range(count))
+
+
+def _outputs(results):
+    return [each.output for each in results]
+
+
+def _run(inputs, **options):
+    with Client() as client:
+        return list(client.map(MODULE, inputs, output_dir="out", **options))
+
+
+@pytest.mark.parametrize(("max_bytes", "ahead"), [(1_000, AHEAD), (4, 2)])
+def test_generator_is_read_ahead_of_the_results_in_the_callers_thread(
+    node, monkeypatch, max_bytes, ahead
+):
+    monkeypatch.setattr(read_ahead, "MAX_BYTES", max_bytes)
+    readers = []
+
+    def inputs():
+        for each in _inputs(10):
+            readers.append(threading.current_thread())
+            yield each
+
+    with Client() as client:
+        for number, result in enumerate(client.map(MODULE, inputs())):
+            assert result.output == b"X%d" % number
+            assert len(readers) == min(number + ahead, 10)
+
+    assert set(readers) == {threading.current_thread()}
+    [totals] = node.totals
+    assert (totals["inputs"], totals["completed"], totals["cost"]) == (
+        10,
+        10,
+        10 * PRICE,
+    )
+
+
+def test_list_may_change_after_the_call():
+    inputs = list(_inputs(10))
+    with Client() as client:
+        results = client.map(MODULE, inputs)
+        inputs.clear()
+        assert len(list(results)) == 10
+
+
+@pytest.mark.parametrize("waits", [True, False])
+def test_shutdown_runs_the_unread_inputs(waits):
+    client = Client()
+    results = client.map(MODULE, _inputs(10))
+    client.shutdown(waits)
+    client.shutdown()
+
+    assert client.cost == 10 * PRICE
+    assert _outputs(results) == [each.upper() for each in _inputs(10)]
+
+
+def test_leaving_the_loop_stops_an_endless_job(node):
+    with Client() as client:
+        for _ in client.map(MODULE, itertools.repeat(b"x")):
+            break
+    assert len(node.reports) <= AHEAD
+
+
+def test_cancelled_job_does_not_look_complete():
+    with Client() as client:
+        results = client.map(MODULE, _inputs(10))
+        client.cancel()
+        with pytest.raises(CancelledError):
+            list(results)
+
+
+def _failing(count):
+    yield from _inputs(count)
+    raise KeyError("broken")
+
+
+def test_early_error_of_the_inputs_starts_no_task(node):
+    with Client() as client, pytest.raises(KeyError):
+        client.map(MODULE, _failing(2))
+    assert not node.reports
+
+
+def test_late_error_of_the_inputs_follows_the_earlier_results():
+    with Client() as client:
+        results = client.map(MODULE, _failing(6))
+        assert len(list(itertools.islice(results, 6))) == 6
+        with pytest.raises(KeyError):
+            next(results)
+
+
+def test_shutdown_raises_an_error_of_unread_inputs():
+    with pytest.raises(KeyError), Client() as client:
+        client.map(MODULE, _failing(6))
+    client.shutdown()
+
+
+@pytest.mark.parametrize(
+    "extra", [{}, {"spot_check": {"verdict": "confirmed", "mismatches": []}}]
+)
+def test_resumed_job_runs_only_new_and_changed_inputs(node, extra):
+    node.extra = extra
+    with Client() as client:
+        first = list(client.map(MODULE, [b"a", b"b"], output_dir="out"))
+        second = list(client.map(MODULE, [b"a", b"x", b"c"], output_dir="out"))
+
+    assert second[0] == first[0]
+    assert _outputs(second) == [b"A", b"X", b"C"]
+    assert Path("out/1").read_bytes() == b"X"
+    assert client.cost == node.totals[-1]["cost"] == 4 * PRICE
+    assert node.totals[-1]["completed"] == 3
+
+
+def test_client_and_command_resume_each_other(node, capsys):
+    _run(["a"])
+    options = TaskOptions(module=MODULE, input=None, manifest=None)
+    paths = [Path("a"), Path("b")]
+    map_run.run_map(
+        options, paths, Path("out"), node=None, retries=0, budget=None, as_json=True
+    )
+
+    assert json.loads(capsys.readouterr().out)["completed_earlier"] == 1
+    assert _outputs(_run(iter("cab"))) == [b"C", b"A", b"B"]
+    assert len(node.reports) == 3
+
+
+def test_task_of_a_killed_run_is_paid_once(node):
+    node.is_response_lost = True
+    with pytest.raises(ProcessError):
+        _run([b"a"])
+    node.is_response_lost = False
+
+    with Client() as client:
+        assert _outputs(client.map(MODULE, [b"a"], output_dir="out")) == [b"A"]
+    assert (len(node.reports), client.cost) == (1, PRICE)
+
+
+@pytest.mark.parametrize(
+    ("inputs", "options", "error"),
+    [
+        (["a", b"b"], {}, TypeError),
+        ([b"b", "a"], {}, TypeError),
+        (["a", "./a"], {}, ValueError),
+        (["a"], {"args": ["other"]}, ConfigError),
+    ],
+)
+def test_rejected_run_leaves_the_directory_usable(node, inputs, options, error):
+    _run(["a"])
+    with pytest.raises(error):
+        _run(inputs, **options)
+
+    assert _outputs(_run(["a"])) == [b"A"]
+    assert len(node.reports) == 1
