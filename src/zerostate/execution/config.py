@@ -14,6 +14,9 @@ from zerostate.execution.manifest import (
 
 MAX_WORKERS: Final = 64
 
+MAX_NICE: Final = 19
+"""The lowest priority in Linux."""
+
 MIN_TIMEOUT_S: Final = 0.1
 """Minimum for the worker timeouts; a worker cannot respond faster."""
 
@@ -42,6 +45,10 @@ class ExecutionConfig:
 
     workers: int = 1
     """Number of worker processes, and therefore of concurrent tasks (1 to 64)."""
+
+    worker_nice: int = 0
+    """Increment of the nice value of workers and the compiler (0 to 19). Above 0, their
+    time limits exclude waits for a core."""
 
     max_waiting: int = 16
     """Maximum tasks queued for a worker or for compilation; further tasks are rejected."""
@@ -94,6 +101,7 @@ class ExecutionConfig:
             f"execution.{name}: must be between {low} and {high}, got {value}"
             for name, value, low, high in (
                 ("workers", self.workers, 1, MAX_WORKERS),
+                ("worker_nice", self.worker_nice, 0, MAX_NICE),
                 ("max_waiting", self.max_waiting, 0, 10_000),
                 ("max_module_bytes", self.max_module_bytes, 8, MAX_MODULE_BYTES),
                 ("max_input_bytes", self.max_input_bytes, 0, MAX_INPUT_BYTES),

@@ -20,9 +20,13 @@ class ForkServer:
 
     If the server dies, its workers die with it and the next request starts a new
     server. The kernel kills the server when the thread that started it exits.
+
+    Args:
+        nice: Increment of the workers' nice value.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, nice: int = 0) -> None:
+        self._nice = nice
         self._process: subprocess.Popen[bytes] | None = None
         self._requests: socket.socket | None = None
 
@@ -35,7 +39,14 @@ class ForkServer:
             # The working directory is deleted, so workers cannot create files in it.
             with server_end, tempfile.TemporaryDirectory() as directory:
                 self._process = subprocess.Popen(  # noqa: S603  # our own module, no shell
-                    [sys.executable, "-I", "-m", module, str(os.getpid())],
+                    [
+                        sys.executable,
+                        "-I",
+                        "-m",
+                        module,
+                        str(os.getpid()),
+                        str(self._nice),
+                    ],
                     stdin=server_end.fileno(),
                     stdout=subprocess.DEVNULL,
                     cwd=directory,

@@ -1,6 +1,6 @@
 """The fork server: preloads the workers' dependencies and forks workers on request.
 
-Run as ``python -I -m zerostate.execution.fork_server_main PARENT_PID`` with a socket as
+Run as ``python -I -m zerostate.execution.fork_server_main PARENT_PID NICE`` with a socket as
 standard input. Each request names a role and passes the worker's standard streams and a
 control socket, to which the server writes the worker's pid. When the client shuts down
 the control socket, the server kills the worker and writes its exit code and CPU time in
@@ -24,6 +24,7 @@ from typing import Final, final
 from zerostate._base.pidfd import pidfd_open
 from zerostate.execution._wasmtime.warm_up import prepare
 from zerostate.execution.confinement import die_with_parent
+from zerostate.execution.priority import lower_session_priority
 from zerostate.execution.worker import work
 from zerostate.units import NS_PER_S
 
@@ -39,10 +40,16 @@ def main() -> None:
     """Preload the engine, then fork workers until the request socket is closed."""
     die_with_parent(int(sys.argv[1]))
     artefact = prepare()
+    if nice := int(sys.argv[2]):
+        lower_session_priority(nice)
     # Garbage collection would touch shared pages and defeat copy-on-write.
     gc.freeze()
     server_pid = os.getpid()
     role = _ForkLoop(socket.socket(fileno=0)).next_role()
+    if nice:
+        os.setpgid(0, 0)  # a new session would have an autogroup of normal priority
+    else:
+        os.setsid()
     work(role, parent_pid=server_pid, artefact=artefact)
 
 

@@ -32,6 +32,7 @@ from zerostate.errors import (
 )
 from zerostate.evidence.identity import Identity
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
+from zerostate.execution.awake_clock import AwakeClock
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.pool import WorkerPool
 from zerostate.execution.worker_process import failure_of, reply_within
@@ -413,9 +414,12 @@ class ModuleStore:
         }
         async with self._compilers.worker() as compiler:
             before_ns = compiler.cpu_time_ns
+            clock = AwakeClock(trio.current_time)
+            if self._config.worker_nice:
+                clock.follow_cpu(compiler.read_cpu_s)
             try:
                 request = partial(compiler.request, header, module)
-                reply = await reply_within(timeout_s, request)
+                reply = await reply_within(timeout_s, request, clock)
             except trio.TooSlowError as exc:
                 await compiler.kill()
                 raise DeadlineError(

@@ -342,7 +342,10 @@ async def open_runner(
         ConfigError: The cache directory cannot be created or is not private.
         WorkerLostError: A worker failed to start.
     """
-    with _open_cache(config, identity) as cache, closing(ForkServer()) as fork_server:
+    with (
+        _open_cache(config, identity) as cache,
+        closing(ForkServer(config.worker_nice)) as fork_server,
+    ):
         pool = WorkerPool(config, fork_server, role="run", size=config.workers)
         compilers = WorkerPool(config, fork_server, role="compile", size=1)
         modules = ModuleStore(config, cache, compilers)

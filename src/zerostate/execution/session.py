@@ -209,6 +209,11 @@ class TaskSession:
         limits = self._manifest.limits
         return cache_key(self._manifest.module_sha256, limits.stack_bytes)
 
+    def _follow_worker(self) -> None:
+        """Exclude the time that a worker of low priority yields to other programs."""
+        if self._config.worker_nice:
+            self._awake.follow_cpu(self._lease.worker.read_cpu_s)
+
     async def _load(self, code: bytes) -> Reply:
         fields = {
             "key": self._key,
@@ -227,6 +232,7 @@ class TaskSession:
             memory_limit_bytes=manifest.limits.memory_bytes
         ) as span:
             self._has_run = True
+            self._follow_worker()
             self._run_started_s = self._awake.now_s()
             reply = await self._request_guest(
                 "instantiate",
@@ -237,6 +243,7 @@ class TaskSession:
                     "files": manifest.files,
                     "entry_point": manifest.entry_point,
                     "seed": seed.hex(),
+                    "follows_cpu": self._config.worker_nice > 0,
                 },
                 stdin,
             )
@@ -358,6 +365,7 @@ class TaskSession:
         timeout_s: float,
     ) -> Reply:
         """Send a command that runs no module code, so that a timeout is a worker fault."""
+        self._follow_worker()
         try:
             return await self._request(command, fields, body, timeout_s=timeout_s)
         except errors.DeadlineError as exc:

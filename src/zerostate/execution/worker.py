@@ -22,7 +22,7 @@ from dataclasses import asdict
 from functools import partial
 from typing import Any, BinaryIO, Final, Protocol, final
 
-from zerostate.execution._wasmtime.deadline import Watchdog
+from zerostate.execution._wasmtime.deadline import WATCHDOG, Watchdog
 from zerostate.execution._wasmtime.engine import (
     CompiledModule,
     NotRunnableError,
@@ -137,6 +137,8 @@ class RunHandler:
             has_files=header["files"],
             seed=bytes.fromhex(header["seed"]),
         )
+        if header.get("follows_cpu"):
+            WATCHDOG.follow_cpu()
         run = self._run = Run(self._compiled, RunLimits(**header["limits"]), inputs)
         return _run_phase(run, lambda: run.instantiate(header["entry_point"]))
 
@@ -200,7 +202,6 @@ def work(role: str, *, parent_pid: int, artefact: bytes) -> None:
     `role` is ``run`` or ``compile``. `parent_pid` is the fork server's, and `artefact`
     is the result of `zerostate.execution._wasmtime.warm_up.prepare`.
     """
-    os.setsid()
     confine(parent_pid)
     ctypes.CDLL(None).prctl(_PR_SET_NAME, f"worker {role}".encode())
     # Redirect stdout to stderr, so that stray prints cannot corrupt the protocol.

@@ -4,6 +4,7 @@ import os
 import select
 import signal
 import tempfile
+import time
 from base64 import b64decode
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -27,6 +28,7 @@ from zerostate.execution.frames import (
     decode_prefix,
     encode_frame,
 )
+from zerostate.units import NS_PER_S
 
 REAP_TIMEOUT_S: Final = 5.0
 """Timeout for reaping a killed process, whose memory the kernel must free."""
@@ -120,8 +122,9 @@ _REPLY_TYPES: Final = {
 class WorkerProcess:
     """A worker process that handles one task at a time.
 
-    It runs in its own session and process group, with an empty environment and a
-    deleted working directory. It dies with the fork server and with this process.
+    It runs in its own process group, outside the node's session, with an empty
+    environment and a deleted working directory. It dies with the fork server and with
+    this process.
     """
 
     def __init__(
@@ -205,6 +208,15 @@ class WorkerProcess:
     def cpu_time_ns(self) -> int:
         """CPU time of the process up to its last reply, or up to its exit if it was lost."""
         return self._cpu_time_ns
+
+    def read_cpu_s(self) -> float:
+        """Return the CPU time of the process, including a command in flight."""
+        if not self._is_closed:
+            # The result of clock_getcpuclockid(3), which Python lacks.
+            clock_id = (~self.pid << 3) | 2
+            with suppress(OSError):
+                return time.clock_gettime(clock_id)
+        return self._cpu_time_ns / NS_PER_S
 
     def mark_loaded(self, key: str) -> None:
         if key in self._loaded:

@@ -406,6 +406,7 @@ def _execution_config(config: NodeConfig) -> ExecutionConfig:
     return ExecutionConfig(
         workers=config.workers,
         compile_timeout_s=config.compile_timeout_s,
+        worker_nice=config.worker_nice,
         max_module_bytes=config.max_module_bytes,
         max_input_bytes=config.max_input_bytes,
         max_task_wall_s=config.max_task_wall_s,

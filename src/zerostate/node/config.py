@@ -13,6 +13,7 @@ from zerostate.evidence.identity import parse_peer_id
 from zerostate.execution.config import (
     DEFAULT_TASK_WALL_S,
     MAX_COMPILE_TIMEOUT_S,
+    MAX_NICE,
     MAX_WORKERS,
     MIN_TASK_WALL_S,
     MIN_TIMEOUT_S,
@@ -132,6 +133,10 @@ class NodeConfig(BaseModel):
     workers: Annotated[int, Field(ge=1, le=MAX_WORKERS)] = 1
     """Number of tasks to run concurrently, each in a separate process. Further tasks
     queue at their requesters, which are served round-robin."""
+
+    worker_nice: Annotated[int, Field(ge=0, le=MAX_NICE)] = 10
+    """Increment of the nice value of the processes that compile and run tasks, so that
+    they yield to other programs. 0 gives them the peer's own priority."""
 
     compile_timeout_s: Annotated[
         float, Field(ge=MIN_TIMEOUT_S, le=MAX_COMPILE_TIMEOUT_S, allow_inf_nan=False)

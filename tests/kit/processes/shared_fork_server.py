@@ -11,7 +11,8 @@ from zerostate.execution.fork_server import ForkServer
 _server = ForkServer()
 _server.start()
 # A runner closes its fork server on exit, but this one must outlive it.
-runner.ForkServer = lambda: SimpleNamespace(fork=_server.fork, close=lambda: None)
+# Its workers retain the normal priority, or concurrent tests would starve them.
+runner.ForkServer = lambda _nice: SimpleNamespace(fork=_server.fork, close=lambda: None)
 
 
 def close() -> None:

@@ -37,6 +37,11 @@ class Watchdog:
         with self._condition:
             return self._clock.now_s()
 
+    def follow_cpu(self) -> None:
+        """Count this process's CPU time from now on; see `AwakeClock.follow_cpu`."""
+        with self._condition:
+            self._clock.follow_cpu(time.process_time)
+
     @contextmanager
     def guard(self, seconds: float, on_timeout: Callable[[], None]) -> Iterator[None]:
         """Call `on_timeout` from the watchdog thread if the block still runs after `seconds`."""
